@@ -18,11 +18,15 @@ server:
   http:
     # TCP port, 0 to 65535. 0 selects a free port.
     port: 8081
-  # Additional port for the Redis protocol only.
+  # The Redis protocol.
   resp:
-    # TCP port, 0 to 65535, such as 6379. 0 selects a free port, and null
-    # disables the port.
+    # Additional TCP port for the Redis protocol only, 0 to 65535, such as 6379.
+    # 0 selects a free port, and null disables the port.
     port: null
+    # CPU time after which a Lua script is stopped, 1ms to 5s. The node
+    # estimates this time from the work of the script. While a script runs, its
+    # thread serves no other connection.
+    script_timeout: 100ms
   # Gossip between nodes, which detects failed members.
   gossip:
     # UDP port for gossip and TCP port for peer links, 0 to 65535. 0 selects a
@@ -262,6 +266,10 @@ updates:
   # unfinished update, 1 to 100000000. Each takes 150 bytes and the size of the
   # key. At the limit, updates of further keys fail with UNAVAILABLE.
   promises_max: 65536
+  # Values above this size stay on their owners: an update sends only the bytes
+  # that have changed, and an owner executes Redis commands that read a part of
+  # the value.
+  large_value_size: 4KiB
 
 # Records of deleted keys. They prevent older values from reappearing.
 tombstones:

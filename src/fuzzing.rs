@@ -159,6 +159,7 @@ fn request<M: KeyMessage + Message + Default>(bytes: &Bytes) {
         degrade: Degrade::Refuse,
         max_batch_items: 4,
         max_batch_bytes: 256,
+        script_timeout: Duration::from_secs(1),
     };
     let window = Window {
         arrived: NOW.monotonic,

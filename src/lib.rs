@@ -43,6 +43,7 @@ pub mod node;
 pub mod operation;
 pub mod overload;
 mod pacer;
+pub mod patch;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 mod profiles;

@@ -514,6 +514,7 @@ fn limits(config: &Config) -> Limits {
         max_request_timeout: limits.max_request_timeout,
         max_batch_items: limits.max_batch_items,
         max_batch_bytes: limits.max_batch_bytes,
+        script_timeout: config.server.resp.script_timeout,
         degrade: if config.quorum.degrade {
             Degrade::Accept
         } else {

@@ -2,15 +2,19 @@
 //! coordinator, the transport and the replica. The glossary in `docs/internals/architecture.md` defines the project's
 //! terms, such as configuration, full owner, ballot and promise.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use shard_cache_membership::identity::NodeId;
 
 use crate::{
     clock::Monotonic,
     key::{Key, Slot},
+    patch::Patch,
     ring::{SlotConfiguration, slot::Vote},
     store::{Absence, MissCause, Record},
     trace::TraceParent,
-    update::{Function, Update, UpdateError, UpdateOutcome},
+    update::{Compute, Update, UpdateError, UpdateOutcome},
     version::Version,
 };
 
@@ -38,6 +42,9 @@ pub enum Kind {
         key: Key,
         record: Record,
         origin: Origin,
+        /// If set, the link sends this instead of the value. The record that the owner receives then has an empty value. If the
+        /// owner cannot apply the patch, the link sends the operation again with the value.
+        patch: Option<Arc<Patch>>,
     },
     Read {
         key: Key,
@@ -48,6 +55,8 @@ pub enum Kind {
         /// Set in the prepare round of an atomic update. A full owner returns the record and promises to store nothing
         /// below this version for the key. Other owners reject the operation.
         ballot: Option<Version>,
+        /// An encoded function that only reads. If the value exceeds the limit of the projection, the owner executes it.
+        function: Option<Box<Bytes>>,
     },
     /// Atomic updates that a coordinator forwards to the coordinator of another node.
     Updates(Box<ForwardedUpdates>),
@@ -68,10 +77,9 @@ pub enum Origin {
 }
 
 /// An update of a key by its only owner.
-#[derive(Clone, Copy, Debug)]
 pub struct OwnUpdate<'a> {
     pub key: &'a Key,
-    pub function: &'a dyn Function,
+    pub compute: Compute<'a>,
     /// The version of the new record.
     pub version: Version,
     /// Maximum size of a value in bytes.
@@ -129,7 +137,9 @@ impl Kind {
     pub fn payload_bytes(&self) -> usize {
         match self {
             Self::Write { key, record, .. } => key.bytes().len() + record.payload_bytes(),
-            Self::Read { key, .. } => key.bytes().len(),
+            Self::Read { key, function, .. } => {
+                key.bytes().len() + function.as_ref().map_or(0, |it| it.len())
+            }
             Self::Updates(updates) => {
                 let queued = updates.updates.iter();
                 let values = queued.map(|queued| queued.update.payload_bytes());
@@ -153,6 +163,16 @@ pub enum Projection {
 }
 
 impl Projection {
+    /// Whether an owner returns this record, and not only its version.
+    #[must_use]
+    pub fn includes(self, record: &Record) -> bool {
+        match self {
+            Self::Record => true,
+            Self::RecordUpTo(bytes) => record.payload_bytes() <= bytes as usize,
+            Self::Version => false,
+        }
+    }
+
     /// The projection for a read from the coordinator's own store. It has no size limit, because the value is neither
     /// copied nor sent.
     #[must_use]
@@ -222,6 +242,8 @@ pub enum Failure {
     Unsettled,
     /// The owner received the operation after its deadline and did not apply it.
     Expired,
+    /// The owner does not hold the version to which a patch applies. It has stored nothing.
+    NoBase,
     /// The operation was not sent, so it was not applied.
     NotSent,
     /// The link broke before the owner answered. The operation may have been applied.
@@ -239,6 +261,7 @@ impl Failure {
             Self::NotFull => "not_full",
             Self::Unsettled => "unsettled",
             Self::Expired => "expired",
+            Self::NoBase => "no_base",
             Self::NotSent | Self::Broken => "unreachable",
         }
     }
@@ -271,6 +294,8 @@ pub enum ReadReply {
 pub enum RecordReply {
     Whole(Record),
     Version(Version),
+    /// The version, and the encoded reply of the read's function.
+    Evaluated(Version, Bytes),
 }
 
 impl RecordReply {
@@ -279,7 +304,7 @@ impl RecordReply {
     pub const fn version(&self) -> Version {
         match self {
             Self::Whole(record) => record.version,
-            Self::Version(version) => *version,
+            Self::Version(version) | Self::Evaluated(version, _) => *version,
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::{
         Failure, Kind, Operation, OperationReply, Origin, OwnUpdate, Projection, ReadReply,
         RecordReply, WriteReply,
     },
+    patch::Patch,
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     store::{
         Applied, Fingerprint, Inventory, Lookup, NotPromised, Record, Remnants, ScanPage, SlotSet,
@@ -25,9 +26,13 @@ use crate::{
     },
     telemetry::traces::{KeyValue, Tracer},
     trace::TraceParent,
-    update::{self, State},
+    update::{DecodeFunction, State},
     version::{DRIFT_MAX_MILLIS, HybridClock, Version},
 };
+
+/// Largest reply of a function that an owner returns to a read, in bytes. For a larger one, the coordinator fetches the value,
+/// within its limit on large reads.
+const FUNCTION_REPLY_BYTES_MAX: usize = 64 * 1024;
 
 /// Applies operations to a node's store.
 pub struct Replica {
@@ -35,6 +40,9 @@ pub struct Replica {
     clock: Arc<HybridClock>,
     snapshot: Arc<PublishedSlots>,
     tracer: Tracer,
+    decode_function: DecodeFunction,
+    /// Maximum size of a value in bytes, for functions.
+    value_bytes_max: usize,
 }
 
 impl Replica {
@@ -46,6 +54,18 @@ impl Replica {
             clock,
             snapshot,
             tracer: Tracer::off(),
+            decode_function: |_| None,
+            value_bytes_max: 0,
+        }
+    }
+
+    /// Lets the replica execute the functions of reads. Without this, it returns only the versions of large values.
+    #[must_use]
+    pub fn with_functions(self, decode_function: DecodeFunction, value_bytes_max: usize) -> Self {
+        Self {
+            decode_function,
+            value_bytes_max,
+            ..self
         }
     }
 
@@ -121,11 +141,20 @@ impl Replica {
                 key,
                 record,
                 origin,
+                patch,
             } => {
                 if let Err(failure) = self.admit(record.version, wall_millis) {
                     return OperationReply::Failed(failure);
                 }
                 let now_millis = self.clock.now(wall_millis).millis();
+                let patched = patch
+                    .as_ref()
+                    .map(|it| self.apply_patch(key, it, record, now_millis));
+                let record = match &patched {
+                    None => record,
+                    Some(Some(patched)) => patched,
+                    Some(None) => return OperationReply::Failed(Failure::NoBase),
+                };
                 let Some(vote) = vote else {
                     // A plain write with the same root is stored, although it does not count towards a quorum. The
                     // result of an atomic update is not stored, because another coordinator may have settled the key
@@ -150,14 +179,20 @@ impl Replica {
                 projection,
                 is_explained,
                 ballot,
+                function,
             } => {
                 let Some(vote) = vote else {
                     return OperationReply::Failed(Failure::WrongConfig);
                 };
                 let now_millis = self.clock.now(wall_millis).millis();
-                let mut reply = match ballot {
-                    None => read_reply(self.store.read(key, now_millis), *projection, vote),
-                    Some(ballot) => self.promise(key, *ballot, *projection, (wall_millis, vote)),
+                let mut reply = match (ballot, function) {
+                    (None, None) => read_reply(self.store.read(key, now_millis), *projection, vote),
+                    (None, Some(function)) => {
+                        self.evaluate(key, function, *projection, (now_millis, vote))
+                    }
+                    (Some(ballot), _) => {
+                        self.promise(key, *ballot, *projection, (wall_millis, vote))
+                    }
                 };
                 if let (ReadReply::Miss { cause, .. }, true) = (&mut reply, *is_explained) {
                     *cause = self.store.miss_cause(key, now_millis);
@@ -180,17 +215,59 @@ impl Replica {
         OperationReply::Failed(Failure::WrongConfig)
     }
 
-    /// Updates a key by a function of its value, and returns the reply. Returns `None` if another request changes the key at the
+    /// The record of a write with the value that its patch creates. `None` if this node lacks the base of the patch.
+    fn apply_patch(
+        &self,
+        key: &Key,
+        patch: &Patch,
+        record: &Record,
+        now_millis: u64,
+    ) -> Option<Record> {
+        match self.store.peek(key, now_millis) {
+            Lookup::Hit(base) => patch.apply(&base, record),
+            Lookup::Miss(_) | Lookup::InDoubt => None,
+        }
+    }
+
+    /// Reads a key. If its value exceeds the limit of the projection, returns the reply of a function with the version.
+    fn evaluate(
+        &self,
+        key: &Key,
+        function: &Bytes,
+        projection: Projection,
+        (now_millis, vote): (u64, Vote),
+    ) -> ReadReply {
+        let found = self.store.read(key, now_millis);
+        if let Lookup::Hit(record) = &found
+            && !projection.includes(record)
+            && let Some(function) = (self.decode_function)(function)
+        {
+            let state = State {
+                current: Some(record),
+                newest: Some(record.version),
+                now_millis,
+                value_bytes_max: self.value_bytes_max,
+            };
+            let reply = function.apply(&state.input()).reply;
+            if reply.len() <= FUNCTION_REPLY_BYTES_MAX {
+                let held = RecordReply::Evaluated(record.version, reply);
+                return ReadReply::Holds { held, vote };
+            }
+        }
+        read_reply(found, projection, vote)
+    }
+
+    /// Updates a key by a function of its value. Returns `false` if another request changes the key at the
     /// same time, or if the update needs promises. Nothing was changed then.
     ///
     /// Only for a coordinator that is the only owner of the key, and that blocks changes of slots meanwhile.
-    pub fn update(&self, update: &OwnUpdate<'_>) -> Option<Bytes> {
+    pub fn update(&self, update: OwnUpdate<'_>) -> bool {
         let OwnUpdate {
             key,
-            function,
+            compute,
             version,
             value_bytes_max,
-        } = *update;
+        } = update;
         let now_millis = version.stamp.millis();
         let (current, newest) = match self.store.read(key, now_millis) {
             Lookup::Hit(record) => {
@@ -198,7 +275,7 @@ impl Replica {
                 (Some(record), Some(newest))
             }
             Lookup::Miss(absence) => (None, absence.known()),
-            Lookup::InDoubt => return None,
+            Lookup::InDoubt => return false,
         };
         let state = State {
             current: current.as_ref(),
@@ -206,14 +283,12 @@ impl Replica {
             now_millis,
             value_bytes_max,
         };
-        let (record, reply) = update::call(function, state, version);
-        let Some(record) = record else {
-            return Some(reply);
+        let Some(new) = compute(&state.input()) else {
+            return true;
         };
-        match self.store.replace(key, &record, newest, now_millis) {
-            Applied::Stored { .. } => Some(reply),
-            _ => None,
-        }
+        let record = new.into_record(version);
+        let applied = self.store.replace(key, &record, newest, now_millis);
+        matches!(applied, Applied::Stored { .. })
     }
 
     /// Removes a record that was just stored if the root of its slot has changed.
@@ -388,12 +463,7 @@ impl Replica {
 fn read_reply(found: Lookup, projection: Projection, vote: Vote) -> ReadReply {
     match found {
         Lookup::Hit(record) => {
-            let is_wanted = match projection {
-                Projection::Record => true,
-                Projection::RecordUpTo(bytes) => record.payload_bytes() <= bytes as usize,
-                Projection::Version => false,
-            };
-            let held = if is_wanted {
+            let held = if projection.includes(&record) {
                 RecordReply::Whole(record)
             } else {
                 RecordReply::Version(record.version)

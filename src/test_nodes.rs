@@ -461,7 +461,7 @@ impl PeerTransport for Peers {
         answers.then(|| replica.handle(operation, self.now_at(OWN)))
     }
 
-    fn update_own(&self, update: &OwnUpdate<'_>) -> Option<Bytes> {
+    fn update_own(&self, update: OwnUpdate<'_>) -> bool {
         self.nodes[&OWN].replica.update(update)
     }
 
@@ -649,6 +649,7 @@ pub(crate) fn coordinator_with(
         queue_max: 10,
         tries_max: 3,
         value_bytes_max: 1000,
+        large_value_bytes: 100,
         decode_function: |_| None,
     };
     Coordinator::new(context, in_flight, policy, tuning, updates)

@@ -71,6 +71,10 @@ impl PartialEq for dyn Function {
     }
 }
 
+/// Computes the new value of a key on the node of the client, which therefore needs no encoding of the function or its reply.
+/// Returns `None` if the value stays the same. It is called again if another thread changes the key meanwhile.
+pub type Compute<'a> = &'a mut dyn FnMut(&Input<'_>) -> Option<NewValue>;
+
 /// Decodes a [`Function`] that another node has encoded. `None` if it is malformed or unknown.
 pub type DecodeFunction = fn(&Bytes) -> Option<Arc<dyn Function>>;
 
@@ -105,6 +109,20 @@ pub struct NewValue {
     pub value: Option<Value>,
     /// When the value expires, in milliseconds of hybrid time. `None` if it never does.
     pub expires_at: Option<u64>,
+}
+
+impl NewValue {
+    #[must_use]
+    pub fn into_record(self, version: Version) -> Record {
+        match self.value {
+            None => tombstone(version),
+            Some(value) => Record {
+                version,
+                expires_at: self.expires_at,
+                body: Body::Value(value),
+            },
+        }
+    }
 }
 
 /// The expiry of the new value.
@@ -310,6 +328,20 @@ pub struct State<'a> {
     pub value_bytes_max: usize,
 }
 
+impl<'a> State<'a> {
+    /// The input of a function.
+    #[must_use]
+    pub fn input(self) -> Input<'a> {
+        Input {
+            value: value_of(self.current),
+            expires_at: self.current.and_then(|current| current.expires_at),
+            newest: self.newest,
+            now_millis: self.now_millis,
+            value_bytes_max: self.value_bytes_max,
+        }
+    }
+}
+
 /// The result of an update that was executed.
 #[derive(Debug)]
 pub struct Applied {
@@ -491,28 +523,9 @@ impl Update {
 }
 
 /// Executes a function. Returns the new record with this version, or `None` if the value stays the same, and the encoded reply.
-#[must_use]
-pub fn call(
-    function: &dyn Function,
-    state: State<'_>,
-    version: Version,
-) -> (Option<Record>, Bytes) {
-    let effect = function.apply(&Input {
-        value: value_of(state.current),
-        expires_at: state.current.and_then(|current| current.expires_at),
-        newest: state.newest,
-        now_millis: state.now_millis,
-        value_bytes_max: state.value_bytes_max,
-    });
-    let record = effect.new.map(|new| match new.value {
-        None => tombstone(version),
-        Some(value) => Record {
-            version,
-            expires_at: new.expires_at,
-            body: Body::Value(value),
-        },
-    });
-    (record, effect.reply)
+fn call(function: &dyn Function, state: State<'_>, version: Version) -> (Option<Record>, Bytes) {
+    let effect = function.apply(&state.input());
+    (effect.new.map(|new| new.into_record(version)), effect.reply)
 }
 
 const fn tombstone(version: Version) -> Record {

@@ -13,6 +13,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
+    task::Poll,
     time::Duration,
 };
 
@@ -21,6 +22,20 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub(crate) use self::poll_on_wake::PollOnWake;
 use crate::clock::{BoxFuture, Clock, Monotonic};
+
+/// Lets the tasks of this thread that are ready run first. Unlike `tokio::task::yield_now`, it does not wait for a poll of the
+/// sockets, so it takes no system call.
+pub(crate) async fn yield_to_ready_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
 
 /// Runs background tasks.
 pub trait Workers: Send + Sync + 'static {

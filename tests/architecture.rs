@@ -26,7 +26,8 @@ slot_set: key
 store: key planted slot_set sync version
 ring: clock key slot_set
 update: collections store version
-operation: clock key ring store trace update version
+patch: collections store version
+operation: clock key patch ring store trace update version
 survey: key ring store version
 
 # The asynchronous shell.
@@ -35,8 +36,8 @@ pacer: clock
 telemetry: clock config sync trace
 config: version
 security: clock config key pacer
-replica: clock key operation ring store survey telemetry trace update version
-transport: clock clock_skew key operation replica ring security slot_set store survey sync telemetry
+replica: clock key operation patch ring store survey telemetry trace update version
+transport: clock clock_skew key operation patch replica ring security slot_set store survey sync telemetry
     trace update version workers
 background: clock sync
 cluster_map: key ring slot_set sync
@@ -48,7 +49,7 @@ slot_copy: background clock cluster_map context hints key planted replica ring s
     sync telemetry transport
 repair: background clock context hints key planted replica ring slot_copy slot_set store sync
     telemetry transport
-coordinator: clock clock_skew cluster_map context hints key operation planted protocol ring slot_set
+coordinator: clock clock_skew cluster_map context hints key operation patch planted protocol ring slot_set
     store sync telemetry trace transport update version workers
 keyspace: clock context coordinator key protocol ring store survey telemetry transport version
 overload: clock sync
@@ -97,6 +98,7 @@ const PURE: &[&str] = &[
     "ring",
     "key",
     "operation",
+    "patch",
     "survey",
     "sync",
     "trace",

@@ -258,7 +258,7 @@ const RATIOS: [Ratio; 45] = [
     },
     Ratio {
         name: "quorum HSETs as redis on one hash, per second, without errors",
-        shape: "3 x redis-benchmark -c 10 -r 100000, one for each node, random fields",
+        shape: "3 x redis-benchmark -c 10 -r 1000, one for each node, random fields and values",
         goal: Goal::AtLeast(20_000.0),
         source: Source::Throughput("cluster resp hset 30x30 one key"),
     },

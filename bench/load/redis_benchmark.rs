@@ -20,7 +20,8 @@ pub(crate) async fn measure(
     let nodes = system.endpoints.len();
     let connections = (row.connections / nodes).to_string();
     let pipeline = (row.in_flight / row.connections).to_string();
-    let mut arguments = vec!["-c", &connections, "-P", &pipeline];
+    let numbers = row.random_numbers().to_string();
+    let mut arguments = vec!["-c", &connections, "-P", &pipeline, "-r", &numbers];
     arguments.extend(words);
     let estimate = run(&system.endpoints, ESTIMATE_REQUESTS, &arguments).await?;
     let requests = estimate.throughput / nodes as f64 * duration.as_secs_f64();
@@ -38,7 +39,7 @@ async fn run(endpoints: &[String], requests: f64, arguments: &[&str]) -> Result<
     for endpoint in endpoints {
         let (host, port) = endpoint.rsplit_once(':').context("endpoint without port")?;
         let process = Command::new("redis-benchmark")
-            .args(["-h", host, "-p", port, "--csv", "-r", "100000"])
+            .args(["-h", host, "-p", port, "--csv"])
             .args(["-n", &format!("{requests:.0}")])
             .args(arguments)
             .stdin(Stdio::null())

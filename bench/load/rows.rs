@@ -86,7 +86,7 @@ const PER_NODE: (usize, usize) = (2, 24);
 
 const KEY: &str = "k:__rand_int__";
 const ELEMENT: &str = "element:__rand_int__";
-const HSET: &[&str] = &["hset", KEY, "field", "value"];
+const HSET: &[&str] = &["hset", KEY, "field", "__rand_int__"];
 const SADD: &[&str] = &["sadd", KEY, ELEMENT];
 const LPUSH: &[&str] = &["lpush", KEY, "value"];
 const ZADD: &[&str] = &["zadd", KEY, "__rand_int__", ELEMENT];
@@ -99,7 +99,7 @@ const EVAL: &[&str] = &[
     KEY,
     "60",
 ];
-const HSET_ONE_KEY: &[&str] = &["hset", "hash", ELEMENT, "value"];
+const HSET_ONE_KEY: &[&str] = &["hset", "hash", ELEMENT, "__rand_int__"];
 
 const fn row(system: Name, reads: bool, (connections, in_flight): (usize, usize)) -> Row {
     Row {
@@ -229,6 +229,16 @@ pub(crate) struct RunSize {
 }
 
 impl Row {
+    /// The number of values that `redis-benchmark` chooses from for `__rand_int__`. A hash with 100 000 fields would exceed the
+    /// size limit of values.
+    pub(crate) fn random_numbers(&self) -> u32 {
+        if self.command == Some(RedisCommand::RedisBenchmark(HSET_ONE_KEY)) {
+            1000
+        } else {
+            100_000
+        }
+    }
+
     /// The row's name in the results and for `--only`.
     pub(crate) fn id(&self) -> String {
         let (kind, one_key) = match self.command {

@@ -380,6 +380,8 @@ impl Options {
         cluster.replication_factor = usize::from(topology.replication_factor);
         cluster.min_members = Some(usize::from(self.min_members()));
         cluster.ring_down_grace = topology.ring_down_grace.0;
+        // The values of updates are short. With this limit, they are sent as patches nevertheless.
+        config.updates.large_value_size = 0;
         config.client.quorum.read_quorum = usize::from(topology.read_quorum());
         config.client.quorum.write_quorum = usize::from(topology.write_quorum());
         config.client.hedging.enabled = topology.hedge_share > 0.0;

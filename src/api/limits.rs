@@ -28,6 +28,8 @@ pub struct Limits {
     pub max_batch_items: usize,
     /// Largest batch request, and largest response to a batch of reads, in bytes.
     pub max_batch_bytes: usize,
+    /// CPU time after which a Lua script is stopped.
+    pub script_timeout: Duration,
 }
 
 impl Limits {
@@ -48,6 +50,7 @@ impl Limits {
             request_timeout: Duration::from_millis(500),
             max_request_timeout: Duration::from_secs(30),
             degrade: Degrade::Refuse,
+            script_timeout: Duration::from_millis(100),
             max_batch_items: 100,
             max_batch_bytes: 64 * 1024,
         }

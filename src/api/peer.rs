@@ -405,6 +405,7 @@ impl PeerParts {
             };
             let reply = wire::encode_reply(token, answer);
             reply_bytes += reply.record.as_ref().map_or(0, |record| record.value.len());
+            reply_bytes += reply.function_reply.len();
             replies.push(reply);
             if reply_bytes > REPLY_BYTES_MAX {
                 ready.push_back(self.reply_batch(std::mem::take(&mut replies)));

@@ -60,7 +60,7 @@ sections! {
         pub grpc { GrpcConfig },
         /// HTTP port: /v1/keys, health checks and metrics.
         pub http { HttpConfig },
-        /// Additional port for the Redis protocol only.
+        /// The Redis protocol.
         pub resp { RespConfig },
         /// Gossip between nodes, which detects failed members.
         pub gossip { GossipConfig },
@@ -109,9 +109,15 @@ sections! {
 
     #[derive(Copy)]
     pub struct RespConfig {
-        /// TCP port, 0 to 65535, such as 6379. 0 selects a free port, and null disables the port.
+        /// Additional TCP port for the Redis protocol only, 0 to 65535, such as 6379. 0 selects a free port, and null
+        /// disables the port.
         #[serde(deserialize_with = "forms::optional_integer::<_, _, 0, 65535>")]
         pub port: Option<u16> = None,
+        /// CPU time after which a Lua script is stopped, 1ms to 5s. The node estimates this time from the work of the
+        /// script. While a script runs, its thread serves no other connection.
+        #[check(rules::script_timeout)]
+        #[serde(with = "units::duration")]
+        pub script_timeout: Duration = Duration::from_millis(100),
     }
 
     #[derive(Copy)]
@@ -420,6 +426,10 @@ sections! {
         /// takes 150 bytes and the size of the key. At the limit, updates of further keys fail with UNAVAILABLE.
         #[serde(deserialize_with = "forms::integer::<_, _, 1, 100_000_000>")]
         pub promises_max: usize = 65_536,
+        /// Values above this size stay on their owners: an update sends only the bytes that have changed, and an owner
+        /// executes Redis commands that read a part of the value.
+        #[serde(with = "units::size")]
+        pub large_value_size: usize = 4 * KIB,
     }
 
     #[derive(Copy)]

@@ -31,6 +31,12 @@ pub(super) fn drain_timeout(timeout: &Duration) -> Option<String> {
     })
 }
 
+pub(super) fn script_timeout(timeout: &Duration) -> Option<String> {
+    let allowed = Duration::from_millis(1)..=Duration::from_secs(5);
+    (!allowed.contains(timeout))
+        .then(|| format!("{} is not between 1ms and 5s", format_duration(*timeout)))
+}
+
 pub(super) fn positive_size(size: &usize) -> Option<String> {
     (*size == 0).then(|| "must be at least 1B".to_owned())
 }

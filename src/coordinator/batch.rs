@@ -286,6 +286,7 @@ impl Coordinator {
                             key: write.key.clone(),
                             record: write.record.clone(),
                             origin: Origin::Client,
+                            patch: None,
                         },
                     };
                     if owner.node_id == self.own {

@@ -74,17 +74,19 @@ use crate::{
         hedge::HedgeBudget,
         hot_keys::HotKeys,
         quorum::{QuorumRequirement, QuorumRule},
-        read::SettlePolicy,
+        read::ReadPlan,
         recorder::Recorder,
         request::Execution,
         update_queue::UpdateQueues,
     },
     key::{Key, Slot},
     operation::Projection,
+    patch::Patch,
     ring::slot::{Configuration, Quorums},
     store::{Body, Record, Store},
     telemetry::{Lookup, Metrics, Op, OperationOutcome},
     transport::{LinkState, PeerTransport},
+    update::Function,
     version::{HybridClock, Version},
     workers::Workers,
 };
@@ -192,6 +194,29 @@ struct Attempt<'a> {
     recorder: &'a Recorder<'a>,
     /// Set in the prepare round of an atomic update: owners promise to store nothing below this version for the key.
     ballot: Option<&'a Version>,
+    /// Set if an owner may execute this function instead of returning a large value.
+    function: Option<&'a Arc<dyn Function>>,
+    /// Set in the accept round of an atomic update, if other owners can compute the new value from the previous one.
+    patch: Option<&'a Arc<Patch>>,
+}
+
+impl<'a> Attempt<'a> {
+    const fn new(
+        placement: &'a Placement,
+        key: &'a Key,
+        options: RequestOptions,
+        recorder: &'a Recorder<'a>,
+    ) -> Self {
+        Self {
+            placement,
+            key,
+            options,
+            recorder,
+            ballot: None,
+            function: None,
+            patch: None,
+        }
+    }
 }
 
 /// The slot and owners that an attempt uses. They stay the same even if the slot changes its owners during the attempt.
@@ -272,9 +297,12 @@ impl Coordinator {
             self.hot_keys.note(&key, options.deadline, &*self.clock);
             let recorder = Recorder::begin(self, (op, &key), options, trace.as_ref());
             let result = match work {
-                Execution::Read(projection) => {
-                    let projection = (projection, SettlePolicy::Allowed);
-                    self.read(&key, projection, options, &recorder).await
+                Execution::Read(projection, function) => {
+                    let plan = ReadPlan {
+                        function: function.as_ref(),
+                        ..ReadPlan::of(projection)
+                    };
+                    self.read(&key, plan, options, &recorder).await
                 }
                 Execution::Write(body, ttl) => {
                     let ttl = self.effective_ttl(ttl);
@@ -304,8 +332,7 @@ impl Coordinator {
     pub async fn exists(&self, key: &Key, deadline: Monotonic) -> Result<bool, RequestError> {
         let options = RequestOptions::quorum(self.clock.monotonic(), deadline);
         let recorder = Recorder::off(self);
-        let projection = (Projection::Version, SettlePolicy::Allowed);
-        let read = self.read(key, projection, options, &recorder);
+        let read = self.read(key, ReadPlan::of(Projection::Version), options, &recorder);
         Ok(read.await?.found)
     }
 

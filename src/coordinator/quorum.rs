@@ -89,7 +89,8 @@ impl From<Failure> for OwnerAnswer {
             Failure::Shed => Self::Shed,
             Failure::NotFull | Failure::Unsettled => Self::Unsettled,
             Failure::Expired => Self::Expired,
-            Failure::NotSent | Failure::Broken => Self::Unreachable,
+            // The link does not report `NoBase`, but sends the value.
+            Failure::NotSent | Failure::Broken | Failure::NoBase => Self::Unreachable,
         }
     }
 }

@@ -5,13 +5,13 @@
 //! before it returns, so that no later read returns an older version. This is the second phase of a read in Attiya,
 //! Bar-Noy and Dolev, "Sharing memory robustly in message-passing systems", J. ACM 1995.
 
-use std::{ops::ControlFlow, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use tokio::sync::SemaphorePermit;
 
 use crate::{
     coordinator::{
-        Attempt, Coordinator, PROMPT_RECORD, Placement,
+        Attempt, Coordinator, PROMPT_RECORD, PROMPT_VALUE_BYTES_MAX, Placement,
         exchange::{Exchange, ReadExchange},
         explanation::{Choice, Event, Purpose, Stage},
         in_flight::ExchangeHandle,
@@ -19,12 +19,15 @@ use crate::{
         preference::Preference,
         quorum::{Newest, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome},
         recorder::Recorder,
-        request::{CommandResult, Consistency, Hit, RequestError, RequestOptions, Unavailable},
+        request::{
+            CommandResult, Consistency, Hit, RequestError, RequestOptions, Unavailable, UpdateReply,
+        },
     },
     key::Key,
     operation::{Failure, Kind, Operation, Projection},
     store::{Body, Record},
     telemetry::HedgeOutcome,
+    update::Function,
 };
 
 /// Timeout for fetching the record from an owner that is known to hold it. After this time, the read asks a quorum
@@ -72,6 +75,27 @@ pub(super) enum SettlePolicy {
     Never,
 }
 
+/// What a read asks of the owners.
+#[derive(Clone, Copy)]
+pub(super) struct ReadPlan<'a> {
+    /// What the first owner is asked for.
+    pub(super) projection: Projection,
+    pub(super) settling: SettlePolicy,
+    /// A function that the first owner executes instead of returning a large value.
+    pub(super) function: Option<&'a Arc<dyn Function>>,
+}
+
+impl ReadPlan<'_> {
+    /// A read without a function that may settle its key.
+    pub(super) const fn of(projection: Projection) -> Self {
+        Self {
+            projection,
+            settling: SettlePolicy::Allowed,
+            function: None,
+        }
+    }
+}
+
 /// The result of asking the owners once.
 enum QuorumResult {
     Answered(ReadSummary),
@@ -93,15 +117,16 @@ enum Resolution {
 }
 
 impl Coordinator {
-    /// Reads a key. `projection` is what the first owner is asked for. The future can be dropped at any time: a read
+    /// Reads a key. The future can be dropped at any time: a read
     /// only copies existing records.
     pub(super) async fn read(
         &self,
         key: &Key,
-        (projection, settling): (Projection, SettlePolicy),
+        plan: ReadPlan<'_>,
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
+        let projection = plan.projection;
         if let Some(local) = self.local_slot(key, recorder)
             && let Some(done) = self.read_at(local, key, projection, options)
         {
@@ -118,11 +143,8 @@ impl Coordinator {
             self.check_reachable(&placement, requirement, options)
                 .await?;
             let attempt = Attempt {
-                placement: &placement,
-                key,
-                options,
-                recorder,
-                ballot: None,
+                function: plan.function,
+                ..Attempt::new(&placement, key, options, recorder)
             };
             let result = match self.query_owners(attempt, projection, requirement).await {
                 // A link is reconnecting, so a second attempt may succeed.
@@ -150,18 +172,14 @@ impl Coordinator {
                             continue;
                         }
                         Resolution::Superseded => {
-                            return self
-                                .read_settled(key, projection, settling, (options, requirement))
-                                .await;
+                            return self.read_settled(key, plan, options, requirement).await;
                         }
                         Resolution::Reconfigured => read_timeout(answered, requirement),
                     }
                 }
                 QuorumResult::Reconfigured => no_quorum(0, requirement),
                 QuorumResult::Unsettled => {
-                    return self
-                        .read_settled(key, projection, settling, (options, requirement))
-                        .await;
+                    return self.read_settled(key, plan, options, requirement).await;
                 }
             };
             // Boxed because it is rare: it would enlarge the future of every read.
@@ -177,16 +195,16 @@ impl Coordinator {
     async fn read_settled(
         &self,
         key: &Key,
-        projection: Projection,
-        settling: SettlePolicy,
-        (options, requirement): (RequestOptions, QuorumRequirement),
+        plan: ReadPlan<'_>,
+        options: RequestOptions,
+        requirement: QuorumRequirement,
     ) -> Result<CommandResult, RequestError> {
-        if settling == SettlePolicy::Never {
+        if plan.settling == SettlePolicy::Never {
             return Err(no_quorum(0, requirement));
         }
         self.metrics.reads_settled.inc();
         let mut done = Box::pin(self.settle(key, options)).await?;
-        done.hit = done.hit.filter(|_| projection != Projection::Version);
+        done.hit = done.hit.filter(|_| plan.projection != Projection::Version);
         Ok(done)
     }
 
@@ -218,6 +236,22 @@ impl Coordinator {
             } => {
                 let hit = self.hit(record, self.clock.wall_millis());
                 (hit.is_some(), hit)
+            }
+            Newest::Value {
+                function_reply: Some(reply),
+                ..
+            } => {
+                let updated = UpdateReply {
+                    reply: Some(*reply),
+                    ..UpdateReply::default()
+                };
+                return Ok(CommandResult {
+                    found: true,
+                    version: Some(version),
+                    degraded,
+                    updated: Some(Box::new(updated)),
+                    ..CommandResult::default()
+                });
             }
             Newest::Value { record: None, .. } => return Err(replies),
             Newest::Nothing | Newest::Unsure | Newest::Gone(_) | Newest::Ghost(_) => (false, None),
@@ -313,7 +347,13 @@ impl Coordinator {
                 record: None,
                 holder,
                 is_large,
+                ..
             } => {
+                // The caller needs the record, not the reply of a function.
+                let attempt = Attempt {
+                    function: None,
+                    ..attempt
+                };
                 let wants: &[Projection] = if is_large {
                     &[Projection::Record]
                 } else {
@@ -594,10 +634,17 @@ impl Coordinator {
         let Some(owner) = placement.configuration.owners().get(usize::from(position)) else {
             return;
         };
-        let projection = if owner.node_id == self.own {
-            projection.for_local_copy()
-        } else {
-            projection
+        let (projection, function) = match attempt.function {
+            _ if owner.node_id == self.own => (projection.for_local_copy(), None),
+            Some(function) if projection == PROMPT_RECORD && self.supports_functions() => {
+                let bytes_max = u32::try_from(self.updates.large_value_bytes).unwrap_or(u32::MAX);
+                let bytes_max = bytes_max.clamp(1, PROMPT_VALUE_BYTES_MAX);
+                (
+                    Projection::RecordUpTo(bytes_max),
+                    Some(Box::new(function.encode())),
+                )
+            }
+            Some(_) | None => (projection, None),
         };
         let operation = Operation {
             token: handle.token(position),
@@ -610,6 +657,7 @@ impl Coordinator {
                 projection,
                 is_explained: options.detail.is_explained(),
                 ballot: attempt.ballot.copied(),
+                function,
             },
         };
         let sent = self

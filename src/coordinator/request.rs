@@ -13,7 +13,7 @@ use crate::{
     operation::Projection,
     store::{Body, Value},
     telemetry::{Op, traces::SpanScope},
-    update::{Change, Condition, NotUpdated, UnchangedReason},
+    update::{Change, Condition, Function, NotUpdated, UnchangedReason},
     version::Version,
 };
 
@@ -109,6 +109,9 @@ pub struct Request {
 #[derive(Clone, Debug)]
 pub enum Command {
     Get,
+    /// A Get for a function that only reads the value. If the value is large and this node has no copy, an owner executes the
+    /// function. The result then has its reply in `updated`, and no `hit`.
+    Evaluate(Arc<dyn Function>),
     /// Returns whether the key has a value, without the value.
     Exists,
     Set {
@@ -126,8 +129,9 @@ pub enum Command {
 
 /// What a command requires from the owners.
 pub(super) enum Execution {
-    /// A read. The first owner returns this part of the record, the others only their version.
-    Read(Projection),
+    /// A read. The first owner returns this part of the record, the others only their version. It may execute the
+    /// function instead, if there is one.
+    Read(Projection, Option<Arc<dyn Function>>),
     /// A write with its time to live.
     Write(Body, Ttl),
     /// An atomic update, which goes through the queue of the key's updates.
@@ -137,8 +141,9 @@ pub(super) enum Execution {
 impl Command {
     pub(super) fn into_work(self) -> Execution {
         match self {
-            Self::Get => Execution::Read(PROMPT_RECORD),
-            Self::Exists => Execution::Read(Projection::Version),
+            Self::Get => Execution::Read(PROMPT_RECORD, None),
+            Self::Evaluate(function) => Execution::Read(PROMPT_RECORD, Some(function)),
+            Self::Exists => Execution::Read(Projection::Version, None),
             Self::Set { value, ttl } => Execution::Write(Body::Value(value), ttl),
             Self::Delete => Execution::Write(Body::Tombstone, Ttl::Never),
             Self::Update { what, ttl } => Execution::Update(what, ttl),
@@ -149,7 +154,7 @@ impl Command {
     #[must_use]
     pub const fn op(&self) -> Op {
         match self {
-            Self::Get => Op::Get,
+            Self::Get | Self::Evaluate(_) => Op::Get,
             Self::Exists => Op::Exists,
             Self::Set { .. } => Op::Set,
             Self::Delete => Op::Delete,
@@ -180,7 +185,7 @@ pub struct CommandResult {
     pub stored: u8,
     /// Whether fewer owners took part than the consistency level requires.
     pub degraded: bool,
-    /// Set for atomic updates.
+    /// Set for atomic updates, and if an owner has executed the function of a [`Command::Evaluate`].
     pub updated: Option<Box<UpdateReply>>,
 }
 

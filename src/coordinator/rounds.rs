@@ -20,12 +20,13 @@ use crate::{
         quorum::{
             Newest, OnNewer, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome,
         },
-        read::SettlePolicy,
+        read::{ReadPlan, SettlePolicy},
         recorder::Recorder,
         request::{CommandResult, Consistency, RequestError, RequestOptions, Unavailable},
     },
     key::Key,
     operation::{Failure, Projection, QueuedUpdate},
+    patch::Patch,
     store::{Body, Lookup, Record},
     update::{self, NotUpdated, State, Update, UpdateError, UpdateOutcome},
     version::Version,
@@ -152,12 +153,11 @@ impl Coordinator {
         };
         unchanged(local.as_ref(), known)?;
         let recorder = Recorder::off(self);
-        let read = self.read(
-            key,
-            (PROMPT_RECORD, SettlePolicy::Never),
-            options,
-            &recorder,
-        );
+        let plan = ReadPlan {
+            settling: SettlePolicy::Never,
+            ..ReadPlan::of(PROMPT_RECORD)
+        };
+        let read = self.read(key, plan, options, &recorder);
         let done = Box::pin(read).await.ok()?;
         let newest = done.version;
         let current = self.record_read(done, newest.unwrap_or_default());
@@ -196,11 +196,8 @@ impl Coordinator {
         };
         let recorder = Recorder::off(self);
         let attempt = Attempt {
-            placement: &placement,
-            key,
-            options,
-            recorder: &recorder,
             ballot: Some(ballot),
+            ..Attempt::new(&placement, key, options, &recorder)
         };
         let newest = match self.prepare_round(attempt, requirement).await? {
             PrepareResult::Promised(newest) => newest,
@@ -234,13 +231,27 @@ impl Coordinator {
         let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
         let newest = fetched.record.as_ref().map(|record| record.version);
         let current = fetched.record.filter(|record| record.is_live(now_millis));
+        let is_large = |record: &&Record| record.payload_bytes() > self.updates.large_value_bytes;
+        let base = current.as_ref().filter(is_large).cloned();
         let found = (current, newest);
         let applied = update::apply_all(updates, found, &versions, self.updates.value_bytes_max);
+        let patch = base.and_then(|base| self.patch(&placement, &base, &applied.0));
+        let attempt = Attempt {
+            patch: patch.as_ref(),
+            ..attempt
+        };
         // The accept round runs even if no condition is met and the value stays as it is. The newest record may be on
         // one owner only, and later reads must return what this client is told.
         let outcomes = self.accept_round(attempt, applied).await;
         drop(fetched.permit);
         outcomes
+    }
+
+    /// The patch from which other owners can compute a new record, if they all support patches and it is small.
+    fn patch(&self, placement: &Placement, base: &Record, new: &Record) -> Option<Arc<Patch>> {
+        let has_peers = placement.configuration.sole_owner() != Some(self.own);
+        let patch = (has_peers && self.supports_functions()).then(|| Patch::between(base, new));
+        patch.flatten().map(Arc::new)
     }
 
     /// The prepare round needs a cover: enough owners to intersect every write quorum and every other prepare round.
@@ -346,6 +357,10 @@ impl Coordinator {
     /// owner does not confirm if it has promised a higher ballot to another update, and that update may have been
     /// computed without this one.
     async fn precedes_newer(&self, attempt: Attempt<'_>, record: &Record) -> bool {
+        let attempt = Attempt {
+            patch: None,
+            ..attempt
+        };
         let confirmed = Box::pin(self.write_back(attempt, record)).await;
         confirmed == Some(WriteOutcome::Acknowledged)
     }

@@ -4,8 +4,6 @@
 
 use std::{sync::RwLockReadGuard, time::Duration};
 
-use bytes::Bytes;
-
 use crate::{
     clock::Now,
     coordinator::{
@@ -24,7 +22,7 @@ use crate::{
     ring::slot::{SlotConfiguration, Vote},
     store::{Body, Record},
     telemetry::{Op, OperationOutcome},
-    update::Function,
+    update::Compute,
     version::Version,
 };
 
@@ -73,27 +71,27 @@ impl SingleOwner<'_> {
                 let record = coordinator.new_record(body, ttl, now.wall_millis);
                 coordinator.set_at(local, key, record, *options)?
             }
-            Command::Delete | Command::Update { .. } => return None,
+            Command::Evaluate(_) | Command::Delete | Command::Update { .. } => return None,
         };
         self.note_key(key);
         Some(done)
     }
 
-    /// Executes a function of the key's value, and returns its reply. Returns `None` if the key has other owners, or if the
+    /// Executes a function of the key's value. Returns `None` if the key has other owners, or if the
     /// update needs the full path.
-    pub fn update(&self, key: &Key, function: &dyn Function) -> Option<Bytes> {
+    pub fn update(&self, key: &Key, compute: Compute<'_>) -> Option<()> {
         let coordinator = self.coordinator;
         let local = coordinator.local_slot_at(key, || self.now)?;
-        let reply = (0..ATTEMPTS_MAX).find_map(|_| {
-            coordinator.transport.update_own(&OwnUpdate {
+        (0..ATTEMPTS_MAX).find(|_| {
+            coordinator.transport.update_own(OwnUpdate {
                 key,
-                function,
+                compute: &mut *compute,
                 version: coordinator.version_at(local.now.wall_millis),
                 value_bytes_max: coordinator.updates.value_bytes_max,
             })
         })?;
         self.note_key(key);
-        Some(reply)
+        Some(())
     }
 
     /// The time since the first request.
@@ -243,7 +241,7 @@ impl Coordinator {
             recorder,
             ..
         } = attempt;
-        let is_sole_owner = placement.configuration.has_sole_owner(self.own);
+        let is_sole_owner = placement.configuration.sole_owner() == Some(self.own);
         (is_sole_owner && !recorder.is_on()).then(|| LocalSlot {
             slot: placement.slot,
             configuration: placement.configuration.id(),
@@ -263,6 +261,7 @@ impl Coordinator {
             projection: projection.for_local_copy(),
             is_explained: false,
             ballot,
+            function: None,
         };
         self.execute_locally(local, options, kind).map(to_read)
     }
@@ -278,6 +277,7 @@ impl Coordinator {
             key: key.clone(),
             record,
             origin,
+            patch: None,
         };
         self.execute_locally(local, options, kind).map(to_write)
     }

@@ -608,6 +608,7 @@ async fn an_operation_whose_deadline_has_passed_is_not_applied() {
             key: key(),
             record: record(&world.clock, 0, "late"),
             origin: crate::operation::Origin::Client,
+            patch: None,
         },
     };
     let replica = &world.nodes[1].replica;

@@ -76,6 +76,8 @@ pub struct UpdateLimits {
     pub tries_max: u32,
     /// Maximum size of the value that results from an update, in bytes.
     pub value_bytes_max: usize,
+    /// Values above this size in bytes stay on their owners. Updates send a patch, and an owner executes functions that read.
+    pub large_value_bytes: usize,
     /// Decodes functions that other nodes forward.
     pub decode_function: DecodeFunction,
 }

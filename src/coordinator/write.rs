@@ -120,13 +120,7 @@ impl Coordinator {
                 Ok(prepared) => prepared,
                 Err(unavailable) => return Err(not_attempted(unavailable, may_be_applied, 1)),
             };
-            let attempt = Attempt {
-                placement: &placement,
-                key,
-                options,
-                recorder,
-                ballot: None,
-            };
+            let attempt = Attempt::new(&placement, key, options, recorder);
             let written = self.attempt_write(attempt, requirement, OnNewer::Restamp, &record);
             let result = match written.await {
                 Ok(result) => result,
@@ -339,6 +333,7 @@ impl Coordinator {
                     key: key.clone(),
                     record: record.clone(),
                     origin: on_newer.origin(),
+                    patch: attempt.patch.filter(|_| node_id != self.own).cloned(),
                 },
             };
             let is_awaited = awaited.contains(position);

@@ -98,7 +98,11 @@ impl KeyParameters {
             )
             .into()),
             Command::Update { .. } => Ok(convert::update_options(options)?),
-            Command::Get | Command::Exists | Command::Set { .. } | Command::Delete => Ok(options),
+            Command::Get
+            | Command::Evaluate(_)
+            | Command::Exists
+            | Command::Set { .. }
+            | Command::Delete => Ok(options),
         }
     }
 }

@@ -149,6 +149,8 @@ impl Node {
             Arc::clone(&metrics),
         ));
         let replica = Replica::new(Arc::clone(&store), Arc::clone(&hybrid), snapshot());
+        let replica =
+            replica.with_functions(resp::decode_function, config.server.cache.max_value_size);
         let replica = Arc::new(replica.traced(traces.tracer.clone()));
         let (restarted_tx, restarted_peers) = mpsc::channel(RESTARTED_QUEUE_MAX);
         let transport_parts = transport::TransportParts {
@@ -362,6 +364,7 @@ fn coordinator(
         queue_max: config.updates.queue_max,
         tries_max: config.updates.tries_max,
         value_bytes_max: config.server.cache.max_value_size,
+        large_value_bytes: config.updates.large_value_size,
         decode_function: resp::decode_function,
     };
     let (context, in_flight) = (context.clone(), Arc::clone(in_flight));

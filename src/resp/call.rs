@@ -9,13 +9,13 @@ use shard_cache_proto::peer::{self, function::Replies as WireReplies};
 use smallvec::SmallVec;
 
 use super::{
-    entry::{Context, Entries, Entry},
+    entry::{Caller, Entries, Entry},
     fault::Fault,
     parser::Arguments,
     reply::{Protocol, Reply},
 };
 use crate::{
-    update::{Effect, Function, Input, NewValue},
+    update::{Effect, Function, Input},
     version::Version,
 };
 
@@ -27,27 +27,21 @@ type Apply = dyn Fn(&mut Entries<'_>) -> Result<Reply, Fault> + Send + Sync;
 /// A command on one or several keys.
 #[derive(Clone)]
 pub(super) struct Call {
-    /// The names of the keys, in the order of the entries that the function gets. The same name can appear twice.
-    pub(super) keys: CallKeys,
     pub(super) is_write: bool,
+    parsed: Arc<ParsedCall<Apply>>,
+}
+
+/// The parts of a [`Call`] that its clones share.
+struct ParsedCall<F: ?Sized> {
+    keys: CallKeys,
     /// The command as the client sent it.
     command: Arguments,
-    apply: Arc<Apply>,
+    apply: F,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum CallKeys {
+enum CallKeys {
     One(Bytes),
     Several(Vec<Bytes>),
-}
-
-impl CallKeys {
-    pub(super) fn as_slice(&self) -> &[Bytes] {
-        match self {
-            Self::One(key) => std::slice::from_ref(key),
-            Self::Several(keys) => keys,
-        }
-    }
 }
 
 impl Call {
@@ -65,12 +59,8 @@ impl Call {
         place: usize,
         apply: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
     ) -> Self {
-        Self {
-            keys: CallKeys::One(command.bytes(place)),
-            is_write: false,
-            command: command.clone(),
-            apply: Arc::new(move |entries| apply(&mut entries[0])),
-        }
+        let key = CallKeys::One(command.bytes(place));
+        Self::new(command, key, move |entries| apply(&mut entries[0]))
     }
 
     /// A command on several keys. The function gets their entries in the same order.
@@ -79,32 +69,63 @@ impl Call {
         keys: Vec<Bytes>,
         apply: impl Fn(&mut Entries<'_>) -> Result<Reply, Fault> + Send + Sync + 'static,
     ) -> Self {
+        Self::new(command, CallKeys::Several(keys), apply)
+    }
+
+    fn new(
+        command: &Arguments,
+        keys: CallKeys,
+        apply: impl Fn(&mut Entries<'_>) -> Result<Reply, Fault> + Send + Sync + 'static,
+    ) -> Self {
+        let command = command.clone();
         Self {
-            keys: CallKeys::Several(keys),
             is_write: false,
-            command: command.clone(),
-            apply: Arc::new(apply),
+            parsed: Arc::new(ParsedCall {
+                keys,
+                command,
+                apply,
+            }),
+        }
+    }
+
+    /// The names of the keys, in the order of the entries that the function gets. A name can appear twice.
+    pub(super) fn keys(&self) -> &[Bytes] {
+        match &self.parsed.keys {
+            CallKeys::One(key) => std::slice::from_ref(key),
+            CallKeys::Several(keys) => keys,
+        }
+    }
+
+    /// The name of the key, if the syntax of the command allows only one.
+    pub(super) fn single_key(&self) -> Option<&Bytes> {
+        match &self.parsed.keys {
+            CallKeys::One(key) => Some(key),
+            CallKeys::Several(_) => None,
         }
     }
 
     /// Executes the command. If it fails, nothing has changed.
     pub(super) fn apply(&self, entries: &mut Entries<'_>) -> Reply {
+        let apply = &self.parsed.apply;
         if self.is_write {
-            entries.attempt(|entries| (self.apply)(entries))
+            entries.attempt(apply)
         } else {
-            (self.apply)(entries).unwrap_or_else(Into::into)
+            apply(entries).unwrap_or_else(Into::into)
         }
     }
 
     /// Executes the command if all its keys are the same one.
     pub(super) fn apply_to_one(&self, entry: &mut Entry) -> Reply {
-        let places = vec![0; self.keys.as_slice().len()];
+        if self.single_key().is_some() {
+            return self.apply(&mut Entries::one(entry));
+        }
+        let places = vec![0; self.keys().len()];
         self.apply(&mut Entries::new(std::slice::from_mut(entry), &places))
     }
 
     /// Size of the command in bytes.
-    pub(super) const fn size(&self) -> usize {
-        self.command.size()
+    pub(super) fn size(&self) -> usize {
+        self.parsed.command.size()
     }
 }
 
@@ -186,15 +207,36 @@ pub(super) struct KeyFunction {
     pub(super) calls: SmallVec<[Call; 1]>,
     pub(super) replies: Replies,
     /// Set if nothing is executed unless the key is as it was.
-    pub(super) watched: Option<WatchedState>,
-    pub(super) protocol: Protocol,
-    /// See [`Context`], as for the following fields.
-    pub(super) system_offset: i64,
-    pub(super) has_collections: bool,
-    pub(super) seed: u64,
+    pub(super) watched: Option<Box<WatchedState>>,
+    pub(super) caller: Caller,
 }
 
 impl KeyFunction {
+    /// A function that consists of one command.
+    pub(super) fn single(call: Call, caller: Caller) -> Self {
+        Self {
+            calls: SmallVec::from_buf([call]),
+            replies: Replies::Single,
+            watched: None,
+            caller,
+        }
+    }
+
+    /// A function that consists of several commands.
+    pub(super) fn of(calls: impl Iterator<Item = Call>, replies: Replies, caller: Caller) -> Self {
+        Self {
+            calls: calls.collect(),
+            replies,
+            watched: None,
+            caller,
+        }
+    }
+
+    /// Whether it may change the key.
+    pub(super) fn is_write(&self) -> bool {
+        self.calls.iter().any(|call| call.is_write)
+    }
+
     /// Executes the commands on a value. Returns an array, except for [`Replies::Single`].
     pub(super) fn execute(&self, entry: &mut Entry) -> Reply {
         if let ([call], Replies::Single) = (&self.calls[..], self.replies) {
@@ -221,13 +263,13 @@ impl KeyFunction {
                 for reply in replies {
                     let place = encoded.len();
                     encoded.put_u32(0);
-                    reply.write(self.protocol, &mut encoded);
+                    reply.write(self.caller.protocol, &mut encoded);
                     let length = encoded.len() - place - LENGTH_BYTES;
                     let length = u32::try_from(length).unwrap_or(u32::MAX);
                     encoded[place..][..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
                 }
             }
-            _ => reply.write(self.protocol, &mut encoded),
+            _ => reply.write(self.caller.protocol, &mut encoded),
         }
         encoded.freeze()
     }
@@ -235,44 +277,36 @@ impl KeyFunction {
 
 impl Function for KeyFunction {
     fn apply(&self, input: &Input<'_>) -> Effect {
-        let is_unchanged = |watched: WatchedState| {
+        let is_unchanged = |watched: &WatchedState| {
             let has_value = input.value.is_some();
             watched.holds(input.newest, has_value)
         };
-        let context = Context {
-            now_millis: input.now_millis,
-            system_offset: self.system_offset,
-            value_bytes_max: input.value_bytes_max,
-            has_collections: self.has_collections,
-            seed: self.seed,
-        };
-        let mut entry = Entry::new(input.value.cloned(), input.expires_at, context);
-        let reply = if self.watched.is_none_or(is_unchanged) {
+        let mut entry = Entry::of_input(input, self.caller);
+        let reply = if self.watched.as_deref().is_none_or(is_unchanged) {
             self.execute(&mut entry)
         } else {
             Reply::NullArray
         };
         Effect {
-            new: entry
-                .into_change()
-                .map(|(value, expires_at)| NewValue { value, expires_at }),
+            new: entry.into_change(),
             reply: self.encode_reply(&reply),
         }
     }
 
     fn encode(&self) -> Bytes {
         let commands = self.calls.iter().map(|call| peer::function::Command {
-            arguments: (0..call.command.len())
-                .map(|place| call.command.bytes(place))
-                .collect(),
+            arguments: call.parsed.command.bytes_from(0),
         });
-        let watched = self.watched.map(|watched| peer::function::Watched {
-            newest: watched.newest.map(|newest| peer::Ballot {
-                stamp: newest.stamp.raw(),
-                writer: newest.writer,
-            }),
-            has_value: watched.has_value,
-        });
+        let watched = self
+            .watched
+            .as_ref()
+            .map(|watched| peer::function::Watched {
+                newest: watched.newest.map(|newest| peer::Ballot {
+                    stamp: newest.stamp.raw(),
+                    writer: newest.writer,
+                }),
+                has_value: watched.has_value,
+            });
         let function = peer::Function {
             commands: commands.collect(),
             replies: match self.replies {
@@ -281,10 +315,11 @@ impl Function for KeyFunction {
                 Replies::Pipeline => WireReplies::Pipeline,
             }
             .into(),
-            resp3: self.protocol == Protocol::Resp3,
-            system_offset: self.system_offset,
-            seed: self.seed,
+            resp3: self.caller.protocol == Protocol::Resp3,
+            system_offset: self.caller.system_offset,
+            seed: self.caller.seed,
             watched,
+            script_timeout_millis: self.caller.script_timeout_millis,
         };
         function.encode_to_vec().into()
     }
@@ -301,14 +336,6 @@ mod tests {
         *,
     };
 
-    const CONTEXT: Context = Context {
-        now_millis: 1000,
-        system_offset: 0,
-        value_bytes_max: 1 << 20,
-        has_collections: true,
-        seed: 1,
-    };
-
     /// Changes a value of 1 MiB, reads it nine times, and changes it again. Returns how many replies are not errors, and
     /// whether the value has changed.
     fn execute_large(replies: Replies) -> (usize, bool) {
@@ -318,16 +345,8 @@ mod tests {
             let parts: Vec<&str> = command.split(' ').collect();
             remote::call(&Arguments::of_parts(&parts)).expect("the command is valid")
         });
-        let function = KeyFunction {
-            calls: calls.collect(),
-            replies,
-            watched: None,
-            protocol: Protocol::Resp2,
-            system_offset: 0,
-            has_collections: true,
-            seed: 1,
-        };
-        let mut entry = Entry::new(Some(value_of(vec![0; 1 << 20].into())), None, CONTEXT);
+        let function = KeyFunction::of(calls, replies, Caller::FOR_TESTS);
+        let mut entry = Entry::for_tests(Some(value_of(vec![0; 1 << 20].into())), None);
         let Reply::Array(replies) = function.execute(&mut entry) else {
             panic!("there are several replies");
         };

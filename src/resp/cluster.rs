@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 
 use super::{
     command::Question,
+    entry::type_name,
     pattern::Pattern,
     reply::{OK, Reply},
     requests::{Requests, refused},
@@ -84,8 +85,8 @@ impl Requests {
             });
             let reads = join_all(reads).await;
             for (name, read) in some.into_iter().zip(reads) {
-                let entry = self.entry(read?.hit, 0);
-                if kind.eq_ignore_ascii_case(entry.type_name().as_bytes()) {
+                let value = read?.hit.map(|hit| hit.value.bytes);
+                if kind.eq_ignore_ascii_case(type_name(value.as_ref()).as_bytes()) {
                     found.push(name);
                 }
             }

@@ -29,7 +29,7 @@ pub(super) enum Asked {
     /// A command that concerns the connection.
     Session(SessionCommand),
     /// A script, with the text or the digest that identifies it.
-    Script(ScriptCall),
+    Script(Box<ScriptCall>),
     /// The command is invalid.
     Fault(Fault),
 }

@@ -22,7 +22,8 @@ use tokio_util::sync::CancellationToken;
 use self::transfer::Transfer;
 use super::{
     Port,
-    call::{KeyFunction, Replies},
+    call::{Call, KeyFunction, Replies},
+    entry::Caller,
     outbox::Outbox,
     parser::{Arguments, Bounds, Parsed, Parser, ProtocolError, Rejection},
     reply::{Protocol, Reply, RestOfValues},
@@ -38,7 +39,7 @@ use crate::{
     key::Key,
     security::Stream,
     telemetry::traces::Span,
-    workers::PollOnWake,
+    workers::{PollOnWake, yield_to_ready_tasks},
 };
 
 /// Maximum number of commands that are parsed before the first of them starts. Their keys are prefetched as one batch.
@@ -71,6 +72,8 @@ pub(super) struct Connection {
     arrived: Monotonic,
     /// Whether input has arrived since the last batch of commands started. `arrived` is then up to date.
     has_just_arrived: bool,
+    /// Whether the socket was read since the connection last tried to write. See [`Event::Answered`].
+    has_just_read: bool,
     /// Number of consecutive commands that failed because the cluster was unavailable or the node overloaded.
     failures: u32,
     session: Session,
@@ -93,6 +96,21 @@ struct PendingCommand {
     reservation: Reservation,
 }
 
+/// The first pending commands that may change the same key, with this key and their caller. `None` if the first command is
+/// of another kind, or is sampled.
+fn changes_of_one_key(
+    pending: &VecDeque<PendingCommand>,
+) -> Option<(&Key, Caller, impl Iterator<Item = &Call> + Clone)> {
+    let first = pending.front().filter(|first| first.span.is_none())?;
+    let (key, _, caller) = first.step.change()?;
+    let calls = pending.iter().map_while(move |next| {
+        let (other, call, _) = next.step.change()?;
+        let is_same = next.span.is_none() && next.protocol == first.protocol && other == key;
+        is_same.then_some(call)
+    });
+    Some((key, caller, calls))
+}
+
 /// An event that the connection handles before it continues with other commands.
 enum Event {
     /// The next reply is a large value, for which there was no memory. It must be read again. Contains its last known
@@ -103,6 +121,10 @@ enum Event {
     /// The rest of a large argument, with this size in bytes, needs a reservation. There is no memory for it now, and
     /// no command of this connection is in flight that could release some.
     NoReservation(usize),
+    /// Commands that have just arrived are answered. The other connections of this thread get a turn before the replies are
+    /// written. The writes of all connections then follow each other closely, so that a client process with several
+    /// connections is woken once instead of once per write.
+    Answered,
     /// All commands are executed and all replies are written.
     Finished,
 }
@@ -134,6 +156,7 @@ impl Connection {
             usual_bytes_max,
             arrived: port.guard.clock.monotonic(),
             has_just_arrived: true,
+            has_just_read: false,
             failures: 0,
             session,
             pending: VecDeque::new(),
@@ -160,6 +183,10 @@ impl Connection {
                 }
                 Ok(Event::Rest(protocol, rest)) => self.send_rest(protocol, rest).await,
                 Ok(Event::NoReservation(bytes)) => self.await_reservation(bytes).await,
+                Ok(Event::Answered) => {
+                    yield_to_ready_tasks().await;
+                    Ok(())
+                }
                 Ok(Event::Finished) => {
                     // The client may have closed the connection first.
                     drop(self.stream.shutdown().await);
@@ -203,6 +230,9 @@ impl Connection {
             }
             if let Some(event) = self.start_commands(context) {
                 return Poll::Ready(Ok(event));
+            }
+            if std::mem::take(&mut self.has_just_read) && !self.out.is_empty() {
+                return Poll::Ready(Ok(Event::Answered));
             }
             if !self.out.is_empty() {
                 // A full reply buffer may have stopped commands that have already arrived. They must start before more
@@ -249,6 +279,7 @@ impl Connection {
                 }
             }
             ready!(self.poll_read(missing, context));
+            self.has_just_read = true;
         }
     }
 
@@ -328,9 +359,15 @@ impl Connection {
         if !self.window.admits(step.access_set()) {
             return false;
         }
-        let Some((key, function)) = self.joint_function(self.window.available()) else {
+        let Some((key, caller, calls)) = changes_of_one_key(&self.pending) else {
             return false;
         };
+        let calls = calls.take(self.window.available());
+        if calls.clone().nth(1).is_none() {
+            return false;
+        }
+        let key = key.clone();
+        let function = KeyFunction::of(calls.cloned(), Replies::Pipeline, caller);
         let commands = self.pending.drain(..function.calls.len());
         let commands =
             commands.map(|next| (next.step.access_set(), next.protocol, next.reservation));
@@ -338,25 +375,6 @@ impl Connection {
         let work = self.requests().change_pipeline(key, function);
         self.window.start_batch(commands, work);
         true
-    }
-
-    /// The next commands as one function, if they may change the same key. `None` if there are fewer than two.
-    fn joint_function(&self, count_max: usize) -> Option<(Key, KeyFunction)> {
-        let first = self.pending.front()?;
-        let (key, function) = first.step.change()?;
-        let same = self.pending.iter().take(count_max).map_while(|next| {
-            let (other, function) = next.step.change()?;
-            let is_same = next.span.is_none() && next.protocol == first.protocol && other == key;
-            is_same.then_some(function)
-        });
-        let _second = same.clone().nth(1)?;
-        let calls = same.flat_map(|function| function.calls.iter().cloned());
-        let function = KeyFunction {
-            calls: calls.collect(),
-            replies: Replies::Pipeline,
-            ..KeyFunction::clone(function)
-        };
-        Some((key.clone(), function))
     }
 
     /// Starts consecutive Sets of different keys as a batch. Returns `false` if they must start one by one.
@@ -371,7 +389,9 @@ impl Connection {
         for next in self.pending.iter_mut().take(most) {
             if next.span.is_some()
                 || !self.window.admits(next.step.access_set())
-                || sets.iter().any(|set| next.step.key() == Some(&set.key))
+                || sets
+                    .iter()
+                    .any(|set| next.step.first_key() == Some(&set.key))
             {
                 break;
             }
@@ -410,7 +430,7 @@ impl Connection {
             });
         }
         if self.pending.len() > 1 {
-            let keys = self.pending.iter().filter_map(|next| next.step.key());
+            let keys = self.pending.iter().filter_map(|next| next.step.first_key());
             self.port.guard.coordinator.prefetch(keys);
         }
     }

@@ -4,25 +4,49 @@ use std::ops::{Index, IndexMut};
 
 use bytes::Bytes;
 
-use super::{fault::Fault, reply::Reply};
+use super::{
+    fault::Fault,
+    reply::{Protocol, Reply},
+};
 use crate::{
     collections::{Hash, Kind, List, Malformed, Set, SortedSet, kind_of},
     store::{Form, Value},
+    update::{Input, NewValue},
 };
 
-/// What commands know besides the values of their keys. It is the same wherever they are executed.
+/// What commands know of their client and its node. It is the same on whichever node they are executed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Context {
-    /// The present hybrid time in milliseconds.
-    pub(super) now_millis: u64,
+pub(super) struct Caller {
+    pub(super) protocol: Protocol,
     /// System time minus hybrid time at the node of the client, in milliseconds.
     pub(super) system_offset: i64,
-    /// Maximum size of a value in bytes (`server.cache.max_value_size`).
-    pub(super) value_bytes_max: usize,
     /// Whether all members of the cluster know lists, sets and sorted sets.
     pub(super) has_collections: bool,
     /// For commands that choose random members.
     pub(super) seed: u64,
+    /// `server.resp.script_timeout` at the node of the client, in milliseconds.
+    pub(super) script_timeout_millis: u32,
+}
+
+#[cfg(test)]
+impl Caller {
+    pub(super) const FOR_TESTS: Self = Self {
+        protocol: Protocol::Resp2,
+        system_offset: 0,
+        has_collections: true,
+        seed: 1,
+        script_timeout_millis: 100,
+    };
+}
+
+/// What commands know besides the values of their keys.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Context {
+    /// The present hybrid time in milliseconds.
+    pub(super) now_millis: u64,
+    /// Maximum size of a value in bytes (`server.cache.max_value_size`).
+    pub(super) value_bytes_max: usize,
+    pub(super) caller: Caller,
 }
 
 /// How long a value lives.
@@ -55,6 +79,18 @@ pub(super) fn value_of(bytes: Bytes) -> Value {
     Value { bytes, form }
 }
 
+/// The type of a value in the words of the command TYPE.
+pub(super) fn type_name(value: Option<&Bytes>) -> &'static str {
+    match value.map(|value| kind_of(value)) {
+        None => "none",
+        Some(None) => "string",
+        Some(Some(Kind::Hash)) => "hash",
+        Some(Some(Kind::List)) => "list",
+        Some(Some(Kind::Set)) => "set",
+        Some(Some(Kind::SortedSet)) => "zset",
+    }
+}
+
 /// The value of one key. If a command fails, none of its changes is stored.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
@@ -71,6 +107,27 @@ impl Entry {
             context,
             is_changed: false,
         }
+    }
+
+    /// The entry on which a function works.
+    pub(super) fn of_input(input: &Input<'_>, caller: Caller) -> Self {
+        let context = Context {
+            now_millis: input.now_millis,
+            value_bytes_max: input.value_bytes_max,
+            caller,
+        };
+        Self::new(input.value.cloned(), input.expires_at, context)
+    }
+
+    /// An entry at the time 1000, with a limit of 1 MiB for its value.
+    #[cfg(test)]
+    pub(super) fn for_tests(value: Option<Value>, expires_at: Option<u64>) -> Self {
+        let context = Context {
+            now_millis: 1000,
+            value_bytes_max: 1 << 20,
+            caller: Caller::FOR_TESTS,
+        };
+        Self::new(value, expires_at, context)
     }
 
     pub(super) const fn context(&self) -> &Context {
@@ -92,14 +149,7 @@ impl Entry {
 
     /// The type in the words of the command TYPE.
     pub(super) fn type_name(&self) -> &'static str {
-        match self.raw().map(|value| kind_of(value)) {
-            None => "none",
-            Some(None) => "string",
-            Some(Some(Kind::Hash)) => "hash",
-            Some(Some(Kind::List)) => "list",
-            Some(Some(Kind::Set)) => "set",
-            Some(Some(Kind::SortedSet)) => "zset",
-        }
+        type_name(self.raw())
     }
 
     /// The string, or `None` if the key has no value.
@@ -168,7 +218,7 @@ impl Entry {
     }
 
     const fn check_collections(&self) -> Result<(), Fault> {
-        if self.context.has_collections {
+        if self.context.caller.has_collections {
             Ok(())
         } else {
             Err(Fault::OldMember)
@@ -225,13 +275,16 @@ impl Entry {
         self.context
             .now_millis
             .cast_signed()
-            .saturating_add(self.context.system_offset)
+            .saturating_add(self.context.caller.system_offset)
     }
 
     /// When the value expires, in system time of the client's node in milliseconds since the Unix epoch.
     pub(super) fn expires_at(&self) -> Option<i64> {
         let at = self.content.as_ref()?.expires_at?;
-        Some(at.cast_signed().saturating_add(self.context.system_offset))
+        Some(
+            at.cast_signed()
+                .saturating_add(self.context.caller.system_offset),
+        )
     }
 
     /// Gives the value another time to live. Deletes the key if that time is over.
@@ -241,7 +294,7 @@ impl Entry {
             Life::Kept => return,
             Life::Forever => None,
             Life::For(millis) => Some(now.saturating_add(millis)),
-            Life::Until(at) => Some(at.saturating_sub(self.context.system_offset)),
+            Life::Until(at) => Some(at.saturating_sub(self.context.caller.system_offset)),
         };
         let Some(content) = &mut self.content else {
             return;
@@ -257,8 +310,8 @@ impl Entry {
     /// A random number below `bound`, which must not be 0. Numbers of one command differ.
     pub(super) fn random(&mut self, bound: usize) -> usize {
         // SplitMix64.
-        self.context.seed = self.context.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.context.seed;
+        self.context.caller.seed = self.context.caller.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.context.caller.seed;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^= mixed >> 31;
@@ -267,10 +320,10 @@ impl Entry {
     }
 
     /// The new value and its expiry in hybrid time, or `None` if nothing has changed.
-    pub(super) fn into_change(self) -> Option<(Option<Value>, Option<u64>)> {
-        self.is_changed.then_some(match self.content {
-            Some(Content { value, expires_at }) => (Some(value), expires_at),
-            None => (None, None),
+    pub(super) fn into_change(self) -> Option<NewValue> {
+        self.is_changed.then(|| NewValue {
+            expires_at: self.content.as_ref().and_then(|it| it.expires_at),
+            value: self.content.map(|it| it.value),
         })
     }
 }

@@ -142,7 +142,7 @@ impl Identity {
             }
             Asked::Cluster(question) => authorize_question(&self.access, question),
             Asked::Call(call) => {
-                let mut names = call.keys.as_slice().iter();
+                let mut names = call.keys().iter();
                 names.try_for_each(|name| of_key(call.is_write, name))
             }
             Asked::Plain(..)

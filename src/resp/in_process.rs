@@ -8,10 +8,11 @@ use bytes::{Bytes, BytesMut};
 
 use super::{
     Port,
-    call::KeyFunction,
+    call::Call,
+    entry::{Caller, Entry},
     parser::Arguments,
     reply::Reply,
-    requests::{Requests, Route, encoded_reply, update_of},
+    requests::{Requests, Route},
     session::Session,
     step::Step,
 };
@@ -58,9 +59,8 @@ impl InProcessClient {
     }
 
     async fn run(&mut self, step: Step) -> Reply {
-        if let Step::Call(key, function) = &step
-            && function.is_write()
-            && let Some(reply) = self.change_inline(key, function)
+        if let Some((key, call, caller)) = step.change()
+            && let Some(reply) = self.change_inline(key, call, caller)
         {
             return reply;
         }
@@ -78,13 +78,18 @@ impl InProcessClient {
     }
 
     /// Executes a function at once if this node is the only owner of the key, as a connection does.
-    fn change_inline(&self, key: &Key, function: &Arc<KeyFunction>) -> Option<Reply> {
+    fn change_inline(&self, key: &Key, call: &Call, caller: Caller) -> Option<Reply> {
         let guard = &self.route.guard;
         guard.coordinator.check_admitting().ok()?;
         let now = guard.clock.monotonic();
         let options = RequestOptions::quorum(now, guard.deadline(now, None).ok()?);
         let owner = guard.coordinator.single_owner(key, options)?;
-        let done = owner.execute(key, &update_of(Arc::clone(function)))?;
-        Some(encoded_reply(done))
+        let mut reply = None;
+        owner.update(key, &mut |input| {
+            let mut entry = Entry::of_input(input, caller);
+            reply = Some(call.apply_to_one(&mut entry));
+            entry.into_change()
+        })?;
+        reply
     }
 }

@@ -6,6 +6,7 @@
 
 use std::{collections::HashSet, time::Duration};
 
+use foldhash::fast::FixedState;
 use futures_util::future::join_all;
 
 use super::{entry::value_of, requests::Requests};
@@ -21,6 +22,9 @@ const LOCK_TIME: Duration = Duration::from_secs(2);
 /// Requests in progress at a time.
 const TOGETHER: usize = 64;
 
+/// The keys that a transaction has locked. The hasher has a fixed seed, so that simulations unlock them in a repeatable order.
+pub(super) type LockedKeys = HashSet<Key, FixedState>;
+
 /// The entry that exists while a key is locked.
 fn lock_of(key: &Key) -> Key {
     Key::new(Database::internal(
@@ -34,7 +38,7 @@ impl Requests {
     pub(super) async fn lock_keys(
         &self,
         keys: Vec<Key>,
-        locked: &mut HashSet<Key>,
+        locked: &mut LockedKeys,
     ) -> Result<bool, ApiError> {
         let keys = keys.into_iter();
         let keys: Vec<Key> = keys.filter(|key| !locked.contains(key)).collect();
@@ -68,7 +72,7 @@ impl Requests {
         Ok(done.updated.is_some_and(|updated| updated.unmet.is_none()))
     }
 
-    pub(super) async fn unlock_keys(&self, locked: &mut HashSet<Key>) {
+    pub(super) async fn unlock_keys(&self, locked: &mut LockedKeys) {
         let locked: Vec<Key> = locked.drain().collect();
         for some in locked.chunks(TOGETHER) {
             let turn = self.next_turn();

@@ -33,24 +33,12 @@ pub(super) fn key_count(given: &[u8]) -> Result<usize, Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resp::{
-        entry::{Context, Entries},
-        remote,
-    };
-
-    const CONTEXT: Context = Context {
-        now_millis: 1000,
-        system_offset: 0,
-        value_bytes_max: 1 << 20,
-        has_collections: true,
-        seed: 1,
-    };
+    use crate::resp::remote;
 
     fn apply(entry: &mut Entry, command: &str) -> Reply {
         let words: Vec<&str> = command.split(' ').collect();
         let call = remote::call(&Arguments::of_parts(&words)).expect("the command is valid");
-        let places = vec![0; call.keys.as_slice().len()];
-        call.apply(&mut Entries::new(std::slice::from_mut(entry), &places))
+        call.apply_to_one(entry)
     }
 
     #[test]
@@ -86,14 +74,14 @@ mod tests {
                 ],
             ),
         ] {
-            let mut entry = Entry::new(None, None, CONTEXT);
+            let mut entry = Entry::for_tests(None, None);
             apply(&mut entry, first);
-            let (value, expires_at) = entry.into_change().expect("the key is new");
+            let new = entry.into_change().expect("the key is new");
             for command in others {
-                let mut entry = Entry::new(value.clone(), expires_at, CONTEXT);
+                let mut entry = Entry::for_tests(new.value.clone(), new.expires_at);
                 let reply = apply(&mut entry, command);
                 assert!(!matches!(reply, Reply::Error(_)), "{command}: {reply:?}");
-                assert_eq!(entry.into_change(), None, "{command}");
+                assert!(!entry.is_changed(), "{command}");
             }
         }
     }

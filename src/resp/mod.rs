@@ -1,6 +1,6 @@
 //! The Redis protocol, RESP2 and RESP3. Any Redis client can use any node for any key.
 //!
-//! - `parser`, `words`: reads commands. `reply`: writes replies.
+//! - `parser`, `words`: reads commands. `reply`: writes replies. `short_bytes`: copies short commands and values.
 //! - `table`, `row`: the commands. Each family has a file with their parsers, functions and replies: `strings`, `bits`,
 //!   `keys`, `expiry_commands`, `objects`, `hashes`, `lists`, `sets`, `sorted_sets`, `sort`, `server`, and `commands` in
 //!   `transactions` and `scripts`.
@@ -56,6 +56,7 @@ mod scripts;
 mod server;
 mod session;
 mod sets;
+mod short_bytes;
 mod sort;
 mod sorted_sets;
 mod step;
@@ -98,6 +99,8 @@ pub struct Port {
     /// Number of connections accepted so far. The last one has this id.
     connections: AtomicI64,
     scripts: Arc<Scripts>,
+    /// `server.resp.script_timeout`, in milliseconds.
+    script_timeout_millis: u32,
     /// The first seed for the next batch of commands. Commands that choose random members need one.
     seed: AtomicU64,
     /// Memory for clients that do not read their replies.
@@ -109,7 +112,9 @@ impl Port {
     pub fn new(guard: Arc<RequestGuard>, number: u16) -> Arc<Self> {
         let memory_bytes = guard.queries.snapshot().memory_limit_bytes;
         let seed = guard.clock.system_millis() << 20;
+        let script_timeout = guard.limits.script_timeout.as_millis();
         Arc::new(Self {
+            script_timeout_millis: u32::try_from(script_timeout).unwrap_or(u32::MAX),
             unread: UnreadBudget::new(memory_bytes, guard.metrics.unread_bytes.clone()),
             guard,
             number,

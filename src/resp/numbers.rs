@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::fault::Fault;
+use super::{fault::Fault, short_bytes};
 
 /// Digits of the longest 64-bit integer, with its sign.
 const INTEGER_BYTES_MAX: usize = 20;
@@ -18,6 +18,11 @@ pub(super) fn integer(given: &[u8]) -> Result<i64, Fault> {
     let text = std::str::from_utf8(given).ok().filter(|_| is_plain);
     text.and_then(|text| text.parse().ok())
         .ok_or(Fault::NoInteger)
+}
+
+/// A whole number as decimal text.
+pub(super) fn integer_text(number: i64) -> Bytes {
+    short_bytes::copy(itoa::Buffer::new().format(number).as_bytes())
 }
 
 /// A whole number with 32 bits.

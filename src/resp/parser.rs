@@ -7,7 +7,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use smallvec::SmallVec;
 use thiserror::Error;
 
-use super::words::split_words;
+use super::{short_bytes, words::split_words};
 
 /// Maximum number of arguments of a command.
 const ARGUMENTS_MAX: i64 = 1 << 20;
@@ -17,7 +17,7 @@ const LINE_BYTES_MAX: usize = 64 * 1024;
 const SKIPPED_BYTES_MAX: i64 = 64 << 20;
 /// Maximum number of digits of a length.
 const NUMBER_BYTES_MAX: usize = 32;
-/// Commands up to this size are copied out of the read buffer. Otherwise, a stored value would keep the whole buffer in
+/// Commands up to this size are copied out of the read buffer. Otherwise, a queued command would keep the whole buffer in
 /// memory.
 const COPIED_BYTES_MAX: usize = 4 * 1024;
 
@@ -34,7 +34,7 @@ pub(super) struct Bounds {
 pub(super) struct Arguments {
     bytes: Bytes,
     /// The start and end of each argument in `bytes`.
-    ranges: SmallVec<[(u32, u32); 4]>,
+    ranges: SmallVec<[(u32, u32); 6]>,
 }
 
 impl Arguments {
@@ -81,14 +81,16 @@ impl Arguments {
 
     /// Creates a command. The first part is its name.
     pub(super) fn of_parts(parts: &[impl AsRef<[u8]>]) -> Self {
-        let (mut bytes, mut ranges) = (BytesMut::new(), SmallVec::with_capacity(parts.len()));
+        let size = parts.iter().map(|part| part.as_ref().len()).sum();
+        let mut bytes = Vec::with_capacity(size);
+        let mut ranges = SmallVec::with_capacity(parts.len());
         for part in parts {
             let begin = offset(bytes.len());
             bytes.extend_from_slice(part.as_ref());
             ranges.push((begin, offset(bytes.len())));
         }
         Self {
-            bytes: bytes.freeze(),
+            bytes: bytes.into(),
             ranges,
         }
     }
@@ -319,7 +321,7 @@ impl Parser {
             return Parsed::Rejected(rejection);
         }
         if scanned <= COPIED_BYTES_MAX {
-            command.bytes = Bytes::copy_from_slice(&input[..scanned]);
+            command.bytes = short_bytes::copy(&input[..scanned]);
             input.advance(scanned);
         } else {
             command.bytes = input.split_to(scanned).freeze();

@@ -9,6 +9,7 @@ use shard_cache_proto::peer::{self, function::Replies as WireReplies};
 use super::{
     call::{Call, KeyFunction, Replies, WatchedState},
     command::Asked,
+    entry::Caller,
     fault::Fault,
     parser::Arguments,
     reply::Protocol,
@@ -35,10 +36,10 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
     let watched = function.watched.map(|watched| {
         let version =
             |ballot: peer::Ballot| Version::new(Stamp::from_raw(ballot.stamp), ballot.writer);
-        WatchedState {
+        Box::new(WatchedState {
             newest: watched.newest.map(version),
             has_value: watched.has_value,
-        }
+        })
     });
     Some(KeyFunction {
         calls: calls.collect::<Option<_>>()?,
@@ -48,15 +49,18 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
             WireReplies::Pipeline => Replies::Pipeline,
         },
         watched,
-        protocol: if function.resp3 {
-            Protocol::Resp3
-        } else {
-            Protocol::Resp2
+        caller: Caller {
+            protocol: if function.resp3 {
+                Protocol::Resp3
+            } else {
+                Protocol::Resp2
+            },
+            system_offset: function.system_offset,
+            // Functions are only forwarded if all members know them.
+            has_collections: true,
+            seed: function.seed,
+            script_timeout_millis: function.script_timeout_millis,
         },
-        system_offset: function.system_offset,
-        // Functions are only forwarded if all members know them.
-        has_collections: true,
-        seed: function.seed,
     })
 }
 
@@ -64,7 +68,7 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
 pub(super) fn call(command: &Arguments) -> Result<Call, Fault> {
     match table::parse(command)? {
         Asked::Call(call) => Ok(call),
-        Asked::Script(call) => scripts::decode(call, command),
+        Asked::Script(call) => scripts::decode(*call, command),
         _ => Err(Fault::Syntax),
     }
 }

@@ -247,25 +247,8 @@ pub(super) fn write_length(kind: u8, length: usize, out: &mut BytesMut) {
     write_number(kind, i64::try_from(length).unwrap_or(i64::MAX), out);
 }
 
-/// Formats a number without `std::fmt`, which would dominate the time to encode a small reply.
 fn write_number(kind: u8, number: i64, out: &mut BytesMut) {
-    const DIGITS_MAX: usize = 20;
-    let mut digits = [0; DIGITS_MAX];
-    let (mut at, mut rest) = (DIGITS_MAX, number.unsigned_abs());
-    loop {
-        at -= 1;
-        digits[at] = b'0' + u8::try_from(rest % 10).unwrap_or_default();
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    out.put_u8(kind);
-    if number < 0 {
-        out.put_u8(b'-');
-    }
-    out.put_slice(&digits[at..]);
-    out.put_slice(b"\r\n");
+    write_line(kind, itoa::Buffer::new().format(number).as_bytes(), out);
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use super::{
     call::KeyFunction,
     command::Plain,
-    entry::{Context, Entry, Life},
+    entry::{Caller, Context, Entry, Life},
     fault::Fault,
     reply::{OK, Reply},
     scripts::cache::Scripts,
@@ -22,7 +22,7 @@ use crate::{
         RequestOptions, Set, Ttl, Unavailable,
     },
     key::{Database, Key},
-    telemetry::{Api, traces::Span},
+    telemetry::{Api, Op, traces::Span},
     update::{Change, Condition, NotUpdated, UnchangedReason},
 };
 
@@ -102,19 +102,18 @@ impl Route {
             reply => reply,
         }
     }
-}
 
-impl Route {
-    /// The entry of a value that was read.
-    pub(super) fn entry(&self, hit: Option<Hit>, seed: u64) -> Entry {
+    /// The entry of a value that was read. Its times are system times, because a read returns the remaining time to live.
+    pub(super) fn entry(&self, hit: Option<Hit>, caller: Caller) -> Entry {
         let guard = &self.guard;
         let now_millis = guard.clock.system_millis();
         let context = Context {
             now_millis,
-            system_offset: 0,
             value_bytes_max: guard.limits.max_value_size,
-            has_collections: guard.coordinator.supports_functions(),
-            seed,
+            caller: Caller {
+                system_offset: 0,
+                ..caller
+            },
         };
         let (value, expires_in) = match hit {
             Some(hit) => (Some(hit.value), hit.expires_in),
@@ -164,7 +163,11 @@ impl Requests {
             Command::Update { .. } => {
                 Some(guard.limits.request_timeout.saturating_mul(UPDATE_PATIENCE))
             }
-            Command::Get | Command::Exists | Command::Set { .. } | Command::Delete => None,
+            Command::Get
+            | Command::Evaluate(_)
+            | Command::Exists
+            | Command::Set { .. }
+            | Command::Delete => None,
         };
         let deadline = guard.deadline(*arrived, budget)?;
         let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
@@ -172,9 +175,11 @@ impl Requests {
             let command = checked(command, guard)?;
             let degrade = match command {
                 Command::Update { .. } => Degrade::Refuse,
-                Command::Get | Command::Exists | Command::Set { .. } | Command::Delete => {
-                    guard.limits.degrade
-                }
+                Command::Get
+                | Command::Evaluate(_)
+                | Command::Exists
+                | Command::Set { .. }
+                | Command::Delete => guard.limits.degrade,
             };
             let options = RequestOptions {
                 consistency: Consistency::Quorum,
@@ -253,17 +258,28 @@ impl Requests {
         }
     }
 
-    /// Executes commands on one key that may change it.
-    pub(super) async fn change(&self, key: Key, function: Arc<KeyFunction>) -> Reply {
-        match self.ask(key, update_of(function)).await {
+    /// Executes commands on one key that may change it. `span` is their span if they are already known to be sampled.
+    pub(super) async fn change(
+        &self,
+        key: Key,
+        function: Arc<KeyFunction>,
+        span: Option<Box<Span>>,
+    ) -> Reply {
+        let span = span.or_else(|| self.route.guard.begin_command_span(Op::Update));
+        match self.ask_traced(key, update_of(function), span).await {
             Ok(done) => self.reserved(encoded_reply(done)).await,
             Err(refusal) => refused(&refusal),
         }
     }
 
-    /// Executes commands on one key that only read it.
-    pub(super) async fn read(&self, key: Key, function: &KeyFunction) -> Reply {
-        let hit = match self.ask(key, Command::Get).await {
+    /// Executes commands on one key that only read it. If the value is large and on other nodes, one of them does that.
+    pub(super) async fn read(&self, key: Key, function: KeyFunction) -> Reply {
+        let function = Arc::new(function);
+        let hit = match self
+            .ask(key, Command::Evaluate(Arc::clone(&function) as _))
+            .await
+        {
+            Ok(done) if done.updated.is_some() => return encoded_reply(done),
             Ok(done) => done.hit,
             Err(refusal) => return refused(&refusal),
         };
@@ -277,12 +293,7 @@ impl Requests {
             hit.value.bytes = room.attach_to(hit.value.bytes);
             hit
         });
-        function.execute(&mut self.entry(hit, function.seed))
-    }
-
-    /// The entry of a value that was read.
-    pub(super) fn entry(&self, hit: Option<Hit>, seed: u64) -> Entry {
-        self.route.entry(hit, seed)
+        function.execute(&mut self.route.entry(hit, function.caller))
     }
 
     /// Waits until there is memory for a large reply.
@@ -319,7 +330,11 @@ fn checked(command: Command, guard: &RequestGuard) -> Result<Command, Invalid> {
             value: convert::value(value.bytes, value.form, &guard.limits)?,
             ttl,
         }),
-        Command::Get | Command::Exists | Command::Delete | Command::Update { .. } => Ok(command),
+        Command::Get
+        | Command::Evaluate(_)
+        | Command::Exists
+        | Command::Delete
+        | Command::Update { .. } => Ok(command),
     }
 }
 

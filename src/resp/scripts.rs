@@ -13,16 +13,15 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use sha1::{Digest as _, Sha1};
-use smallvec::smallvec;
 
-pub(super) use self::host::{Missing, TransactionState};
+pub(super) use self::host::{Missing, ScriptWork, TransactionState};
 use self::{
     cache::Scripts,
-    host::{Keyspace, ScriptWork, SingleKey},
+    host::{Keyspace, SingleKey},
 };
 use super::{
     Port,
-    call::{Call, KeyFunction, Replies},
+    call::Call,
     command::{ScriptCall, ScriptName},
     entry::value_of,
     fault::Fault,
@@ -125,9 +124,9 @@ impl ScriptStep {
             database: self.database,
             access: self.access.clone(),
             is_read_only: self.is_read_only(script),
+            work: state.work.of_next_script(),
             state,
             missing: Missing::default(),
-            work: ScriptWork::default(),
         };
         let (result, host) = lua::run(script, &self.names, &self.arguments, host);
         host.state.work.add(&host.work);
@@ -138,24 +137,24 @@ impl ScriptStep {
         }
     }
 
-    /// As [`Self::function`], if this node knows the script.
-    pub(super) fn known_function(&self, template: &KeyFunction) -> Option<(Key, KeyFunction)> {
+    /// As [`Self::call`], if this node knows the script.
+    pub(super) fn known_call(&self) -> Option<(&Key, Call)> {
         if self.keys.len() != 1 {
             return None;
         }
         let known = self.find_known().ok()??;
         let _found_before = self.script.set(known);
-        self.function(template)
+        self.call()
     }
 
     /// The script, if this node knows its text.
     fn find_known(&self) -> Result<Option<Arc<Script>>, Fault> {
         let scripts = &self.port.scripts;
         match &self.name {
-            ScriptName::Text(text) => scripts.load(text.clone()).map(Some),
+            ScriptName::Text(text) => scripts.load(text).map(Some),
             ScriptName::Digest(digest) => match (scripts.find(digest), known::find(digest)) {
                 (None, Some(text)) if self.keys.len() == 1 => {
-                    scripts.load(Bytes::from_static(text.as_bytes())).map(Some)
+                    scripts.load(text.as_bytes()).map(Some)
                 }
                 (found, _) => Ok(found),
             },
@@ -163,7 +162,7 @@ impl ScriptStep {
     }
 
     /// The script as a function of the value of its only key. `None` if it declares no or several keys.
-    pub(super) fn function(&self, template: &KeyFunction) -> Option<(Key, KeyFunction)> {
+    pub(super) fn call(&self) -> Option<(&Key, Call)> {
         let ([key], [name]) = (&self.keys[..], &self.names[..]) else {
             return None;
         };
@@ -182,12 +181,7 @@ impl ScriptStep {
             (name.clone(), self.arguments.clone()),
             is_read_only,
         );
-        let function = KeyFunction {
-            calls: smallvec![call],
-            replies: Replies::Single,
-            ..template.clone()
-        };
-        Some((key.clone(), function))
+        Some((key, call))
     }
 }
 
@@ -206,7 +200,7 @@ fn call_on_one_key(
             entry: entry.clone(),
             is_read_only,
             needs_more: false,
-            work: ScriptWork::default(),
+            work: ScriptWork::new(&entry.context().caller),
         };
         let (result, host) = lua::run(&script, &names, &arguments, host);
         if host.needs_more {
@@ -246,7 +240,7 @@ impl Requests {
                 let read = self.ask(key_of_script(digest), Command::Get).await;
                 let hit = read.map_err(|refusal| refused(&refusal))?.hit;
                 let text = hit.ok_or(Fault::NoScript)?.value.bytes;
-                step.port.scripts.load(text)?
+                step.port.scripts.load(&text)?
             }
             (found, _) => found.ok_or(Fault::NoScript)?,
         };
@@ -257,7 +251,7 @@ impl Requests {
 
     /// Loads a script at all nodes, and returns its digest.
     pub(super) async fn load_script(&self, scripts: &Scripts, text: Bytes) -> Reply {
-        let script = match scripts.load(text) {
+        let script = match scripts.load(&text) {
             Ok(script) => script,
             Err(fault) => return fault.into(),
         };

@@ -6,12 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 use super::{
     Port, about,
-    call::{Call, CallKeys, KeyFunction, Replies, ReplyLimit},
+    call::{Call, ReplyLimit},
     command::{Asked, HelloOption, Plain, SessionCommand, plain},
+    entry::Caller,
     fault::Fault,
     identity::{Identity, is_allowed_unauthenticated},
     parser::Arguments,
@@ -59,8 +59,8 @@ pub(super) struct Session {
     watched: BTreeMap<Bytes, Watched>,
     /// Commands of a transaction that are executed like a pipeline. They come before all that arrives.
     pipeline: VecDeque<(Arguments, Asked)>,
-    /// What all functions of the present batch have in common. `None` until the first one.
-    template: Option<KeyFunction>,
+    /// What the functions of the present batch know of this client. `None` until the first one.
+    caller: Option<Caller>,
     /// The client has sent QUIT.
     pub(super) is_over: bool,
 }
@@ -78,14 +78,14 @@ impl Session {
             queue: None,
             watched: BTreeMap::new(),
             pipeline: VecDeque::new(),
-            template: None,
+            caller: None,
             is_over: false,
         }
     }
 
     /// Begins a batch of commands that are parsed together.
     pub(super) fn begin_batch(&mut self) {
-        self.template = None;
+        self.caller = None;
     }
 
     /// The next command that comes before those that arrive.
@@ -167,9 +167,9 @@ impl Session {
             Asked::Session(command) => self.agree(command),
             Asked::Script(call) => {
                 let access = self.identity.access().clone();
-                let template = self.function(None, Replies::Transaction);
-                ScriptStep::new(&self.port, call, self.database, access)
-                    .map_or_else(answer, |script| Step::Script(Box::new((script, template))))
+                let caller = self.next_caller();
+                ScriptStep::new(&self.port, *call, self.database, access)
+                    .map_or_else(answer, |script| Step::Script(Box::new(script), caller))
             }
             Asked::Fault(fault) => {
                 // It ends a transaction, and stops watching even without one.
@@ -203,49 +203,39 @@ impl Session {
     }
 
     fn call(&mut self, call: Call) -> Result<Step, ApiError> {
-        if let CallKeys::One(name) = &call.keys {
+        if let Some(name) = call.single_key() {
             let op = if call.is_write { Op::Update } else { Op::Get };
             let key = self.key(name.clone(), op)?;
-            return Ok(Step::Call(
-                key,
-                Arc::new(self.function(Some(call), Replies::Single)),
-            ));
+            return Ok(Step::Call(key, call, self.next_caller()));
         }
         let transaction = Transaction {
             items: vec![self.item(call)?],
             watched: Vec::new(),
             is_exec: false,
-            function: self.function(None, Replies::Transaction),
+            caller: self.next_caller(),
         };
         Ok(Step::Transaction(Box::new(transaction)))
     }
 
-    fn function(&mut self, call: Option<Call>, replies: Replies) -> KeyFunction {
-        let template = self.template.get_or_insert_with(|| {
-            let coordinator = &self.port.guard.coordinator;
-            KeyFunction {
-                calls: SmallVec::new(),
-                replies,
-                watched: None,
-                protocol: self.protocol,
-                system_offset: coordinator.system_offset(),
-                has_collections: coordinator.supports_functions(),
-                seed: self.port.next_seeds(),
-            }
-        });
-        template.seed += 1;
-        KeyFunction {
-            calls: call.into_iter().collect(),
-            replies,
+    /// What the next function knows of this client.
+    fn next_caller(&mut self) -> Caller {
+        let port = &self.port;
+        let caller = self.caller.get_or_insert_with(|| Caller {
             protocol: self.protocol,
-            ..template.clone()
-        }
+            system_offset: port.guard.coordinator.system_offset(),
+            has_collections: port.guard.coordinator.supports_functions(),
+            seed: port.next_seeds(),
+            script_timeout_millis: port.script_timeout_millis,
+        });
+        caller.seed += 1;
+        caller.protocol = self.protocol;
+        *caller
     }
 
     /// A command of a transaction on several keys.
     fn item(&self, call: Call) -> Result<Item, ApiError> {
         let op = if call.is_write { Op::Update } else { Op::Get };
-        let names = call.keys.as_slice().iter();
+        let names = call.keys().iter();
         let keys = names.map(|name| self.key(name.clone(), op));
         Ok(Item::Call(keys.collect::<Result<_, _>>()?, call))
     }
@@ -382,7 +372,7 @@ impl Session {
             items,
             watched,
             is_exec: true,
-            function: self.function(None, Replies::Transaction),
+            caller: self.next_caller(),
         }))
     }
 
@@ -400,7 +390,7 @@ impl Session {
             asked => match self.step(asked) {
                 Step::Answer(reply) => Item::Answer(reply),
                 Step::Ask(database, question) => Item::Ask(database, question),
-                Step::Script(script) => Item::Script(Box::new(script.0)),
+                Step::Script(script, _) => Item::Script(script),
                 _ => Item::Answer(Fault::Syntax.into()),
             },
         }
@@ -427,7 +417,7 @@ fn is_pipeline(commands: &VecDeque<(Arguments, Asked)>) -> bool {
     let has_question = |(_, asked): &(Arguments, Asked)| matches!(asked, Asked::Cluster(_));
     commands.iter().any(has_question)
         || commands.iter().all(|(_, asked)| match asked {
-            Asked::Call(call) => call.keys.as_slice().iter().all(|key| seen.insert(key)),
+            Asked::Call(call) => call.keys().iter().all(|key| seen.insert(key)),
             _ => true,
         })
 }

@@ -57,7 +57,7 @@ struct Options {
 fn sort(command: &Arguments, can_store: bool) -> Understood {
     let options = Options::parse(command, can_store)?;
     if options.names_other_keys() {
-        return Ok(Asked::Script(options.script(command.bytes(1))));
+        return Ok(Asked::Script(Box::new(options.script(command.bytes(1)))));
     }
     let Some(destination) = options.destination.clone() else {
         return Ok(Call::on_key(command, move |entry| {

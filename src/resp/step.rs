@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::{
-    call::{Call, KeyFunction, Replies, split_replies},
+    call::{Call, KeyFunction, split_replies},
     command::{Keys, Question},
+    entry::Caller,
     fault::Fault,
     reply::Reply,
     requests::{Form, Requests, encoded_reply, refused, update_of},
@@ -26,8 +27,8 @@ pub(super) enum Step {
     Plain(Key, Command, Form),
     /// Deletes a key, and returns whether it had a value.
     Delete(Key),
-    /// Commands on one key.
-    Call(Key, Arc<KeyFunction>),
+    /// A function of the value of one key.
+    Call(Key, Call, Caller),
     /// Requests on several keys.
     Each(Database, Keys),
     /// A question about all keys.
@@ -35,7 +36,7 @@ pub(super) enum Step {
     Watch(Vec<Watched>),
     /// Commands on several keys that are executed together.
     Transaction(Box<Transaction>),
-    Script(Box<(ScriptStep, KeyFunction)>),
+    Script(Box<ScriptStep>, Caller),
 }
 
 impl Step {
@@ -48,32 +49,27 @@ impl Step {
             Self::Answer(_) => AccessSet::Empty,
             Self::Plain(it, command, _) => key(it, command.op().is_write()),
             Self::Delete(it) => key(it, true),
-            Self::Call(it, function) => key(it, function.is_write()),
+            Self::Call(it, call, _) => key(it, call.is_write),
             Self::Transaction(transaction) => transaction
                 .single_key()
                 .map_or(AccessSet::Many, |it| key(it, true)),
-            Self::Watch(_) | Self::Each(..) | Self::Ask(..) | Self::Script(_) => AccessSet::Many,
+            Self::Watch(_) | Self::Each(..) | Self::Ask(..) | Self::Script(..) => AccessSet::Many,
         }
     }
 
-    /// The key, if there is only one.
-    pub(super) const fn key(&self) -> Option<&Key> {
+    /// The key, if there is only one, or the first key of a script.
+    pub(super) fn first_key(&self) -> Option<&Key> {
         match self {
-            Self::Plain(key, ..) | Self::Delete(key) | Self::Call(key, _) => Some(key),
-            Self::Answer(_)
-            | Self::Each(..)
-            | Self::Ask(..)
-            | Self::Watch(_)
-            | Self::Transaction(_)
-            | Self::Script(_) => None,
+            Self::Delete(key) => Some(key),
+            _ => self.inline_key(),
         }
     }
 
     /// The key, if the command may be executed at once by a node that is its only owner.
     pub(super) fn inline_key(&self) -> Option<&Key> {
         match self {
-            Self::Plain(key, ..) | Self::Call(key, _) => Some(key),
-            Self::Script(script) => script.0.keys.first(),
+            Self::Plain(key, ..) | Self::Call(key, ..) => Some(key),
+            Self::Script(script, _) => script.keys.first(),
             _ => None,
         }
     }
@@ -95,11 +91,9 @@ impl Step {
     }
 
     /// The single command that may change its key, if it is one. Consecutive ones on a key are executed together.
-    pub(super) fn change(&self) -> Option<(&Key, &Arc<KeyFunction>)> {
+    pub(super) const fn change(&self) -> Option<(&Key, &Call, Caller)> {
         match self {
-            Self::Call(key, function) if function.is_write() && function.is_single() => {
-                Some((key, function))
-            }
+            Self::Call(key, call, caller) if call.is_write => Some((key, call, *caller)),
             _ => None,
         }
     }
@@ -109,8 +103,9 @@ impl Step {
     pub(super) async fn run(self, requests: Requests, span: Option<Box<Span>>) -> Reply {
         match self {
             Self::Plain(key, command, form) => requests.plain((key, command), form, span).await,
-            Self::Call(key, function) if function.is_write() => {
-                requests.change(key, function).await
+            Self::Call(key, call, caller) if call.is_write => {
+                let function = Arc::new(KeyFunction::single(call, caller));
+                requests.change(key, function, span).await
             }
             other => Box::pin(other.run_rare(requests)).await,
         }
@@ -124,51 +119,40 @@ impl Step {
                 Ok(done) => Form::Found.reply(done),
                 Err(refusal) => refused(&refusal),
             },
-            Self::Call(key, function) => requests.read(key, &function).await,
+            Self::Call(key, call, caller) => {
+                requests.read(key, KeyFunction::single(call, caller)).await
+            }
             Self::Each(database, keys) => requests.ask_many(database, keys).await,
             Self::Ask(database, question) => requests.ask_cluster(database, question).await,
             Self::Watch(watched) => requests.watch(&watched).await,
             Self::Transaction(transaction) => requests.transact(*transaction).await,
-            Self::Script(script) => {
-                let (script, template) = *script;
-                requests.run_script(script, template).await
-            }
+            Self::Script(script, caller) => requests.run_script(script, caller).await,
         }
-    }
-}
-
-impl KeyFunction {
-    /// Whether it may change the key.
-    pub(super) fn is_write(&self) -> bool {
-        self.calls.iter().any(|call: &Call| call.is_write)
-    }
-
-    const fn is_single(&self) -> bool {
-        matches!(self.replies, Replies::Single)
     }
 }
 
 impl Requests {
     /// Executes a script.
-    async fn run_script(&self, script: ScriptStep, template: KeyFunction) -> Reply {
+    async fn run_script(&self, script: Box<ScriptStep>, caller: Caller) -> Reply {
         if let Err(reply) = self.find_script(&script).await {
             return reply;
         }
-        if let Some((key, function)) = script.function(&template) {
+        if let Some((key, call)) = script.call() {
+            let (key, function) = (key.clone(), KeyFunction::single(call, caller));
             let reply = if !function.is_write() {
-                self.read(key, &function).await
+                self.read(key, function).await
             } else {
-                self.change(key, Arc::new(function)).await
+                self.change(key, Arc::new(function), None).await
             };
             if !Fault::MoreKeys.is_in(&reply) {
                 return reply;
             }
         }
         let transaction = Transaction {
-            items: vec![Item::Script(Box::new(script))],
+            items: vec![Item::Script(script)],
             watched: Vec::new(),
             is_exec: false,
-            function: template,
+            caller,
         };
         self.next_turn().transact(transaction).await
     }

@@ -12,7 +12,7 @@ use super::{
     entry::{Entry, Life},
     expiry::Unit,
     fault::Fault,
-    numbers::{added_float, float, integer},
+    numbers::{added_float, float, integer, integer_text},
     parser::Arguments,
     reply::{OK, Reply},
     row::{Group, Understood, read, write},
@@ -217,7 +217,7 @@ fn increment(command: &Arguments, increment: i64) -> Understood {
     on_key(command, move |entry| {
         let present = entry.string()?.map_or(Ok(0), |value| integer(value))?;
         let sum = present.checked_add(increment).ok_or(Fault::Overflow)?;
-        store(entry, sum.to_string().into())?;
+        store(entry, integer_text(sum))?;
         Ok(Reply::Integer(sum))
     })
 }
@@ -279,7 +279,7 @@ fn set_many(command: &Arguments, name: &'static str, when: When) -> Understood {
 mod tests {
     use super::{
         super::{
-            entry::{Context, Entries, value_of},
+            entry::{Caller, Context, Entries, value_of},
             remote,
         },
         *,
@@ -289,10 +289,8 @@ mod tests {
     fn execute(words: &str) -> (Reply, bool) {
         let context = Context {
             now_millis: 1000,
-            system_offset: 0,
             value_bytes_max: 100,
-            has_collections: true,
-            seed: 1,
+            caller: Caller::FOR_TESTS,
         };
         let mut entry = Entry::new(Some(value_of("50".into())), None, context);
         let words: Vec<&str> = words.split(' ').collect();

@@ -16,12 +16,14 @@ use std::{
 use futures_util::future::join_all;
 
 use super::{
-    call::{Call, KeyFunction, ReplyLimit, WatchedState},
+    call::{Call, KeyFunction, Replies, ReplyLimit, WatchedState},
     command::Question,
+    entry::Caller,
     fault::Fault,
+    key_locks::LockedKeys,
     reply::{OK, Reply},
     requests::{Requests, refused},
-    scripts::{Missing, ScriptStep, TransactionState},
+    scripts::{Missing, ScriptStep, ScriptWork, TransactionState},
     workspace::{PendingChange, Workspace},
 };
 use crate::{
@@ -93,8 +95,7 @@ pub(super) struct Transaction {
     pub(super) watched: Vec<Watched>,
     /// The reply is an array with the replies of all commands. Otherwise there is one command.
     pub(super) is_exec: bool,
-    /// A template without commands. The commands on one key are copied into it, to execute them together.
-    pub(super) function: KeyFunction,
+    pub(super) caller: Caller,
 }
 
 impl Transaction {
@@ -145,14 +146,17 @@ enum Undone {
 }
 
 /// The commands at some places as a function.
-fn function_of(template: &KeyFunction, items: &[Item], places: &[usize]) -> KeyFunction {
-    let calls = places.iter().filter_map(|place| match &items[*place] {
-        Item::Call(_, call) => Some(call.clone()),
-        Item::Answer(_) | Item::Ask(..) | Item::Script(_) => None,
-    });
+fn function_of(transaction: &Transaction, places: &[usize]) -> KeyFunction {
+    let calls = places
+        .iter()
+        .filter_map(|place| match &transaction.items[*place] {
+            Item::Call(_, call) => Some(call.clone()),
+            Item::Answer(_) | Item::Ask(..) | Item::Script(_) => None,
+        });
+    let watched = transaction.watched.first().and_then(Watched::state);
     KeyFunction {
-        calls: calls.collect(),
-        ..template.clone()
+        watched: watched.map(Box::new),
+        ..KeyFunction::of(calls, Replies::Transaction, transaction.caller)
     }
 }
 
@@ -188,13 +192,13 @@ impl Requests {
                 return self.transact_by_key(&transaction, groups).await;
             }
         }
-        let mut locked = HashSet::new();
+        let mut locked = LockedKeys::default();
         let reply = self.try_repeatedly(&transaction, &mut locked).await;
         self.unlock_keys(&mut locked).await;
         reply
     }
 
-    async fn try_repeatedly(&self, transaction: &Transaction, locked: &mut HashSet<Key>) -> Reply {
+    async fn try_repeatedly(&self, transaction: &Transaction, locked: &mut LockedKeys) -> Reply {
         let clock = &self.route.guard.clock;
         let end = clock.monotonic() + RETRY_TIME;
         let (mut tries, mut pause_micros) = (0, PAUSE_MICROS_MIN);
@@ -209,7 +213,7 @@ impl Requests {
                     Err(refusal) => return refused(&refusal),
                 },
             }
-            let random = transaction.function.seed.rotate_left(tries) % pause_micros;
+            let random = transaction.caller.seed.rotate_left(tries) % pause_micros;
             clock.sleep(Duration::from_micros(random)).await;
             pause_micros = (pause_micros * 2).min(PAUSE_MICROS_MAX);
         }
@@ -230,7 +234,7 @@ impl Requests {
                     items: commands,
                     watched: std::mem::take(&mut watched),
                     is_exec: true,
-                    function: transaction.function.clone(),
+                    caller: transaction.caller,
                 };
                 match self.transact(part).await {
                     Reply::Array(more) => replies.extend(more),
@@ -252,13 +256,9 @@ impl Requests {
         transaction: &Transaction,
         groups: Vec<(&Key, Vec<usize>)>,
     ) -> Reply {
-        let mut function = transaction.function.clone();
-        if let [watched] = &transaction.watched[..] {
-            // Without a state, WATCH has failed.
-            let Some(state) = watched.state() else {
-                return Reply::NullArray;
-            };
-            function.watched = Some(state);
+        // Without a state, WATCH has failed.
+        if transaction.watched.iter().any(|it| it.state().is_none()) {
+            return Reply::NullArray;
         }
         let mut replies = transaction.items.iter().map(|item| match item {
             Item::Answer(reply) => reply.clone(),
@@ -269,7 +269,7 @@ impl Requests {
         for some in groups.chunks(TOGETHER) {
             let turn = self.next_turn();
             let answers = some.iter().map(|(key, places)| {
-                let function = function_of(&function, &transaction.items, places);
+                let function = function_of(transaction, places);
                 turn.answer_together((*key).clone(), function, limit.is_exceeded())
             });
             for ((_, places), answer) in some.iter().zip(join_all(answers).await) {
@@ -301,14 +301,19 @@ impl Requests {
     async fn try_transaction(
         &self,
         transaction: &Transaction,
-        locked: &HashSet<Key>,
+        locked: &LockedKeys,
     ) -> Result<Reply, Undone> {
-        let mut state = TransactionState::default();
+        let caller = transaction.caller;
+        let mut state = TransactionState {
+            work: ScriptWork::new(&caller),
+            ..TransactionState::default()
+        };
         let watched = transaction.watched.iter().map(|watched| &watched.key);
         let of_items = transaction.items.iter().flat_map(Item::keys);
         self.load(
             &mut state.workspace,
             watched.chain(of_items).cloned().collect(),
+            caller,
         )
         .await?;
         let holds = |watched: &Watched| {
@@ -356,7 +361,8 @@ impl Requests {
                 break replies;
             }
             state.workspace.reset();
-            self.load(&mut state.workspace, missing.keys).await?;
+            self.load(&mut state.workspace, missing.keys, caller)
+                .await?;
             for (asked, question) in missing.questions {
                 let answer = self.ask_cluster(asked.0, question).await;
                 state.answers.insert(asked, answer);
@@ -378,7 +384,12 @@ impl Requests {
     }
 
     /// Reads keys that the workspace does not have yet.
-    async fn load(&self, workspace: &mut Workspace, keys: Vec<Key>) -> Result<(), Undone> {
+    async fn load(
+        &self,
+        workspace: &mut Workspace,
+        keys: Vec<Key>,
+        caller: Caller,
+    ) -> Result<(), Undone> {
         let mut seen = HashSet::new();
         let keys = keys.into_iter();
         let keys: Vec<Key> = keys
@@ -390,7 +401,8 @@ impl Requests {
             for (key, read) in some.iter().zip(join_all(reads).await) {
                 let CommandResult { hit, version, .. } =
                     read.map_err(|refusal| Undone::Failed(refused(&refusal)))?;
-                let entry = self.entry(hit, key.hash());
+                let seed = caller.seed ^ key.hash();
+                let entry = self.route.entry(hit, Caller { seed, ..caller });
                 workspace.add(key.clone(), entry, version);
             }
             if workspace.value_bytes() > VALUE_BYTES_MAX {

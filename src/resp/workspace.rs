@@ -13,7 +13,7 @@ use super::{
 use crate::{
     coordinator::Ttl,
     key::{Database, Key},
-    update::{Change, Condition},
+    update::{Change, Condition, NewValue},
     version::Version,
 };
 
@@ -113,12 +113,15 @@ impl Workspace {
             let had_value = found.entry.exists();
             let now_millis = entry.context().now_millis;
             let (change, ttl) = match entry.into_change() {
-                Some((Some(value), expires_at)) => {
+                Some(NewValue {
+                    value: Some(value),
+                    expires_at,
+                }) => {
                     let left = expires_at.map(|at| at.saturating_sub(now_millis).max(1));
                     let ttl = left.map(|left| Ttl::After(Duration::from_millis(left)));
                     (Change::Set(value), ttl.unwrap_or(Ttl::Never))
                 }
-                Some((None, _)) if had_value => (Change::Delete, Ttl::Keep(None)),
+                Some(_) if had_value => (Change::Delete, Ttl::Keep(None)),
                 _ if kept(&found.key) => (Change::Keep, Ttl::Keep(None)),
                 _ => return None,
             };

@@ -72,6 +72,8 @@ struct SlotEntry {
 struct SharedConfiguration {
     id: SlotConfiguration,
     configuration: Configuration,
+    /// The owner, if there is only one. A copy, which saves requests two cache misses.
+    sole_owner: Option<NodeId>,
     /// Number of slots that use it.
     slots: u8,
 }
@@ -112,6 +114,7 @@ impl Chunk {
         if known.is_none() {
             let shared = SharedConfiguration {
                 id,
+                sole_owner: configuration.sole_owner(),
                 configuration,
                 slots: 0,
             };
@@ -195,8 +198,8 @@ impl SlotSnapshot {
 
     /// Prefetches the entries of these slots into the CPU cache.
     pub fn prefetch(&self, slots: impl Iterator<Item = Slot>) {
-        let fulls = slots.filter(|slot| self.is_full(*slot)).count();
-        std::hint::black_box(fulls);
+        let roots = slots.filter_map(|slot| self.root(slot));
+        std::hint::black_box(roots.fold(0, u64::wrapping_add));
     }
 
     /// Slots of which this node is a full owner, but was not in the snapshot `before`, or was in another configuration.
@@ -271,7 +274,7 @@ impl PublishedSlots {
         let slot = snapshot.slot(key);
         let (role, shared) = snapshot.access(slot)?;
         let can_answer = role.is_full && !role.is_closed;
-        let is_sole_owner = can_answer && shared.configuration.has_sole_owner(owner);
+        let is_sole_owner = can_answer && shared.sole_owner == Some(owner);
         is_sole_owner.then_some((slot, shared.id))
     }
 

@@ -302,6 +302,8 @@ labels! {
         /// The owner cannot answer until it has copied the slot, or until an unfinished atomic update of the key is
         /// completed or cancelled.
         Unsettled = "unsettled",
+        /// The owner lacked the value to which a patch applies. The write is sent again with the whole value.
+        NoBase = "no_base",
         /// The deadline had passed when the request arrived.
         Expired = "expired",
         /// The link to the owner was down, broke or had a full queue.

@@ -10,6 +10,9 @@
 //! unanswered for longer than the stall timeout, the link counts as stalled. Waiting requests are notified, so that
 //! they can use other owners, and the peer becomes the last choice until it answers again.
 //!
+//! **Patches.** The link keeps a write that it has sent as a patch until the peer answers. If the peer lacks the base of the
+//! patch, the link queues the write again with its value. The coordinator only sees the second answer.
+//!
 //! **Clock probes.** If a peer has answered nothing for two seconds, the link sends an empty batch, whose answer
 //! carries the peer's clock.
 
@@ -52,6 +55,10 @@ const SAMPLE_PAUSE: Duration = Duration::from_millis(100);
 /// If a peer has answered nothing for this long, the link sends a clock probe.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
+/// How long writes are sent with their values after the peer has lacked the base of a patch. A write that is sent again arrives
+/// after the next update of its key has begun, so the peer rejects it. Only a value that is sent at once lets it catch up.
+const PATCH_PAUSE: Duration = Duration::from_millis(20);
+
 /// Limits of a link.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LinkLimits {
@@ -79,7 +86,10 @@ struct State {
     connected: bool,
     stalled: bool,
     queue: VecDeque<Queued>,
+    /// Size of the queue, and of the values of the patches in flight.
     queued_bytes: usize,
+    /// Until this time, writes are sent without patches.
+    patches_paused_until: Monotonic,
     /// Whether the queue is to be sent now. Otherwise its operations are deferred.
     is_flushing: bool,
     /// Whether sending is paused until a new connection replaces the current one.
@@ -119,6 +129,26 @@ struct InFlight {
     kind: ReplicaOp,
     at: Monotonic,
     reported: bool,
+    /// If the operation was sent as a patch, the same operation with its value.
+    unpatched: Option<Box<Queued>>,
+}
+
+impl Queued {
+    /// The operation without its patch. `None` if it has none.
+    fn unpatched(&self) -> Option<Box<Self>> {
+        let Kind::Write { patch: Some(_), .. } = self.operation.kind else {
+            return None;
+        };
+        let mut operation = self.operation.clone();
+        remove_patch(&mut operation);
+        Some(Box::new(Self { operation, ..*self }))
+    }
+}
+
+fn remove_patch(operation: &mut Operation) {
+    if let Kind::Write { patch, .. } = &mut operation.kind {
+        *patch = None;
+    }
 }
 
 /// The result of [`Link::submit`].
@@ -187,9 +217,12 @@ impl Link {
     fn queue(
         &self,
         state: &mut State,
-        operation: Operation,
+        mut operation: Operation,
         now: Monotonic,
     ) -> Result<(), NotSent> {
+        if now < state.patches_paused_until {
+            remove_patch(&mut operation);
+        }
         let bytes = operation.kind.payload_bytes() + OPERATION_OVERHEAD_BYTES;
         let kind = kind_of(&operation);
         if !state.connected {
@@ -299,14 +332,18 @@ impl Link {
             }
             operations += 1;
             batch_bytes += queued.bytes;
+            let unpatched = queued.unpatched();
+            if unpatched.is_none() {
+                *queued_bytes -= queued.bytes;
+            }
             in_flight.push_back(InFlight {
                 token: queued.operation.token,
                 kind: kind_of(&queued.operation),
                 at: now,
                 reported: queued.reported,
+                unpatched,
             });
         }
-        *queued_bytes -= batch_bytes;
         *is_flushing = operations < queue.len();
         *last_sent = Some(now);
         // Usually the whole queue fits into the batch. Moving it avoids a copy, and the next queue probably needs the
@@ -330,7 +367,7 @@ impl Link {
         let replies = replies.into_iter();
         let mut taken = Vec::with_capacity(replies.size_hint().1.unwrap_or_default());
         let mut quickest: Option<Duration> = None;
-        let mut broken = None;
+        let (mut broken, mut writer) = (None, None);
         let mut state = lock(&self.state);
         for (token, reply) in replies {
             let next = state.in_flight.front();
@@ -345,9 +382,19 @@ impl Link {
             let round_trip = now.saturating_sub(answered.at);
             self.requests.duration.observe(round_trip);
             self.count(answered.kind, outcome_of(&reply));
-            state.in_flight.pop_front();
+            let unpatched = state.in_flight.pop_front().and_then(|it| it.unpatched);
             state.measure(round_trip);
             quickest = Some(quickest.map_or(round_trip, |quickest| quickest.min(round_trip)));
+            match unpatched {
+                Some(write) if matches!(reply, OperationReply::Failed(Failure::NoBase)) => {
+                    state.patches_paused_until = now + PATCH_PAUSE;
+                    state.queue.push_back(*write);
+                    writer = writer.or(state.flush());
+                    continue;
+                }
+                Some(write) => state.queued_bytes -= write.bytes,
+                None => {}
+            }
             taken.push((token, reply));
         }
         let sample = match quickest {
@@ -360,6 +407,7 @@ impl Link {
             None => None,
         };
         drop(state);
+        writer.into_iter().for_each(Waker::wake);
         complete(taken);
         broken.map_or(Ok(sample), Err)
     }
@@ -579,6 +627,7 @@ pub(super) const fn outcome_of(reply: &OperationReply) -> ReplicaOutcome {
             Failure::WrongConfig => ReplicaOutcome::WrongConfig,
             Failure::Drift | Failure::Ahead => ReplicaOutcome::Drift,
             Failure::Shed => ReplicaOutcome::Shed,
+            Failure::NoBase => ReplicaOutcome::NoBase,
             Failure::Expired => ReplicaOutcome::Expired,
             Failure::NotFull | Failure::Unsettled => ReplicaOutcome::Unsettled,
             Failure::NotSent | Failure::Broken => ReplicaOutcome::Unreachable,

@@ -113,7 +113,7 @@ pub trait PeerTransport: Send + Sync + 'static {
     fn execute_own(&self, operation: &Operation, now: Now) -> Option<OperationReply>;
 
     /// Updates a key of which this node is the only owner. See [`Replica::update`](crate::replica::Replica::update).
-    fn update_own(&self, update: &OwnUpdate<'_>) -> Option<Bytes>;
+    fn update_own(&self, update: OwnUpdate<'_>) -> bool;
 
     /// The state of the peer's circuit breaker.
     fn reach(&self, peer: NodeId) -> LinkState;

@@ -294,11 +294,13 @@ impl PeerTransport for StreamTransport {
         Some(self.shared.execute_own(operation, now))
     }
 
-    fn update_own(&self, update: &OwnUpdate<'_>) -> Option<Bytes> {
-        let reply = self.shared.node.replica.update(update)?;
-        let ended = (ReplicaOp::Write, ReplicaOutcome::Ok);
-        self.shared.own_requests.ended.get(ended).inc();
-        Some(reply)
+    fn update_own(&self, update: OwnUpdate<'_>) -> bool {
+        let is_updated = self.shared.node.replica.update(update);
+        if is_updated {
+            let ended = (ReplicaOp::Write, ReplicaOutcome::Ok);
+            self.shared.own_requests.ended.get(ended).inc();
+        }
+        is_updated
     }
 
     fn submit_together(

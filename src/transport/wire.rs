@@ -41,6 +41,8 @@ pub(crate) enum Malformed {
     SlotRange { slot: u32 },
     #[error("record kind {kind} is unknown or not allowed here")]
     RecordKind { kind: i32 },
+    #[error("a patch has no base, or a write that is no patch has one")]
+    Base,
     #[error("an update has no change")]
     NoChange,
     #[error("the fields of an operation are truncated, unknown or not in order")]
@@ -113,6 +115,10 @@ pub(crate) fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             reply.record = Some(match held {
                 RecordReply::Whole(record) => encode_record(record),
                 RecordReply::Version(version) => encode_version(version),
+                RecordReply::Evaluated(version, function_reply) => {
+                    reply.function_reply = function_reply;
+                    encode_version(version)
+                }
             });
             Outcome::Ok
         }
@@ -135,6 +141,7 @@ pub(crate) fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             Failure::Shed => Outcome::Shed,
             Failure::Expired => Outcome::Expired,
             Failure::NotFull => Outcome::NotFull,
+            Failure::NoBase => Outcome::NoBase,
             Failure::Unsettled => Outcome::Unsettled,
             Failure::NotSent | Failure::Broken => Outcome::Invalid,
         },
@@ -157,7 +164,10 @@ pub(crate) fn decode_reply(reply: peer::Reply) -> Result<(u64, OperationReply), 
                 vote,
             }),
             Some(record) if record.kind() == peer::record::Kind::VersionOnly => {
-                let held = RecordReply::Version(decode_version(&record));
+                let held = match (decode_version(&record), reply.function_reply) {
+                    (version, reply) if reply.is_empty() => RecordReply::Version(version),
+                    (version, reply) => RecordReply::Evaluated(version, reply),
+                };
                 OperationReply::Read(ReadReply::Holds { held, vote })
             }
             Some(record) => {
@@ -175,6 +185,7 @@ pub(crate) fn decode_reply(reply: peer::Reply) -> Result<(u64, OperationReply), 
         }
         Outcome::NotFull => OperationReply::Failed(Failure::NotFull),
         Outcome::Unsettled => OperationReply::Failed(Failure::Unsettled),
+        Outcome::NoBase => OperationReply::Failed(Failure::NoBase),
         Outcome::Taken => OperationReply::Accepted,
         Outcome::Miss => OperationReply::Read(ReadReply::Miss {
             absence: reply

@@ -1,5 +1,6 @@
 //! The Redis protocol, which every node serves on its client port.
 
+mod large_values;
 mod pipelines;
 
 use serde_json::json;
@@ -234,4 +235,20 @@ async fn a_node_without_a_ring_responds_with_loading() {
     let info = "# Persistence\r\nloading:1\r\n";
     let info = format!("${}\r\n{info}\r\n", info.len());
     connection.expect("INFO persistence\r\n", info).await;
+}
+
+#[tokio::test]
+async fn the_time_limit_of_scripts_is_configurable() {
+    let script = "EVAL 'for i = 1, 2e6 do end return 1' 0\r\n";
+    let stopped =
+        "-ERR Error running script: its run time exceeded the limit (server.resp.script_timeout)";
+    for (timeout, reply) in [("1ms", stopped), ("1s", ":1\r\n")] {
+        let node = LaunchOptions::new("scripts", 1).setting("server.resp.script_timeout", timeout);
+        let cluster = Cluster::launch([node]).await;
+        cluster.wait_until_ready().await;
+        Connection::to(&cluster[0])
+            .await
+            .expect(script, reply)
+            .await;
+    }
 }

@@ -38,7 +38,7 @@ pub struct Operation {
     /// W3C trace context. Only present for sampled requests.
     #[prost(bytes = "bytes", tag = "5")]
     pub trace_context: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9")]
+    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 10")]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -54,6 +54,9 @@ pub mod operation {
         Updates(super::Updates),
         #[prost(message, tag = "9")]
         Updated(super::Updated),
+        /// A write whose value is a patch. Since version 6 of the protocol between nodes.
+        #[prost(message, tag = "10")]
+        Patch(super::Write),
     }
 }
 /// A configuration of a slot: a numbered list of its owners. `root` identifies the lineage of the slot's data, and
@@ -82,6 +85,10 @@ pub struct Write {
     /// store it. Other writes are stored in this case, but do not count towards the quorum.
     #[prost(bool, tag = "4")]
     pub update: bool,
+    /// Only in a patch: the version of the value to which it applies. The value of the record then contains the patch, in
+    /// the encoding of src/patch.rs.
+    #[prost(message, optional, tag = "5")]
+    pub base: ::core::option::Option<Ballot>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Read {
@@ -101,6 +108,10 @@ pub struct Read {
     /// version. The receiver refuses if it already has a version that is as new, or if it is not a full owner.
     #[prost(message, optional, tag = "5")]
     pub ballot: ::core::option::Option<Ballot>,
+    /// An encoded Function that only reads. If the value is longer than `value_bytes_max`, the receiver returns the reply
+    /// of the function with the version. Since version 6 of the protocol between nodes.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub function: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ballot {
@@ -306,6 +317,9 @@ pub struct Function {
     /// Set if the client watches the key.
     #[prost(message, optional, tag = "6")]
     pub watched: ::core::option::Option<function::Watched>,
+    /// CPU time after which a script is stopped, in milliseconds.
+    #[prost(uint32, tag = "7")]
+    pub script_timeout_millis: u32,
 }
 /// Nested message and enum types in `Function`.
 pub mod function {
@@ -472,6 +486,9 @@ pub struct Reply {
     /// For MISS: the cause, if the read requested it. Only for diagnostics.
     #[prost(enumeration = "MissCause", tag = "8")]
     pub miss_cause: i32,
+    /// For OK to a read with a function: the encoded reply of the function, if the record has only a version.
+    #[prost(bytes = "bytes", tag = "9")]
+    pub function_reply: ::prost::bytes::Bytes,
 }
 /// Nested message and enum types in `Reply`.
 pub mod reply {
@@ -509,6 +526,8 @@ pub mod reply {
         Unsettled = 11,
         /// The replica has accepted the updates and is executing them.
         Taken = 12,
+        /// The replica does not hold the version to which the patch applies, and has stored nothing.
+        NoBase = 13,
     }
     impl Outcome {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -530,6 +549,7 @@ pub mod reply {
                 Self::NotFull => "NOT_FULL",
                 Self::Unsettled => "UNSETTLED",
                 Self::Taken => "TAKEN",
+                Self::NoBase => "NO_BASE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -548,6 +568,7 @@ pub mod reply {
                 "NOT_FULL" => Some(Self::NotFull),
                 "UNSETTLED" => Some(Self::Unsettled),
                 "TAKEN" => Some(Self::Taken),
+                "NO_BASE" => Some(Self::NoBase),
                 _ => None,
             }
         }

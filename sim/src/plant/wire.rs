@@ -89,7 +89,7 @@ fn tamper(
     let root = operation.configuration.as_ref().map(|it| it.root);
     match operation.kind.as_mut()? {
         Kind::Read(read) => tamper_read(plant, parts, slot, root, read),
-        Kind::Write(write) => {
+        Kind::Write(write) | Kind::Patch(write) => {
             let record = write.record.as_mut()?;
             // A record from a node that did not write it is a repair.
             let is_repair = record.writer != sender;
@@ -112,6 +112,7 @@ fn tamper(
                 value_bytes_max: 0,
                 ballot: None,
                 explain: false,
+                function: Bytes::new(),
             }));
             on(&[Outcome::Ok, Outcome::Miss], |_, reply| {
                 claim_stored(reply)

@@ -10,8 +10,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::{Recorder, RequestGuard, Requests};
 use crate::{
     api::{ApiError, convert},
@@ -21,7 +19,7 @@ use crate::{
     overload::Permit,
     store::Value,
     telemetry::{Api, Code, Op, traces::Span},
-    update::Function,
+    update::Compute,
 };
 
 /// The operations that can be executed inline.
@@ -134,16 +132,16 @@ impl InlineRequests<'_> {
         self.run(command.op(), value, |owner| owner.execute(key, command))
     }
 
-    /// Executes a function of a key's value, and returns its reply.
+    /// Executes a function of a key's value.
     ///
     /// # Errors
     /// As [`Self::execute`].
     pub(crate) fn update(
         &mut self,
         key: &Key,
-        function: &dyn Function,
-    ) -> Result<Bytes, Option<Box<Span>>> {
-        self.run(Op::Update, None, |owner| owner.update(key, function))
+        compute: Compute<'_>,
+    ) -> Result<(), Option<Box<Span>>> {
+        self.run(Op::Update, None, |owner| owner.update(key, compute))
     }
 
     fn run<T>(

@@ -3,6 +3,8 @@
 //! An owner remembers the version of a value that it has evicted or that has expired. This version is a *ghost*. When
 //! an owner has dropped ghosts, it only knows a *mark*, which is the highest version that it may have forgotten.
 
+use bytes::Bytes;
+
 use super::{OWNERS_MAX, OwnerSet, QuorumRequirement};
 use crate::{
     coordinator::explanation::{OwnerAnswer, OwnerReply},
@@ -52,6 +54,8 @@ pub enum Newest {
         holder: u8,
         /// Whether the owner returned only the version because the value is large.
         is_large: bool,
+        /// The reply of the read's function, if the owner has executed it.
+        function_reply: Option<Box<Bytes>>,
     },
 }
 
@@ -225,6 +229,7 @@ impl ReadTally {
                     record: Some(record.clone()),
                     holder: position,
                     is_large: false,
+                    function_reply: None,
                 },
                 Some(ReadReply::Holds {
                     held: RecordReply::Version(version),
@@ -234,6 +239,17 @@ impl ReadTally {
                     record: None,
                     holder: position,
                     is_large: !self.for_version.contains(position),
+                    function_reply: None,
+                },
+                Some(ReadReply::Holds {
+                    held: RecordReply::Evaluated(version, reply),
+                    ..
+                }) => Newest::Value {
+                    version: *version,
+                    record: None,
+                    holder: position,
+                    is_large: true,
+                    function_reply: Some(Box::new(reply.clone())),
                 },
                 Some(ReadReply::Miss { absence, .. }) => match absence {
                     Absence::Gone(version) => Newest::Gone(*version),

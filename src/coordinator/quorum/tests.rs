@@ -409,6 +409,7 @@ fn a_ghost_hides_older_values_but_not_its_own_version() {
     assert_eq!(newest(holds(4)), (Newest::Ghost(version(5)), 1));
     assert_eq!(newest(MISS), (Newest::Ghost(version(5)), 1));
     let same = Newest::Value {
+        function_reply: None,
         version: version(5),
         record: None,
         holder: 1,
@@ -423,6 +424,7 @@ fn a_ghost_hides_older_values_but_not_its_own_version() {
 #[test]
 fn only_owners_that_were_asked_for_the_record_reveal_large_values() {
     let large = |holder, is_large| Newest::Value {
+        function_reply: None,
         version: version(5),
         record: None,
         holder,

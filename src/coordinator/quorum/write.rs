@@ -217,6 +217,7 @@ impl WriteTally {
                     | Failure::Ahead
                     | Failure::Expired
                     | Failure::NotSent
+                    | Failure::NoBase
                     | Failure::NotFull
                     | Failure::Unsettled,
                 ) => false,

@@ -1,36 +1,24 @@
 //! A node that is the only owner returns the same results with and without an exchange.
 
 use super::*;
-use crate::update::{Change, Condition, Effect, Function, Input, NewValue};
+use crate::update::{Change, Condition, NewValue};
 
-/// Appends a letter, and returns the previous value.
-#[derive(Debug)]
-struct AppendLetter;
-
-impl Function for AppendLetter {
-    fn apply(&self, input: &Input<'_>) -> Effect {
-        let before = input.value.map(|value| value.bytes.clone());
-        let before = before.unwrap_or_default();
-        let after = [&before[..], b"a"].concat();
-        Effect {
-            new: Some(NewValue {
-                value: Some(Value {
-                    bytes: after.into(),
-                    form: Form::Text,
-                }),
-                expires_at: None,
-            }),
-            reply: before,
-        }
-    }
-
-    fn encode(&self) -> Bytes {
-        Bytes::new()
-    }
-
-    fn payload_bytes(&self) -> usize {
-        0
-    }
+/// Appends a letter, and returns the previous length. `None` if the update needs the full path.
+fn append_letter(inline: &SingleOwner<'_>) -> Option<usize> {
+    let mut length = 0;
+    inline.update(&key(), &mut |input| {
+        let before = input.value.map_or(&[][..], |value| &value.bytes);
+        length = before.len();
+        let value = Value {
+            bytes: [before, b"a"].concat().into(),
+            form: Form::Text,
+        };
+        Some(NewValue {
+            value: Some(value),
+            expires_at: None,
+        })
+    })?;
+    Some(length)
 }
 
 impl TestCluster {
@@ -94,8 +82,8 @@ async fn concurrent_updates_are_executed_one_after_the_other() {
     let update_often = || {
         let inline = world.coordinator.single_owner(&key(), options);
         let inline = inline.expect("the only owner");
-        let replies = (0..COUNT).filter_map(|_| inline.update(&key(), &AppendLetter));
-        replies.map(|reply| reply.len()).collect::<Vec<_>>()
+        let lengths = (0..COUNT).filter_map(|_| append_letter(&inline));
+        lengths.collect::<Vec<_>>()
     };
     let mut lengths = std::thread::scope(|scope| {
         let other = scope.spawn(update_often);
@@ -124,7 +112,7 @@ async fn updates_do_not_wait_for_a_new_snapshot() {
         while !snapshot.is_publishing() {
             std::thread::yield_now();
         }
-        assert!(inline.update(&key(), &AppendLetter).is_some());
+        assert!(append_letter(&inline).is_some());
     });
 }
 

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use super::{Connection, Event, PARSED_MAX};
+use super::{Connection, Event, changes_of_one_key};
 use crate::{
     api::InlineRequests,
     coordinator::Command,
     key::Key,
     resp::{
-        call::{KeyFunction, split_replies},
+        call::{Call, ReplyLimit},
+        entry::{Caller, Entry},
         fault::Fault,
         reply::Reply,
         requests::Route,
@@ -19,6 +18,9 @@ use crate::{
     telemetry::{Api, traces::Span},
 };
 
+/// The command must take the full path. Contains its span if it is sampled.
+type NotInline = Option<Box<Span>>;
+
 impl Connection {
     /// Executes commands synchronously, as long as this node is the only owner of their keys. Call this only if no
     /// command is in flight.
@@ -26,35 +28,24 @@ impl Connection {
         let first = self.pending.front()?.step.inline_key()?;
         let route = Arc::clone(&self.route);
         let mut inline = route.guard.begin_inline(Api::Resp, self.arrived, first)?;
+        let mut replies = Vec::new();
         while !self.out.is_full() {
-            if let Some((key, function)) = self.joint_function(PARSED_MAX) {
-                let updated = inline.update(&key, &function);
-                if updated.is_ok_and(|replies| self.push_replies(replies) > 0) {
-                    continue;
+            let changed = changes_of_one_key(&self.pending)
+                .map(|(key, caller, calls)| change(&mut inline, key, caller, &calls, &mut replies));
+            if let Some(changed) = changed {
+                if let Err(span) = changed {
+                    self.pending.front_mut()?.span = span;
+                    break;
                 }
-                break;
+                for reply in replies.drain(..) {
+                    let protocol = self.pending.pop_front()?.protocol;
+                    // Only the replies of reads cause events.
+                    let _none = self.push_reply(protocol, reply);
+                }
+                continue;
             }
-            let Some(next) = self.pending.front_mut() else {
-                break;
-            };
-            let executed = match &next.step {
-                Step::Plain(key, command, form) => inline
-                    .execute(key, command)
-                    .map(|done| route.reserve(form.reply(done), key)),
-                Step::Call(key, function) => execute_call(&mut inline, &route, key, function),
-                Step::Script(script) if !inline.is_slow() => {
-                    let (script, template) = &**script;
-                    let Some((key, function)) = script.known_function(template) else {
-                        break;
-                    };
-                    match execute_call(&mut inline, &route, &key, &function) {
-                        Ok(reply) if Fault::MoreKeys.is_in(&reply) => break,
-                        executed => executed,
-                    }
-                }
-                _ => break,
-            };
-            let reply = match executed {
+            let next = self.pending.front_mut().filter(|it| it.span.is_none())?;
+            let reply = match execute(&mut inline, &route, &next.step) {
                 Ok(reply) => reply,
                 Err(span) => {
                     next.span = span;
@@ -69,30 +60,61 @@ impl Connection {
         }
         None
     }
+}
 
-    /// Buffers the replies of commands that were executed together. Returns how many there are. If they are too large, the last
-    /// commands were not executed.
-    fn push_replies(&mut self, encoded: Bytes) -> usize {
-        let replies = split_replies(encoded).into_iter();
-        let replies = replies.take_while(|reply| !Fault::LargeReplies.is_in(reply));
-        let executed = replies.map(|reply| {
-            let protocol = self.pending.pop_front().map(|next| next.protocol);
-            self.push_reply(protocol.unwrap_or_default(), reply)
-        });
-        executed.count()
+/// Executes a Get, a Set, a function that only reads, or a script.
+fn execute(
+    inline: &mut InlineRequests<'_>,
+    route: &Route,
+    step: &Step,
+) -> Result<Reply, NotInline> {
+    match step {
+        Step::Plain(key, command, form) => {
+            let done = inline.execute(key, command)?;
+            Ok(route.reserve(form.reply(done), key))
+        }
+        Step::Call(key, call, caller) if !call.is_write => {
+            let done = inline.execute(key, &Command::Get)?;
+            Ok(call.apply_to_one(&mut route.entry(done.hit, *caller)))
+        }
+        Step::Script(script, caller) if !inline.is_slow() => {
+            let (key, call) = script.known_call().ok_or(None)?;
+            let reply = if call.is_write {
+                let mut replies = Vec::new();
+                change(inline, key, *caller, &std::iter::once(&call), &mut replies)?;
+                replies.pop().ok_or(None)?
+            } else {
+                execute(inline, route, &Step::Call(key.clone(), call, *caller))?
+            };
+            if Fault::MoreKeys.is_in(&reply) {
+                return Err(None);
+            }
+            Ok(reply)
+        }
+        _ => Err(None),
     }
 }
 
-/// Executes commands on one key inline.
-fn execute_call(
+/// Executes commands on one key as one update, and stores their replies in `replies`. If the replies become too large, the last
+/// commands are not executed.
+fn change<'a>(
     inline: &mut InlineRequests<'_>,
-    route: &Route,
     key: &Key,
-    function: &KeyFunction,
-) -> Result<Reply, Option<Box<Span>>> {
-    if function.is_write() {
-        return inline.update(key, function).map(Reply::Encoded);
-    }
-    let done = inline.execute(key, &Command::Get)?;
-    Ok(function.execute(&mut route.entry(done.hit, function.seed)))
+    caller: Caller,
+    calls: &(impl Iterator<Item = &'a Call> + Clone),
+    replies: &mut Vec<Reply>,
+) -> Result<(), NotInline> {
+    inline.update(key, &mut |input| {
+        replies.clear();
+        let (mut entry, mut limit) = (Entry::of_input(input, caller), ReplyLimit::default());
+        for call in calls.clone() {
+            let reply = call.apply_to_one(&mut entry);
+            limit.count(&reply);
+            replies.push(reply);
+            if limit.is_exceeded() {
+                break;
+            }
+        }
+        entry.into_change()
+    })
 }

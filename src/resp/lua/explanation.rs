@@ -24,7 +24,7 @@ pub(super) fn explain(lua: &Lua, error: &Value) -> Explanation {
             LuaError::Reply(message) => message,
             LuaError::Text(message) => text(&message),
             LuaError::Stopped => {
-                "ERR Error running script: its run time exceeded the limit".to_owned()
+                "ERR Error running script: its run time exceeded the limit (server.resp.script_timeout)".to_owned()
             }
         },
         Value::Table(table) => error_field(table).unwrap_or_else(|| text(&describe(error))),

@@ -1,11 +1,14 @@
 //! The scripts that a node remembers.
 
 use std::{
-    collections::{HashMap, VecDeque},
-    sync::{Arc, Mutex, PoisonError},
+    collections::HashMap,
+    num::NonZeroUsize,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
+use lru::LruCache;
 use sha1::{Digest as _, Sha1};
 
 use crate::resp::{
@@ -13,8 +16,9 @@ use crate::resp::{
     lua::{self, Script},
 };
 
-/// Scripts that a node remembers. If there are more, the oldest are forgotten: clients then load them again.
-const SCRIPTS_MAX: usize = 1000;
+/// Scripts that a node remembers. If there are more, it forgets the one that was least recently loaded or called by its
+/// digest.
+const SCRIPTS_MAX: NonZeroUsize = NonZeroUsize::new(1000).expect("it is above 0");
 /// Maximum size of a script in bytes.
 const SCRIPT_BYTES_MAX: usize = 1024 * 1024;
 
@@ -22,53 +26,66 @@ const SCRIPT_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Default)]
 pub(in crate::resp) struct Scripts(Mutex<Loaded>);
 
-#[derive(Default)]
 struct Loaded {
-    by_digest: HashMap<String, Arc<Script>>,
-    /// The oldest first.
-    order: VecDeque<String>,
+    by_digest: LruCache<String, Arc<Script>>,
+    /// The same scripts. EVAL finds them here without computing a digest.
+    by_text: HashMap<Bytes, Arc<Script>, RandomState>,
+}
+
+impl Default for Loaded {
+    fn default() -> Self {
+        Self {
+            by_digest: LruCache::new(SCRIPTS_MAX),
+            by_text: HashMap::default(),
+        }
+    }
 }
 
 impl Scripts {
     /// Remembers a script.
-    pub(super) fn load(&self, text: Bytes) -> Result<Arc<Script>, Fault> {
+    pub(super) fn load(&self, text: &[u8]) -> Result<Arc<Script>, Fault> {
         let (size, max) = (text.len(), SCRIPT_BYTES_MAX);
         if size > max {
             return Err(Fault::LongScript { size, max });
         }
-        let digest = format!("{:x}", Sha1::digest(&text));
-        if let Some(script) = self.find(&digest) {
-            return Ok(script);
+        if let Some(script) = self.lock().by_text.get(text) {
+            return Ok(Arc::clone(script));
         }
-        lua::check(&text).map_err(|error| Fault::Script(error.0))?;
-        let script = Arc::new(Script { digest, text });
-        let mut loaded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let digest = script.digest.clone();
-        if loaded
+        lua::check(text).map_err(|error| Fault::Script(error.0))?;
+        let script = Arc::new(Script {
+            digest: format!("{:x}", Sha1::digest(text)),
+            // A copy, because the text is a part of a command, which may have large arguments.
+            text: Bytes::copy_from_slice(text),
+        });
+        let mut loaded = self.lock();
+        let forgotten = loaded
             .by_digest
-            .insert(digest.clone(), Arc::clone(&script))
-            .is_none()
-        {
-            loaded.order.push_back(digest);
+            .push(script.digest.clone(), Arc::clone(&script));
+        if let Some((_, forgotten)) = forgotten {
+            loaded.by_text.remove(&forgotten.text);
         }
-        if loaded.order.len() > SCRIPTS_MAX
-            && let Some(oldest) = loaded.order.pop_front()
-        {
-            loaded.by_digest.remove(&oldest);
-        }
+        loaded
+            .by_text
+            .insert(script.text.clone(), Arc::clone(&script));
         drop(loaded);
         Ok(script)
     }
 
     pub(super) fn find(&self, digest: &str) -> Option<Arc<Script>> {
-        let loaded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        loaded.by_digest.get(digest).cloned()
+        self.lock().by_digest.get(digest).cloned()
     }
 
     /// Forgets all scripts, and returns their digests.
     pub(super) fn flush(&self) -> Vec<String> {
-        let mut loaded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        loaded.by_digest.clear();
-        std::mem::take(&mut loaded.order).into()
+        let loaded = std::mem::take(&mut *self.lock());
+        loaded
+            .by_digest
+            .into_iter()
+            .map(|(digest, _)| digest)
+            .collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Loaded> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -40,12 +40,12 @@ fn eval(command: &Arguments, script: ScriptName, is_read_only: bool) -> Understo
     if first > command.len() {
         return Err(Fault::ManyKeys);
     }
-    Ok(Asked::Script(ScriptCall {
+    Ok(Asked::Script(Box::new(ScriptCall {
         script,
         keys: (3..first).map(|place| command.bytes(place)).collect(),
         arguments: command.bytes_from(first),
         is_read_only,
-    }))
+    })))
 }
 
 fn script(command: &Arguments) -> Understood {

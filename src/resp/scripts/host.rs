@@ -1,6 +1,6 @@
 //! Executes the commands that scripts call.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::{
         Port, about,
         call::Call,
         command::{About, Asked, Question, SessionCommand},
-        entry::Entry,
+        entry::{Caller, Entry},
         fault::Fault,
         identity::authorize_question,
         lua::Host,
@@ -56,23 +56,47 @@ impl Missing {
     }
 }
 
-/// The work of a script, in bytes that a node could copy meanwhile.
+/// The work of scripts, in bytes that a node could copy meanwhile. Unlike a measured time, it is the same on every node and
+/// however busy the machine is.
 #[derive(Default)]
-pub(in crate::resp) struct ScriptWork(std::cell::Cell<u64>);
+pub(in crate::resp) struct ScriptWork {
+    done: Cell<u64>,
+    /// The limit for one script.
+    script_max: u64,
+}
 
 impl ScriptWork {
-    /// The limit for a script. It takes about 100 ms.
-    const SCRIPT_MAX: u64 = 1 << 30;
-    /// The limit for all scripts of a transaction.
-    const TRANSACTION_MAX: u64 = 10 * Self::SCRIPT_MAX;
+    /// The work that takes about one millisecond.
+    const PER_MILLISECOND: u64 = 10 << 20;
+    /// All scripts of a transaction may do this many times the work of one script.
+    const SCRIPTS_PER_TRANSACTION: u64 = 10;
     /// The work between two calls of [`Host::is_over`].
     const CHECK: u64 = 1 << 20;
     /// Most commands that read a value use its index, and read only a part.
     const READ_SHARE: u64 = 16;
 
+    pub(in crate::resp) fn new(caller: &Caller) -> Self {
+        Self {
+            done: Cell::new(0),
+            script_max: u64::from(caller.script_timeout_millis) * Self::PER_MILLISECOND,
+        }
+    }
+
+    /// The work of one of the scripts of a transaction, before it starts.
+    pub(super) const fn of_next_script(&self) -> Self {
+        Self {
+            done: Cell::new(0),
+            script_max: self.script_max,
+        }
+    }
+
+    fn spend(&self, work: u64) {
+        self.done.set(self.done.get() + work);
+    }
+
     fn is_over(&self) -> bool {
-        self.0.set(self.0.get() + Self::CHECK);
-        self.0.get() > Self::SCRIPT_MAX
+        self.spend(Self::CHECK);
+        self.done.get() > self.script_max
     }
 
     /// Counts a command on values with this total size.
@@ -82,16 +106,16 @@ impl ScriptWork {
         } else {
             Self::READ_SHARE
         };
-        self.0.set(self.0.get() + value_bytes as u64 / share);
+        self.spend(value_bytes as u64 / share);
     }
 
     pub(super) fn add(&self, other: &Self) {
-        self.0.set(self.0.get() + other.0.get());
+        self.spend(other.done.get());
     }
 
     /// Whether the scripts of a transaction have exceeded their limit.
     pub(in crate::resp) fn is_exceeded(&self) -> bool {
-        self.0.get() > Self::TRANSACTION_MAX
+        self.done.get() > self.script_max * Self::SCRIPTS_PER_TRANSACTION
     }
 }
 
@@ -132,7 +156,7 @@ impl Host for SingleKey {
     fn call(&mut self, command: Arguments) -> Reply {
         match parse_in_script(&command, self.is_read_only) {
             Err(fault) => fault.into(),
-            Ok(Asked::Call(call)) if call.keys.as_slice().iter().all(|key| *key == self.name) => {
+            Ok(Asked::Call(call)) if call.keys().iter().all(|key| *key == self.name) => {
                 let reply = call.apply_to_one(&mut self.entry);
                 let value_bytes = self.entry.raw().map_or(0, Bytes::len);
                 self.work.note_command(&call, value_bytes);
@@ -166,7 +190,7 @@ impl Keyspace {
     fn apply(&mut self, call: &Call) -> Result<Reply, ApiError> {
         let guard = &self.port.guard;
         let op = if call.is_write { Op::Update } else { Op::Get };
-        let keys = call.keys.as_slice().iter().map(|name| {
+        let keys = call.keys().iter().map(|name| {
             let key = key_of(&guard.limits, self.database, name.clone())?;
             guard.check_key(&self.access, op, &key)?;
             Ok(key)

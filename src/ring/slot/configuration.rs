@@ -169,9 +169,12 @@ impl Configuration {
         &self.0.owners
     }
 
-    /// Whether this node is the only owner.
-    pub fn has_sole_owner(&self, node_id: NodeId) -> bool {
-        matches!(self.owners(), [owner] if owner.node_id == node_id)
+    /// The owner, if there is only one.
+    pub fn sole_owner(&self) -> Option<NodeId> {
+        match self.owners() {
+            [owner] => Some(owner.node_id),
+            _ => None,
+        }
     }
 
     /// The short form that requests between nodes include.

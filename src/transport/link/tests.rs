@@ -13,8 +13,10 @@ use bytes::Bytes;
 use super::*;
 use crate::{
     key::{Key, Slot},
-    operation::{Kind, Projection, WriteReply},
+    operation::{Kind, Origin, Projection, WriteReply},
+    patch::Patch,
     ring::{SlotConfiguration, slot::Vote},
+    test_nodes::record,
 };
 
 const LIMITS: LinkLimits = LinkLimits {
@@ -42,6 +44,7 @@ fn operation(token: u64, key_bytes: usize) -> Operation {
             projection: Projection::Record,
             is_explained: false,
             ballot: None,
+            function: None,
         },
     }
 }
@@ -496,4 +499,59 @@ fn the_hedging_delay_is_the_95th_percentile() {
         after >= micros(4_500) && after <= micros(5_000),
         "{after:?}"
     );
+}
+
+/// A write of a record with a key of 6 KiB, of which the queue has room for one.
+fn patch_write(token: u64) -> Operation {
+    let record = record(Duration::ZERO);
+    let patch = Patch {
+        base: record.version,
+        instructions: Bytes::new(),
+    };
+    Operation {
+        kind: Kind::Write {
+            key: Key::new(Bytes::from(vec![b'k'; 6 * 1024])),
+            record,
+            origin: Origin::Update,
+            patch: Some(Arc::new(patch)),
+        },
+        ..operation(token, 0)
+    }
+}
+
+/// For each operation of the next batch, whether it is sent as a patch.
+fn drained_as_patches(link: &Link, session: u64) -> Vec<bool> {
+    let Drained::Batch(batch) = link.drain(session, Waker::noop(), at(0)) else {
+        return Vec::new();
+    };
+    let is_patch = |it: &Queued| matches!(it.operation.kind, Kind::Write { patch: Some(_), .. });
+    batch.iter().map(is_patch).collect()
+}
+
+#[test]
+fn a_patch_counts_towards_the_queue_limit_until_it_is_answered() {
+    let (link, session) = up();
+    assert!(submit(&link, patch_write(1), at(0), None).is_ok());
+    assert_eq!(drained_as_patches(&link, session), [true]);
+    let refused = submit(&link, patch_write(2), at(0), None);
+    assert!(matches!(refused, Err(NotSent::QueueFull { .. })));
+    assert_eq!(reply(&link, &[1], at(1)), Ok(vec![1]));
+    assert!(submit(&link, patch_write(2), at(1), None).is_ok());
+}
+
+#[test]
+fn a_peer_without_the_base_of_a_patch_gets_whole_values_for_a_while() {
+    let (link, session) = up();
+    assert!(submit(&link, patch_write(1), at(0), None).is_ok());
+    assert_eq!(drained_as_patches(&link, session), [true]);
+    let no_base = [(1, OperationReply::Failed(Failure::NoBase))];
+    let recorded = link.record_replies(no_base, at(1), |replies| assert!(replies.is_empty()));
+    assert!(recorded.is_ok());
+    assert_eq!(drained_as_patches(&link, session), [false]);
+    assert_eq!(reply(&link, &[1], at(2)), Ok(vec![1]));
+    for (token, now, is_patch) in [(2, at(2), false), (3, at(1) + PATCH_PAUSE, true)] {
+        assert!(submit(&link, patch_write(token), now, None).is_ok());
+        assert_eq!(drained_as_patches(&link, session), [is_patch]);
+        assert_eq!(reply(&link, &[token], now), Ok(vec![token]));
+    }
 }

@@ -5,7 +5,7 @@
 //! code. The decoder expects the fields in the order of their numbers. If a message has them in another order, the
 //! generated code decodes it and encodes it again in this order.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::{DecodeError, Message, encoding};
@@ -16,6 +16,7 @@ use crate::{
     clock::Monotonic,
     key::{Key, Slot},
     operation::{Kind, Operation, Origin, Projection},
+    patch::Patch,
     ring::SlotConfiguration,
     trace::TraceParent,
     transport::frames::expected,
@@ -118,8 +119,12 @@ pub(crate) fn put_operation(operation: Operation, now: Monotonic, out: &mut Byte
             key,
             record,
             origin,
+            patch,
         } => {
-            let record = encode_record(record);
+            let mut record = encode_record(record);
+            if let Some(patch) = &patch {
+                record.value = patch.instructions.clone();
+            }
             let mut of_value = Head::<40>::new();
             of_value.fixed(1, record.stamp);
             of_value.fixed(2, record.writer);
@@ -129,11 +134,14 @@ pub(crate) fn put_operation(operation: Operation, now: Monotonic, out: &mut Byte
             let mut of_record = Head::<48>::new();
             of_record.length(2, of_value.bytes().len() + record.value.len());
             of_record.put(of_value.bytes());
-            let mut end = Head::<4>::new();
+            let mut end = Head::<24>::new();
             end.varint(3, u64::from(origin == Origin::Read));
             end.varint(4, u64::from(origin == Origin::Update));
+            if let Some(patch) = &patch {
+                end.version(5, patch.base);
+            }
             put_parts(
-                6,
+                if patch.is_some() { 10 } else { 6 },
                 &key,
                 &[of_record.bytes(), &record.value, end.bytes()],
                 out,
@@ -144,21 +152,20 @@ pub(crate) fn put_operation(operation: Operation, now: Monotonic, out: &mut Byte
             projection,
             is_explained,
             ballot,
+            function,
         } => {
-            let mut end = Head::<32>::new();
+            let mut end = Head::<40>::new();
             end.varint(2, u64::from(projection == Projection::Version));
             end.varint(3, u64::from(is_explained));
             if let Projection::RecordUpTo(bytes) = projection {
                 end.varint(4, bytes.into());
             }
             if let Some(version) = ballot {
-                let mut ballot = Head::<18>::new();
-                ballot.fixed(1, version.stamp.raw());
-                ballot.fixed(2, version.writer);
-                end.length(5, ballot.bytes().len());
-                end.put(ballot.bytes());
+                end.version(5, version);
             }
-            put_parts(7, &key, &[end.bytes()], out);
+            let function = function.as_ref().map_or(&[][..], |function| function);
+            end.length_unless_empty(6, function.len());
+            put_parts(7, &key, &[end.bytes(), function], out);
         }
         Kind::Updates(updates) => {
             let message = updates::encode(*updates, now);
@@ -181,13 +188,15 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
     let budget = fields.varint(4)?;
     let trace = fields.message(5)?;
     let kind = if let Some(write) = fields.message(6)? {
-        read_write(write)?
+        read_write(write, false)?
     } else if let Some(read) = fields.message(7)? {
         read_read(read)?
     } else if let Some(updates) = fields.message(8)? {
         Kind::Updates(Box::new(updates::decode(updates.decode()?, now)?))
     } else if let Some(updated) = fields.message(9)? {
         Kind::UpdateResults(Box::new(updates::decode_results(updated.decode()?)?))
+    } else if let Some(patch) = fields.message(10)? {
+        read_write(patch, true)?
     } else {
         return Err(Malformed::NoKind);
     };
@@ -211,7 +220,7 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
     Ok(operation)
 }
 
-fn read_write(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
+fn read_write(mut fields: Fields<'_>, is_patch: bool) -> Result<Kind, Malformed> {
     let key = fields.bytes(1)?;
     let mut record = fields.message(2)?.ok_or(Malformed::NoRecord)?;
     let origin = match (fields.varint(3)? > 0, fields.varint(4)? > 0) {
@@ -219,8 +228,9 @@ fn read_write(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         (true, _) => Origin::Read,
         (false, true) => Origin::Update,
     };
+    let base = fields.version(5)?;
     fields.end()?;
-    let message = peer::Record {
+    let mut message = peer::Record {
         stamp: record.fixed(1)?,
         writer: record.fixed(2)?,
         expires_at: record.varint(3)?,
@@ -228,10 +238,18 @@ fn read_write(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         value: record.bytes(5)?,
     };
     record.end()?;
+    if base.is_some() != is_patch {
+        return Err(Malformed::Base);
+    }
+    let patch = base.map(|base| {
+        let instructions = std::mem::take(&mut message.value);
+        Arc::new(Patch { base, instructions })
+    });
     Ok(Kind::Write {
         key: Key::new(key),
         record: decode_record(message)?,
         origin,
+        patch,
     })
 }
 
@@ -243,18 +261,17 @@ fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         (false, 0) => Projection::Record,
         (false, bytes) => Projection::RecordUpTo(bytes),
     };
-    let mut ballot = None;
-    if let Some(mut version) = fields.message(5)? {
-        let stamp = Stamp::from_raw(version.fixed(1)?);
-        ballot = Some(Version::new(stamp, version.fixed(2)?));
-        version.end()?;
-    }
+    let ballot = fields.version(5)?;
+    let function = fields
+        .message(6)?
+        .map(|it| Box::new(it.frame.slice_ref(it.rest)));
     fields.end()?;
     Ok(Kind::Read {
         key: Key::new(key),
         projection,
         is_explained: explain,
         ballot,
+        function,
     })
 }
 
@@ -310,6 +327,14 @@ impl<const N: usize> Head<N> {
     fn length(&mut self, number: u8, bytes: usize) {
         self.begin(number, LENGTH);
         self.number(bytes as u64);
+    }
+
+    fn version(&mut self, number: u8, version: Version) {
+        let mut ballot = Head::<18>::new();
+        ballot.fixed(1, version.stamp.raw());
+        ballot.fixed(2, version.writer);
+        self.length(number, ballot.bytes().len());
+        self.put(ballot.bytes());
     }
 
     fn length_unless_empty(&mut self, number: u8, bytes: usize) {
@@ -372,6 +397,16 @@ impl<'a> Fields<'a> {
     fn bytes(&mut self, number: u8) -> Result<Bytes, Malformed> {
         let bytes = self.message(number)?;
         Ok(bytes.map_or_else(Bytes::new, |it| it.frame.slice_ref(it.rest)))
+    }
+
+    fn version(&mut self, number: u8) -> Result<Option<Version>, Malformed> {
+        let Some(mut ballot) = self.message(number)? else {
+            return Ok(None);
+        };
+        let stamp = Stamp::from_raw(ballot.fixed(1)?);
+        let version = Version::new(stamp, ballot.fixed(2)?);
+        ballot.end()?;
+        Ok(Some(version))
     }
 
     /// Decodes the fields with the generated code.

@@ -57,13 +57,15 @@ fn any_kind() -> impl Strategy<Value = Kind> {
         write.prop_map(|(key, record, origin)| Kind::Write {
             key,
             record,
-            origin
+            origin,
+            patch: None
         }),
         read.prop_map(|(key, projection, is_explained, ballot)| Kind::Read {
             key,
             projection,
             is_explained,
-            ballot
+            ballot,
+            function: is_explained.then(|| Box::new(Bytes::from_static(b"function")))
         }),
     ]
 }
@@ -123,6 +125,7 @@ fn any_reply() -> impl Strategy<Value = OperationReply> {
     let held = prop_oneof![
         any_record().prop_map(RecordReply::Whole),
         any_version().prop_map(RecordReply::Version),
+        any_version().prop_map(|version| RecordReply::Evaluated(version, ":1\r\n".into())),
     ];
     prop_oneof![
         (any::<bool>(), any_vote()).prop_map(|(replaced, vote)| OperationReply::Write(
@@ -272,6 +275,7 @@ fn read() -> Operation {
             projection: Projection::Record,
             is_explained: false,
             ballot: None,
+            function: None,
         },
     }
 }
@@ -294,11 +298,17 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         projection: Projection::RecordUpTo(7),
         is_explained: true,
         ballot: Some(version),
+        function: Some(Box::new(Bytes::from_static(b"function"))),
     };
-    let write_kind = Kind::Write {
+    let write_kind = |patch| Kind::Write {
         key: key.clone(),
         record: record.clone(),
         origin: Origin::Update,
+        patch,
+    };
+    let patch = crate::patch::Patch {
+        base: version,
+        instructions: Bytes::from_static(b"patch"),
     };
     let wire_read = peer::Read {
         key: key.bytes().clone(),
@@ -306,16 +316,27 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         explain: true,
         value_bytes_max: 7,
         ballot: Some(encode_ballot(version)),
+        function: Bytes::from_static(b"function"),
     };
     let wire_write = peer::Write {
         key: key.bytes().clone(),
-        record: Some(encode_record(record)),
+        record: Some(encode_record(record.clone())),
         write_back: false,
         update: true,
+        base: None,
+    };
+    let wire_patch = peer::Write {
+        record: Some(peer::Record {
+            value: patch.instructions.clone(),
+            ..encode_record(record.clone())
+        }),
+        base: Some(encode_ballot(version)),
+        ..wire_write.clone()
     };
     for (kind, expected) in [
         (read_kind, WireKind::Read(wire_read)),
-        (write_kind, WireKind::Write(wire_write)),
+        (write_kind(None), WireKind::Write(wire_write)),
+        (write_kind(Some(patch.into())), WireKind::Patch(wire_patch)),
     ] {
         let expected = peer::Operation {
             token: 1,
