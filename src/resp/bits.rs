@@ -12,7 +12,7 @@ use super::{
     numbers::integer,
     parser::Arguments,
     reply::Reply,
-    row::{Group, Understood, read, write},
+    row::{Group, ParseResult, read, write},
     strings::{clamped, on_key, ordered, padded, persist, store},
 };
 
@@ -59,7 +59,7 @@ fn has_bit(value: &[u8], place: usize) -> bool {
 }
 
 /// `SETBIT key offset value`
-fn set(command: &Arguments) -> Understood {
+fn set(command: &Arguments) -> ParseResult {
     let place = offset(command.get(2), 1)?;
     let bit = match command.get(3) {
         b"0" => false,
@@ -124,7 +124,7 @@ impl Places {
 }
 
 /// `BITCOUNT key [start end [BYTE | BIT]]`
-fn count(command: &Arguments) -> Understood {
+fn count(command: &Arguments) -> ParseResult {
     let places = match command.len() {
         3 => Err(Fault::Syntax),
         _ => Places::parse(command, 2),
@@ -155,7 +155,7 @@ fn count_ones(value: &[u8], bits: &Range<usize>) -> u64 {
 }
 
 /// `BITPOS key bit [start [end [BYTE | BIT]]]`
-fn position(command: &Arguments) -> Understood {
+fn position(command: &Arguments) -> ParseResult {
     let bit = match integer(command.get(2))? {
         0 => false,
         1 => true,
@@ -203,7 +203,7 @@ enum Operation {
 }
 
 /// `BITOP AND | OR | XOR | NOT destination key [key...]`
-fn combine(command: &Arguments) -> Understood {
+fn combine(command: &Arguments) -> ParseResult {
     let operations: [(&[u8], _); 4] = [
         (b"and", Operation::And),
         (b"or", Operation::Or),

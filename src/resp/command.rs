@@ -15,7 +15,7 @@ use crate::{key::Database, security::TokenHash};
 
 /// A parsed command.
 #[derive(Clone, Debug)]
-pub(super) enum Asked {
+pub(super) enum ParsedCommand {
     /// A request on one key that needs no function of its value.
     Plain(Bytes, Plain),
     /// Such requests on several keys. Each key is a request of its own.
@@ -34,13 +34,13 @@ pub(super) enum Asked {
     Fault(Fault),
 }
 
-impl From<Call> for Asked {
+impl From<Call> for ParsedCommand {
     fn from(call: Call) -> Self {
         Self::Call(call)
     }
 }
 
-impl Asked {
+impl ParsedCommand {
     /// Whether the command asks for no key, but Redis refuses it while it loads its data (it lacks the flag `loading`).
     /// Commands on keys are refused where they are executed.
     pub(super) const fn is_refused_while_loading(&self) -> bool {
@@ -165,10 +165,10 @@ pub(super) struct Credentials {
 
 /// Recognises the most frequent commands without the table of commands. `None` if the command needs a function of the
 /// value, or is invalid.
-pub(super) fn plain(command: &Arguments) -> Option<Asked> {
+pub(super) fn plain(command: &Arguments) -> Option<ParsedCommand> {
     let (name, count) = (command.get(0), command.len());
     let is = |other: &[u8]| name.eq_ignore_ascii_case(other);
-    let one = |plain| Some(Asked::Plain(command.bytes(1), plain));
+    let one = |plain| Some(ParsedCommand::Plain(command.bytes(1), plain));
     match name.len() {
         3 if is(b"get") && count == 2 => one(Plain::Get),
         3 if is(b"set") && count == 3 => one(Plain::Set {
@@ -183,24 +183,28 @@ pub(super) fn plain(command: &Arguments) -> Option<Asked> {
             one(Plain::Set { value, life })
         }
         3 if is(b"del") && count > 1 => delete(command),
-        4 if is(b"mget") && count > 1 => Some(Asked::Each(Keys::Get(command.bytes_from(1)))),
+        4 if is(b"mget") && count > 1 => {
+            Some(ParsedCommand::Each(Keys::Get(command.bytes_from(1))))
+        }
         4 if is(b"mset") && count > 1 && !count.is_multiple_of(2) => {
             let parts = command.bytes_from(1);
             let pairs = parts.chunks_exact(2);
             let pairs = pairs.map(|pair| (pair[0].clone(), pair[1].clone()));
-            Some(Asked::Each(Keys::Set(pairs.collect())))
+            Some(ParsedCommand::Each(Keys::Set(pairs.collect())))
         }
         6 if is(b"exists") && count == 2 => one(Plain::Exists),
-        6 if is(b"exists") && count > 2 => Some(Asked::Each(Keys::Exist(command.bytes_from(1)))),
+        6 if is(b"exists") && count > 2 => {
+            Some(ParsedCommand::Each(Keys::Exist(command.bytes_from(1))))
+        }
         6 if is(b"unlink") && count > 1 => delete(command),
         _ => None,
     }
 }
 
-fn delete(command: &Arguments) -> Option<Asked> {
+fn delete(command: &Arguments) -> Option<ParsedCommand> {
     Some(if command.len() == 2 {
-        Asked::Plain(command.bytes(1), Plain::Delete)
+        ParsedCommand::Plain(command.bytes(1), Plain::Delete)
     } else {
-        Asked::Each(Keys::Delete(command.bytes_from(1)))
+        ParsedCommand::Each(Keys::Delete(command.bytes_from(1)))
     })
 }

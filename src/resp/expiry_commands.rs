@@ -8,7 +8,7 @@ use super::{
     numbers::integer,
     parser::Arguments,
     reply::Reply,
-    row::{Group, Understood, read, write},
+    row::{Group, ParseResult, read, write},
 };
 
 pub(super) const GROUPS: &[Group] = &[Group {
@@ -118,7 +118,7 @@ fn expire(
     name: &'static str,
     unit: Unit,
     life: fn(i64) -> Life,
-) -> Understood {
+) -> ParseResult {
     let condition = Condition::parse(command)?;
     let millis = unit.millis(integer(command.get(2))?);
     let life = millis.and_then(|millis| bounded(life(millis)));
@@ -139,7 +139,7 @@ fn expire(
 }
 
 /// Returns the expiry of a key, counted from `start` in milliseconds since the Unix epoch.
-fn show(command: &Arguments, unit: Unit, start: fn(&Entry) -> i64) -> Understood {
+fn show(command: &Arguments, unit: Unit, start: fn(&Entry) -> i64) -> ParseResult {
     Ok(Call::on_key(command, move |entry| {
         Ok(Reply::Integer(match entry.expires_at() {
             Some(at) => unit.of_millis(at.saturating_sub(start(entry)).max(0)),

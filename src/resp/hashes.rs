@@ -11,7 +11,7 @@ use super::{
     numbers::{added_float, float, integer},
     parser::Arguments,
     reply::{OK, Reply},
-    row::{Group, Understood, read, write},
+    row::{Group, ParseResult, read, write},
     scanning::{bounded, random_count, random_places, scan_options, single_page},
 };
 use crate::collections::Hash;
@@ -98,7 +98,7 @@ pub(super) const HASHES: Group = Group {
 fn on_hash(
     command: &Arguments,
     look: impl Fn(Hash) -> Result<Reply, Fault> + Send + Sync + 'static,
-) -> Understood {
+) -> ParseResult {
     on_key(command, move |entry| look(entry.hash()?))
 }
 
@@ -116,7 +116,7 @@ fn put_field(entry: &mut Entry, mut hash: Hash, name: &[u8], value: &[u8]) -> Re
 }
 
 /// `HSET key field value [field value...]`. HMSET has a fixed reply.
-fn set(command: &Arguments, name: &'static str, reply: Option<Reply>) -> Understood {
+fn set(command: &Arguments, name: &'static str, reply: Option<Reply>) -> ParseResult {
     if !command.len().is_multiple_of(2) {
         return Err(Fault::LateCount(name));
     }
@@ -136,7 +136,7 @@ fn set(command: &Arguments, name: &'static str, reply: Option<Reply>) -> Underst
     })
 }
 
-fn delete(command: &Arguments) -> Understood {
+fn delete(command: &Arguments) -> ParseResult {
     let names = command.bytes_from(2);
     on_key(command, move |entry| {
         let mut hash = entry.hash()?;
@@ -203,7 +203,7 @@ fn hash_of(mut fields: Vec<(Bytes, Bytes)>) -> Hash {
     hash
 }
 
-fn increment(command: &Arguments) -> Understood {
+fn increment(command: &Arguments) -> ParseResult {
     let (name, increment) = (command.bytes(2), integer(command.get(3))?);
     on_key(command, move |entry| {
         let hash = entry.hash()?;
@@ -217,7 +217,7 @@ fn increment(command: &Arguments) -> Understood {
     })
 }
 
-fn increment_float(command: &Arguments) -> Understood {
+fn increment_float(command: &Arguments) -> ParseResult {
     let (name, increment) = (command.bytes(2), float(command.get(3))?);
     if !increment.is_finite() {
         return Err(Fault::Other("ERR value is NaN or Infinity"));
@@ -235,7 +235,7 @@ fn increment_float(command: &Arguments) -> Understood {
 }
 
 /// `HRANDFIELD key [count [WITHVALUES]]`. With a count, the reply is an array.
-fn random(command: &Arguments) -> Understood {
+fn random(command: &Arguments) -> ParseResult {
     const PAIRS_MAX: u64 = i64::MAX.unsigned_abs() / 2;
     let count = match command.len() {
         2 => None,

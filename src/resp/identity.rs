@@ -1,7 +1,7 @@
 //! The user of a connection, and its rights.
 
 use super::{
-    command::{Asked, Credentials, Keys, Question, SessionCommand},
+    command::{Credentials, Keys, ParsedCommand, Question, SessionCommand},
     fault::Fault,
     pattern::Pattern,
 };
@@ -25,10 +25,10 @@ pub(super) struct Identity {
 }
 
 /// Whether a client may send this command before it authenticates.
-pub(super) const fn is_allowed_unauthenticated(asked: &Asked) -> bool {
+pub(super) const fn is_allowed_unauthenticated(parsed: &ParsedCommand) -> bool {
     matches!(
-        asked,
-        Asked::Session(
+        parsed,
+        ParsedCommand::Session(
             SessionCommand::Authenticate(_)
                 | SessionCommand::Hello { .. }
                 | SessionCommand::Quit
@@ -121,8 +121,12 @@ impl Identity {
         Ok(())
     }
 
-    /// Checks the rights that a command needs. The key of an [`Asked::Plain`] is checked separately.
-    pub(super) fn authorize(&self, database: Database, asked: &Asked) -> Result<(), Denied> {
+    /// Checks the rights that a command needs. The key of an [`ParsedCommand::Plain`] is checked separately.
+    pub(super) fn authorize(
+        &self,
+        database: Database,
+        parsed: &ParsedCommand,
+    ) -> Result<(), Denied> {
         if let Access::Open = self.access {
             return Ok(());
         }
@@ -130,26 +134,26 @@ impl Identity {
             let stored = database.stored(name.clone());
             self.access.key(is_change, &stored)
         };
-        match asked {
-            Asked::Each(Keys::Get(names) | Keys::Exist(names)) => {
+        match parsed {
+            ParsedCommand::Each(Keys::Get(names) | Keys::Exist(names)) => {
                 names.iter().try_for_each(|name| of_key(false, name))
             }
-            Asked::Each(Keys::Delete(names)) => {
+            ParsedCommand::Each(Keys::Delete(names)) => {
                 names.iter().try_for_each(|name| of_key(true, name))
             }
-            Asked::Each(Keys::Set(pairs)) => {
+            ParsedCommand::Each(Keys::Set(pairs)) => {
                 pairs.iter().try_for_each(|(name, _)| of_key(true, name))
             }
-            Asked::Cluster(question) => authorize_question(&self.access, question),
-            Asked::Call(call) => {
+            ParsedCommand::Cluster(question) => authorize_question(&self.access, question),
+            ParsedCommand::Call(call) => {
                 let mut names = call.keys().iter();
                 names.try_for_each(|name| of_key(call.is_write, name))
             }
-            Asked::Plain(..)
-            | Asked::Node(_)
-            | Asked::Session(_)
-            | Asked::Script(_)
-            | Asked::Fault(_) => Ok(()),
+            ParsedCommand::Plain(..)
+            | ParsedCommand::Node(_)
+            | ParsedCommand::Session(_)
+            | ParsedCommand::Script(_)
+            | ParsedCommand::Fault(_) => Ok(()),
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::{
 /// Locks expire after this time, in case the node that holds them fails.
 const LOCK_TIME: Duration = Duration::from_secs(2);
 /// Requests in progress at a time.
-const TOGETHER: usize = 64;
+const CONCURRENT_REQUESTS: usize = 64;
 
 /// The keys that a transaction has locked. The hasher has a fixed seed, so that simulations unlock them in a repeatable order.
 pub(super) type LockedKeys = HashSet<Key, FixedState>;
@@ -43,7 +43,7 @@ impl Requests {
         let keys = keys.into_iter();
         let keys: Vec<Key> = keys.filter(|key| !locked.contains(key)).collect();
         let mut outcome = Ok(true);
-        for some in keys.chunks(TOGETHER) {
+        for some in keys.chunks(CONCURRENT_REQUESTS) {
             let turn = self.next_turn();
             let attempts = join_all(some.iter().map(|key| turn.lock_key(key)));
             for (key, attempt) in some.iter().zip(attempts.await) {
@@ -74,7 +74,7 @@ impl Requests {
 
     pub(super) async fn unlock_keys(&self, locked: &mut LockedKeys) {
         let locked: Vec<Key> = locked.drain().collect();
-        for some in locked.chunks(TOGETHER) {
+        for some in locked.chunks(CONCURRENT_REQUESTS) {
             let turn = self.next_turn();
             let unlocked = some
                 .iter()

@@ -2,13 +2,13 @@
 
 use super::{
     call::Call,
-    command::{Asked, Question},
+    command::{ParsedCommand, Question},
     fault::Fault,
     numbers::short_integer,
     parser::Arguments,
     pattern::Pattern,
     reply::{OK, Reply},
-    row::{Group, Understood, other, read, write},
+    row::{Group, ParseResult, other, read, write},
     scanning::ScanOptions,
 };
 use crate::key::Database;
@@ -37,17 +37,19 @@ pub(super) const GROUPS: &[Group] = &[
     Group {
         commands: &[
             other("scan", -2, |command| {
-                Ok(Asked::Cluster(Question::Scan(ScanOptions::parse(
+                Ok(ParsedCommand::Cluster(Question::Scan(ScanOptions::parse(
                     command, 1,
                 )?)))
             })
             .options("MATCH COUNT TYPE"),
             other("keys", 2, |command| {
                 let pattern = Pattern::parse(command.bytes(1))?;
-                Ok(Asked::Cluster(Question::Keys(pattern)))
+                Ok(ParsedCommand::Cluster(Question::Keys(pattern)))
             }),
-            other("dbsize", 1, |_| Ok(Asked::Cluster(Question::Count))),
-            other("randomkey", 1, |_| Ok(Asked::Cluster(Question::RandomKey))),
+            other("dbsize", 1, |_| Ok(ParsedCommand::Cluster(Question::Count))),
+            other("randomkey", 1, |_| {
+                Ok(ParsedCommand::Cluster(Question::RandomKey))
+            }),
         ],
         differences: "These commands cover the keys of all nodes. They are faster if the pattern does not begin with a wildcard. A pattern with `*` can have at most 256 bytes. `KEYS` fails if the matching keys have more than 8 MiB. `DBSIZE` is exact if the database has at most 10,000 keys and the node stores at most 200,000 entries. Otherwise it is an estimate. Cursors are below 2^53, so that JavaScript clients can store them as numbers.",
     },
@@ -60,7 +62,7 @@ pub(super) const GROUPS: &[Group] = &[
     },
 ];
 
-fn delete(command: &Arguments) -> Understood {
+fn delete(command: &Arguments) -> ParseResult {
     let names = command.bytes_from(1);
     Ok(Call::on_keys(command, names, |entries| {
         let deleted = (0..entries.len()).filter(|key| entries[*key].delete());
@@ -69,7 +71,7 @@ fn delete(command: &Arguments) -> Understood {
     .into())
 }
 
-fn count_existing(command: &Arguments) -> Understood {
+fn count_existing(command: &Arguments) -> ParseResult {
     let names = command.bytes_from(1);
     Ok(Call::on_keys(command, names, |entries| {
         Ok(Reply::count(
@@ -80,7 +82,7 @@ fn count_existing(command: &Arguments) -> Understood {
 }
 
 /// `RENAME key newkey`, or RENAMENX, which does not overwrite.
-fn rename(command: &Arguments, overwrites: bool) -> Understood {
+fn rename(command: &Arguments, overwrites: bool) -> ParseResult {
     let is_same = command.get(1) == command.get(2);
     // The first key is stored first. If storing the second one fails, the value has two names instead of none.
     let names = vec![command.bytes(2), command.bytes(1)];
@@ -101,7 +103,7 @@ fn rename(command: &Arguments, overwrites: bool) -> Understood {
 }
 
 /// `COPY source destination [REPLACE]`
-fn copy(command: &Arguments) -> Understood {
+fn copy(command: &Arguments) -> ParseResult {
     let overwrites = has_replace(command)?;
     if command.get(1) == command.get(2) {
         return Err(Fault::Other(
@@ -147,12 +149,12 @@ fn has_replace(command: &Arguments) -> Result<bool, Fault> {
 }
 
 /// Flushes are always synchronous.
-fn flush(command: &Arguments, question: Question) -> Understood {
+fn flush(command: &Arguments, question: Question) -> ParseResult {
     let is_known = |option: &[u8]| {
         option.eq_ignore_ascii_case(b"async") || option.eq_ignore_ascii_case(b"sync")
     };
     if command.len() > 2 || !command.from(1).all(is_known) {
         return Err(Fault::Syntax);
     }
-    Ok(Asked::Cluster(question))
+    Ok(ParsedCommand::Cluster(question))
 }

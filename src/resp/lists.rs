@@ -11,7 +11,7 @@ use super::{
     numbers::integer,
     parser::Arguments,
     reply::{OK, Reply},
-    row::{Group, Understood, read, write},
+    row::{Group, ParseResult, read, write},
 };
 use crate::collections::List;
 
@@ -125,7 +125,7 @@ impl End {
 }
 
 /// `LPUSH key element [element...]`. LPUSHX and RPUSHX require that the list exists.
-fn push(command: &Arguments, end: End, must_exist: bool) -> Understood {
+fn push(command: &Arguments, end: End, must_exist: bool) -> ParseResult {
     let elements = command.bytes_from(2);
     on_key(command, move |entry| {
         let mut list = entry.list()?;
@@ -140,7 +140,7 @@ fn push(command: &Arguments, end: End, must_exist: bool) -> Understood {
 }
 
 /// `LPOP key [count]`. With a count, the reply is an array.
-fn pop(command: &Arguments, end: End, name: &'static str) -> Understood {
+fn pop(command: &Arguments, end: End, name: &'static str) -> ParseResult {
     let count = match command.len() {
         2 => None,
         3 => Some(at_least(0, command.get(2), Fault::NotPositive)?),
@@ -179,7 +179,7 @@ fn positions_of(start: i64, stop: i64, len: usize) -> Range<usize> {
     position(start)..position(end)
 }
 
-fn range(command: &Arguments) -> Understood {
+fn range(command: &Arguments) -> ParseResult {
     let (start, stop) = (integer(command.get(2))?, integer(command.get(3))?);
     on_key(command, move |entry| {
         let list = entry.list()?;
@@ -189,7 +189,7 @@ fn range(command: &Arguments) -> Understood {
     })
 }
 
-fn trim(command: &Arguments) -> Understood {
+fn trim(command: &Arguments) -> ParseResult {
     let (start, stop) = (integer(command.get(2))?, integer(command.get(3))?);
     on_key(command, move |entry| {
         let mut list = entry.list()?;
@@ -203,7 +203,7 @@ fn trim(command: &Arguments) -> Understood {
 }
 
 /// `LINDEX key index`. Like Redis, checks the index only if the key exists.
-fn element_at(command: &Arguments) -> Understood {
+fn element_at(command: &Arguments) -> ParseResult {
     let index = integer(command.get(2));
     on_key(command, move |entry| {
         let list = entry.list()?;
@@ -217,7 +217,7 @@ fn element_at(command: &Arguments) -> Understood {
 }
 
 /// `LSET key index element`. Like Redis, checks the index only if the key exists.
-fn set(command: &Arguments) -> Understood {
+fn set(command: &Arguments) -> ParseResult {
     let (index, element) = (integer(command.get(2)), command.bytes(3));
     on_key(command, move |entry| {
         let mut list = entry.list()?;
@@ -234,7 +234,7 @@ fn set(command: &Arguments) -> Understood {
 }
 
 /// `LREM key count element`. A negative count removes the last ones, 0 all.
-fn remove(command: &Arguments) -> Understood {
+fn remove(command: &Arguments) -> ParseResult {
     let (count, element) = (integer(command.get(2))?, command.bytes(3));
     let end = if count < 0 { End::Right } else { End::Left };
     let count = match usize::try_from(count.unsigned_abs()) {
@@ -273,7 +273,7 @@ fn remove_all(list: &mut List, positions: &[usize]) {
 }
 
 /// `LINSERT key BEFORE|AFTER pivot element`
-fn insert(command: &Arguments) -> Understood {
+fn insert(command: &Arguments) -> ParseResult {
     let place = command.get(2);
     let distance = if place.eq_ignore_ascii_case(b"before") {
         0
@@ -347,7 +347,7 @@ impl SearchOptions {
     }
 }
 
-fn find(command: &Arguments) -> Understood {
+fn find(command: &Arguments) -> ParseResult {
     let (element, options) = (command.bytes(2), SearchOptions::parse(command)?);
     let end = if options.rank < 0 {
         End::Right
@@ -368,7 +368,7 @@ fn find(command: &Arguments) -> Understood {
 }
 
 /// Moves an element from one list to another, or within one.
-fn transfer(command: &Arguments, from: End, to: End) -> Understood {
+fn transfer(command: &Arguments, from: End, to: End) -> ParseResult {
     let names = vec![command.bytes(1), command.bytes(2)];
     let is_same = names[0] == names[1];
     Ok(Call::on_keys(command, names, move |entries| {
@@ -391,7 +391,7 @@ fn transfer(command: &Arguments, from: End, to: End) -> Understood {
 }
 
 /// `LMPOP numkeys key [key...] LEFT|RIGHT [COUNT count]`. Removes elements of the first list that is not empty.
-fn pop_first(command: &Arguments) -> Understood {
+fn pop_first(command: &Arguments) -> ParseResult {
     const NO_COUNT: Fault = Fault::Other("ERR count should be greater than 0");
     let end_place = key_count(command.get(1))?.saturating_add(2);
     let end = End::parse(command.get(end_place))?;

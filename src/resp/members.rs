@@ -2,7 +2,7 @@
 
 use super::{
     call::Call, entry::Entry, fault::Fault, numbers::integer, parser::Arguments, reply::Reply,
-    row::Understood,
+    row::ParseResult,
 };
 
 /// Up to this many members are added or removed one by one. Each such change moves the offsets of all other members, so
@@ -13,7 +13,7 @@ pub(super) const FEW: usize = 32;
 pub(super) fn on_key(
     command: &Arguments,
     apply: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
-) -> Understood {
+) -> ParseResult {
     Ok(Call::on_key(command, apply).into())
 }
 

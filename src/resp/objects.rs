@@ -4,13 +4,13 @@ use bytes::Bytes;
 
 use super::{
     call::Call,
-    command::{About, Asked},
+    command::{About, ParsedCommand},
     entry::Entry,
     fault::Fault,
     numbers::integer,
     parser::Arguments,
     reply::Reply,
-    row::{Group, Understood, read},
+    row::{Group, ParseResult, read},
     subcommand::Subcommand,
 };
 use crate::{
@@ -53,7 +53,7 @@ const HELP: [&str; 15] = [
     "    Prints this help.",
 ];
 
-fn object(command: &Arguments) -> Understood {
+fn object(command: &Arguments) -> ParseResult {
     let part = Subcommand::of("object", command);
     let look: fn(&Entry) -> Result<Reply, Fault> = match part.name.as_str() {
         "encoding" => |entry| Ok(encoding(entry)?.map_or(Reply::Null, Reply::text)),
@@ -68,7 +68,9 @@ fn object(command: &Arguments) -> Understood {
         "help" => {
             part.check(2)?;
             let lines = HELP.map(Reply::Status);
-            return Ok(Asked::Node(About::Fixed(Reply::Array(lines.to_vec()))));
+            return Ok(ParsedCommand::Node(About::Fixed(Reply::Array(
+                lines.to_vec(),
+            ))));
         }
         _ => return Err(part.unknown()),
     };
@@ -118,7 +120,7 @@ fn encoding(entry: &Entry) -> Result<Option<&'static str>, Fault> {
 }
 
 /// `MEMORY USAGE key [SAMPLES count]`. The size is exact, so the number of samples has no effect.
-fn memory(command: &Arguments) -> Understood {
+fn memory(command: &Arguments) -> ParseResult {
     let part = Subcommand::of("memory", command);
     if part.name != "usage" {
         return Err(part.unknown());

@@ -8,7 +8,7 @@ use shard_cache_proto::peer::{self, function::Replies as WireReplies};
 
 use super::{
     call::{Call, KeyFunction, Replies, WatchedState},
-    command::Asked,
+    command::ParsedCommand,
     entry::Caller,
     fault::Fault,
     parser::Arguments,
@@ -67,8 +67,8 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
 /// Parses a command that only concerns the values of its keys.
 pub(super) fn call(command: &Arguments) -> Result<Call, Fault> {
     match table::parse(command)? {
-        Asked::Call(call) => Ok(call),
-        Asked::Script(call) => scripts::decode(*call, command),
+        ParsedCommand::Call(call) => Ok(call),
+        ParsedCommand::Script(call) => scripts::decode(*call, command),
         _ => Err(Fault::Syntax),
     }
 }

@@ -29,7 +29,7 @@ use crate::{
 /// Deadline of an update, as a multiple of `server.limits.request_timeout`. It takes several round trips, and clients
 /// cannot repeat it when its outcome is unknown. Owners with a low CPU limit may need a few hundred milliseconds for each
 /// round trip.
-const UPDATE_PATIENCE: u32 = 4;
+const UPDATE_TIMEOUT_FACTOR: u32 = 4;
 
 /// The key of a name.
 pub(super) fn key_of(limits: &Limits, database: Database, name: Bytes) -> Result<Key, Invalid> {
@@ -160,9 +160,12 @@ impl Requests {
         let Self { route, arrived } = self;
         let (guard, op) = (&route.guard, command.op());
         let budget = match command {
-            Command::Update { .. } => {
-                Some(guard.limits.request_timeout.saturating_mul(UPDATE_PATIENCE))
-            }
+            Command::Update { .. } => Some(
+                guard
+                    .limits
+                    .request_timeout
+                    .saturating_mul(UPDATE_TIMEOUT_FACTOR),
+            ),
             Command::Get
             | Command::Evaluate(_)
             | Command::Exists

@@ -1,6 +1,6 @@
 //! Rows of the table of commands.
 
-use super::{command::Asked, fault::Fault, parser::Arguments};
+use super::{command::ParsedCommand, fault::Fault, parser::Arguments};
 
 /// Commands that share a row of the table in `docs/redis.md`.
 pub(super) struct Group {
@@ -21,10 +21,10 @@ pub(super) struct Row {
     /// Optional arguments in upper case, separated by spaces.
     #[cfg_attr(not(test), expect(dead_code, reason = "only documentation"))]
     pub(super) options: &'static str,
-    pub(super) parse: fn(&Arguments) -> Understood,
+    pub(super) parse: fn(&Arguments) -> ParseResult,
 }
 
-pub(super) type Understood = Result<Asked, Fault>;
+pub(super) type ParseResult = Result<ParsedCommand, Fault>;
 
 const NONE: (i8, i8, i8) = (0, 0, 0);
 const ONE: (i8, i8, i8) = (1, 1, 1);
@@ -34,7 +34,7 @@ const ALL: (i8, i8, i8) = (1, -1, 1);
 pub(super) const fn read(
     name: &'static str,
     arity: i8,
-    parse: fn(&Arguments) -> Understood,
+    parse: fn(&Arguments) -> ParseResult,
 ) -> Row {
     Row {
         name,
@@ -50,7 +50,7 @@ pub(super) const fn read(
 pub(super) const fn write(
     name: &'static str,
     arity: i8,
-    parse: fn(&Arguments) -> Understood,
+    parse: fn(&Arguments) -> ParseResult,
 ) -> Row {
     Row {
         is_write: true,
@@ -62,7 +62,7 @@ pub(super) const fn write(
 pub(super) const fn other(
     name: &'static str,
     arity: i8,
-    parse: fn(&Arguments) -> Understood,
+    parse: fn(&Arguments) -> ParseResult,
 ) -> Row {
     Row {
         keys: NONE,

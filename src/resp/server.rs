@@ -1,13 +1,13 @@
 //! Commands about the connection and the node.
 
 use super::{
-    command::{About, Asked, Credentials, HelloOption, SessionCommand},
+    command::{About, Credentials, HelloOption, ParsedCommand, SessionCommand},
     fault::{Fault, lossy_text},
     numbers::{integer, short_integer},
     parser::Arguments,
     pattern::Pattern,
     reply::Protocol,
-    row::{Group, Understood, other},
+    row::{Group, ParseResult, other},
     subcommand::{Subcommand, lower},
 };
 use crate::{key::Database, security::TokenHash};
@@ -24,7 +24,7 @@ pub(super) const GROUPS: &[Group] = &[
     Group {
         commands: &[other("info", -1, |command| {
             let sections = command.from(1).map(lower).collect();
-            Ok(Asked::Node(About::Info(sections)))
+            Ok(ParsedCommand::Node(About::Info(sections)))
         })],
         differences: "`INFO` describes only the node that replies. `db0` counts all entries on this node, including those of other databases, and `expires` is always 0.",
     },
@@ -33,11 +33,15 @@ pub(super) const GROUPS: &[Group] = &[
             other("client", -2, client).options("GETNAME ID NO-EVICT NO-TOUCH SETINFO SETNAME"),
             other("ping", -1, ping),
             other("echo", 2, |command| {
-                Ok(Asked::Node(About::Echo(command.bytes(1))))
+                Ok(ParsedCommand::Node(About::Echo(command.bytes(1))))
             }),
-            other("quit", -1, |_| Ok(Asked::Session(SessionCommand::Quit))),
-            other("reset", 1, |_| Ok(Asked::Session(SessionCommand::Reset))),
-            other("time", 1, |_| Ok(Asked::Node(About::Time))),
+            other("quit", -1, |_| {
+                Ok(ParsedCommand::Session(SessionCommand::Quit))
+            }),
+            other("reset", 1, |_| {
+                Ok(ParsedCommand::Session(SessionCommand::Reset))
+            }),
+            other("time", 1, |_| Ok(ParsedCommand::Node(About::Time))),
             other("command", -1, commands).options("COUNT INFO"),
             other("config", -2, config).options("GET"),
             other("cluster", -2, cluster),
@@ -49,7 +53,7 @@ pub(super) const GROUPS: &[Group] = &[
 ];
 
 /// `HELLO [version [AUTH user password] [SETNAME name]]`
-fn hello(command: &Arguments) -> Understood {
+fn hello(command: &Arguments) -> ParseResult {
     let protocol = match command.len() {
         1 => None,
         _ => match integer(command.get(1)) {
@@ -77,11 +81,14 @@ fn hello(command: &Arguments) -> Understood {
             break;
         }
     }
-    Ok(Asked::Session(SessionCommand::Hello { protocol, options }))
+    Ok(ParsedCommand::Session(SessionCommand::Hello {
+        protocol,
+        options,
+    }))
 }
 
 /// `AUTH [user] password`
-fn auth(command: &Arguments) -> Understood {
+fn auth(command: &Arguments) -> ParseResult {
     let (name, token) = match command.len() {
         2 => (None, command.get(1)),
         3 => (Some(command.bytes(1)), command.get(2)),
@@ -89,17 +96,19 @@ fn auth(command: &Arguments) -> Understood {
     };
     let token = TokenHash::of(token);
     let credentials = Credentials { name, token };
-    Ok(Asked::Session(SessionCommand::Authenticate(credentials)))
+    Ok(ParsedCommand::Session(SessionCommand::Authenticate(
+        credentials,
+    )))
 }
 
-fn select(command: &Arguments) -> Understood {
+fn select(command: &Arguments) -> ParseResult {
     let database = u8::try_from(short_integer(command.get(1))?);
     let database = database.ok().and_then(Database::new);
     let database = database.ok_or(Fault::Database)?;
-    Ok(Asked::Session(SessionCommand::Select(database)))
+    Ok(ParsedCommand::Session(SessionCommand::Select(database)))
 }
 
-fn client(command: &Arguments) -> Understood {
+fn client(command: &Arguments) -> ParseResult {
     let part = Subcommand::of("client", command);
     let (arity, session) = match part.name.as_str() {
         "setname" => {
@@ -118,7 +127,7 @@ fn client(command: &Arguments) -> Understood {
     if part.name.starts_with("no-") && !is_switch(command.get(2)) {
         return Err(Fault::Syntax);
     }
-    Ok(Asked::Session(session))
+    Ok(ParsedCommand::Session(session))
 }
 
 fn name(given: &[u8]) -> Result<String, Fault> {
@@ -127,28 +136,28 @@ fn name(given: &[u8]) -> Result<String, Fault> {
     name.map(str::to_owned).ok_or(Fault::Name)
 }
 
-fn ping(command: &Arguments) -> Understood {
+fn ping(command: &Arguments) -> ParseResult {
     let text = match command.len() {
         1 => None,
         2 => Some(command.bytes(1)),
         _ => return Err(Fault::LateCount("ping")),
     };
-    Ok(Asked::Node(About::Ping(text)))
+    Ok(ParsedCommand::Node(About::Ping(text)))
 }
 
-fn config(command: &Arguments) -> Understood {
+fn config(command: &Arguments) -> ParseResult {
     let part = Subcommand::of("config", command);
     match part.name.as_str() {
         "get" => {
             part.check(-3)?;
             let patterns = command.bytes_from(2).into_iter().map(Pattern);
-            Ok(Asked::Node(About::Config(patterns.collect())))
+            Ok(ParsedCommand::Node(About::Config(patterns.collect())))
         }
         _ => Err(part.unknown()),
     }
 }
 
-fn cluster(command: &Arguments) -> Understood {
+fn cluster(command: &Arguments) -> ParseResult {
     let part = Subcommand::of("cluster", command);
     if ["info", "myid", "nodes", "shards", "slots"].contains(&part.name.as_str()) {
         part.check(2)?;
@@ -156,9 +165,9 @@ fn cluster(command: &Arguments) -> Understood {
     Err(Fault::NoCluster)
 }
 
-fn commands(command: &Arguments) -> Understood {
+fn commands(command: &Arguments) -> ParseResult {
     let part = Subcommand::of("command", command);
-    Ok(Asked::Node(match part.name.as_str() {
+    Ok(ParsedCommand::Node(match part.name.as_str() {
         "" => About::Commands(None),
         "count" => {
             part.check(2)?;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{
     Port, about,
     call::{Call, ReplyLimit},
-    command::{Asked, HelloOption, Plain, SessionCommand, plain},
+    command::{HelloOption, ParsedCommand, Plain, SessionCommand, plain},
     entry::Caller,
     fault::Fault,
     identity::{Identity, is_allowed_unauthenticated},
@@ -38,10 +38,10 @@ const WATCHED_MAX: usize = 10_000;
 /// Commands between MULTI and EXEC.
 #[derive(Default)]
 struct Queue {
-    commands: VecDeque<(Arguments, Asked)>,
+    commands: VecDeque<(Arguments, ParsedCommand)>,
     bytes: usize,
     /// One of them is invalid, so EXEC executes none.
-    is_spoiled: bool,
+    is_aborted: bool,
 }
 
 pub(super) struct Session {
@@ -58,7 +58,7 @@ pub(super) struct Session {
     /// By the stored key.
     watched: BTreeMap<Bytes, Watched>,
     /// Commands of a transaction that are executed like a pipeline. They come before all that arrives.
-    pipeline: VecDeque<(Arguments, Asked)>,
+    pipeline: VecDeque<(Arguments, ParsedCommand)>,
     /// What the functions of the present batch know of this client. `None` until the first one.
     caller: Option<Caller>,
     /// The client has sent QUIT.
@@ -90,35 +90,35 @@ impl Session {
 
     /// The next command that comes before those that arrive.
     pub(super) fn next_queued(&mut self) -> Option<Step> {
-        let (command, asked) = self.pipeline.pop_front()?;
-        Some(self.step(plain(&command).unwrap_or(asked)))
+        let (command, parsed) = self.pipeline.pop_front()?;
+        Some(self.step(plain(&command).unwrap_or(parsed)))
     }
 
     /// Parses a command that has arrived.
     pub(super) fn take(&mut self, command: &Arguments) -> Step {
-        let asked = match (&self.queue, plain(command)) {
-            (None, Some(asked)) => asked,
-            _ => table::parse(command).unwrap_or_else(Asked::Fault),
+        let parsed = match (&self.queue, plain(command)) {
+            (None, Some(parsed)) => parsed,
+            _ => table::parse(command).unwrap_or_else(ParsedCommand::Fault),
         };
-        self.take_parsed(asked, command)
+        self.take_parsed(parsed, command)
     }
 
     /// Takes a command that could not be received.
     pub(super) fn refuse(&mut self, fault: Fault) -> Step {
-        self.take_parsed(Asked::Fault(fault), &Arguments::default())
+        self.take_parsed(ParsedCommand::Fault(fault), &Arguments::default())
     }
 
-    fn take_parsed(&mut self, asked: Asked, command: &Arguments) -> Step {
+    fn take_parsed(&mut self, parsed: ParsedCommand, command: &Arguments) -> Step {
         if let Some(denied) = self.identity.unauthenticated(&self.port.guard.accounts)
-            && !is_allowed_unauthenticated(&asked)
+            && !is_allowed_unauthenticated(&parsed)
         {
             return self.deny(denied);
         }
         let Some(queue) = &mut self.queue else {
-            return self.step(asked);
+            return self.step(parsed);
         };
-        match asked {
-            Asked::Session(
+        match parsed {
+            ParsedCommand::Session(
                 SessionCommand::Multi
                 | SessionCommand::Exec
                 | SessionCommand::Discard
@@ -126,20 +126,20 @@ impl Session {
                 | SessionCommand::Reset
                 | SessionCommand::Quit,
             )
-            | Asked::Fault(Fault::ExecCount) => self.step(asked),
-            Asked::Fault(fault) if fault.aborts_transaction() => {
-                queue.is_spoiled = true;
+            | ParsedCommand::Fault(Fault::ExecCount) => self.step(parsed),
+            ParsedCommand::Fault(fault) if fault.aborts_transaction() => {
+                queue.is_aborted = true;
                 Step::Answer(fault.into())
             }
             _ if queue.bytes + command.size() > TRANSACTION_BYTES_MAX => {
-                queue.is_spoiled = true;
+                queue.is_aborted = true;
                 Step::Answer(Reply::error(format!(
                     "ERR the commands of a transaction have more than {TRANSACTION_BYTES_MAX} bytes together"
                 )))
             }
             _ => {
                 queue.bytes += command.size();
-                queue.commands.push_back((command.clone(), asked));
+                queue.commands.push_back((command.clone(), parsed));
                 Step::Answer(Reply::Status("QUEUED"))
             }
         }
@@ -149,29 +149,29 @@ impl Session {
         answer(self.port.guard.refused(denied))
     }
 
-    fn step(&mut self, asked: Asked) -> Step {
-        if let Err(denied) = self.identity.authorize(self.database, &asked) {
+    fn step(&mut self, parsed: ParsedCommand) -> Step {
+        if let Err(denied) = self.identity.authorize(self.database, &parsed) {
             return self.deny(denied);
         }
-        if asked.is_refused_while_loading()
+        if parsed.is_refused_while_loading()
             && let Err(unavailable) = self.port.guard.coordinator.check_serving()
         {
             return answer(unavailable);
         }
-        match asked {
-            Asked::Plain(name, plain) => self.plain(name, plain),
-            Asked::Call(call) => self.call(call).unwrap_or_else(answer),
-            Asked::Each(keys) => Step::Each(self.database, keys),
-            Asked::Cluster(question) => Step::Ask(self.database, question),
-            Asked::Node(question) => Step::Answer(about::answer(&self.port, question)),
-            Asked::Session(command) => self.agree(command),
-            Asked::Script(call) => {
+        match parsed {
+            ParsedCommand::Plain(name, plain) => self.plain(name, plain),
+            ParsedCommand::Call(call) => self.call(call).unwrap_or_else(answer),
+            ParsedCommand::Each(keys) => Step::Each(self.database, keys),
+            ParsedCommand::Cluster(question) => Step::Ask(self.database, question),
+            ParsedCommand::Node(question) => Step::Answer(about::answer(&self.port, question)),
+            ParsedCommand::Session(command) => self.session_command(command),
+            ParsedCommand::Script(call) => {
                 let access = self.identity.access().clone();
                 let caller = self.next_caller();
                 ScriptStep::new(&self.port, *call, self.database, access)
                     .map_or_else(answer, |script| Step::Script(Box::new(script), caller))
             }
-            Asked::Fault(fault) => {
+            ParsedCommand::Fault(fault) => {
                 // It ends a transaction, and stops watching even without one.
                 if matches!(fault, Fault::ExecCount) {
                     (self.queue, self.watched) = (None, BTreeMap::new());
@@ -240,7 +240,7 @@ impl Session {
         Ok(Item::Call(keys.collect::<Result<_, _>>()?, call))
     }
 
-    fn agree(&mut self, command: SessionCommand) -> Step {
+    fn session_command(&mut self, command: SessionCommand) -> Step {
         let reply = match command {
             SessionCommand::Authenticate(credentials) => {
                 match self.identity.authenticate(&self.port.guard, credentials) {
@@ -344,7 +344,7 @@ impl Session {
             return Step::Answer(Fault::NoMulti("EXEC").into());
         };
         let watched: Vec<_> = std::mem::take(&mut self.watched).into_values().collect();
-        if queue.is_spoiled {
+        if queue.is_aborted {
             return Step::Answer(Fault::Aborted.into());
         }
         if watched.is_empty() && is_pipeline(&queue.commands) {
@@ -355,8 +355,8 @@ impl Session {
         let before = (self.protocol, self.database);
         let mut items = Vec::with_capacity(queue.commands.len());
         let mut limit = ReplyLimit::default();
-        for (_, asked) in queue.commands {
-            items.push(match self.queued_item(asked) {
+        for (_, parsed) in queue.commands {
+            items.push(match self.queued_item(parsed) {
                 Item::Answer(reply) => Item::Answer(limit.execute(|| reply)),
                 item => item,
             });
@@ -376,18 +376,18 @@ impl Session {
         }))
     }
 
-    fn queued_item(&mut self, asked: Asked) -> Item {
-        match asked {
-            Asked::Call(call) => match self
+    fn queued_item(&mut self, parsed: ParsedCommand) -> Item {
+        match parsed {
+            ParsedCommand::Call(call) => match self
                 .identity
-                .authorize(self.database, &Asked::Call(call.clone()))
+                .authorize(self.database, &ParsedCommand::Call(call.clone()))
             {
                 Ok(()) => self
                     .item(call)
                     .unwrap_or_else(|refusal| Item::Answer(refused(&refusal))),
                 Err(denied) => Item::Answer(refused(&self.port.guard.refused(denied))),
             },
-            asked => match self.step(asked) {
+            parsed => match self.step(parsed) {
                 Step::Answer(reply) => Item::Answer(reply),
                 Step::Ask(database, question) => Item::Ask(database, question),
                 Step::Script(script, _) => Item::Script(script),
@@ -412,12 +412,13 @@ impl Session {
 /// Whether the commands of a transaction without watched keys can be executed like a pipeline, which is faster. They can if
 /// no two commands share a key, so that no other client can come between these. Transactions with commands on all keys are
 /// not isolated in any case.
-fn is_pipeline(commands: &VecDeque<(Arguments, Asked)>) -> bool {
+fn is_pipeline(commands: &VecDeque<(Arguments, ParsedCommand)>) -> bool {
     let mut seen = HashSet::new();
-    let has_question = |(_, asked): &(Arguments, Asked)| matches!(asked, Asked::Cluster(_));
+    let has_question =
+        |(_, parsed): &(Arguments, ParsedCommand)| matches!(parsed, ParsedCommand::Cluster(_));
     commands.iter().any(has_question)
-        || commands.iter().all(|(_, asked)| match asked {
-            Asked::Call(call) => call.keys().iter().all(|key| seen.insert(key)),
+        || commands.iter().all(|(_, parsed)| match parsed {
+            ParsedCommand::Call(call) => call.keys().iter().all(|key| seen.insert(key)),
             _ => true,
         })
 }

@@ -9,7 +9,7 @@ use super::{
     members::{FEW, at_least, key_count, on_key},
     parser::Arguments,
     reply::Reply,
-    row::{Group, Understood, read, write},
+    row::{Group, ParseResult, read, write},
     scanning::{bounded, random_count, random_places, scan_options, single_page},
 };
 use crate::collections::Set;
@@ -73,7 +73,7 @@ pub(super) const GROUPS: &[Group] = &[
 fn on_set(
     command: &Arguments,
     look: impl Fn(Set) -> Result<Reply, Fault> + Send + Sync + 'static,
-) -> Understood {
+) -> ParseResult {
     on_key(command, move |entry| look(entry.set()?))
 }
 
@@ -116,7 +116,7 @@ fn remove_all(set: &mut Set, members: &[Bytes]) -> usize {
     before - set.len()
 }
 
-fn add(command: &Arguments) -> Understood {
+fn add(command: &Arguments) -> ParseResult {
     let members = command.bytes_from(2);
     on_key(command, move |entry| {
         let mut set = entry.set()?;
@@ -128,7 +128,7 @@ fn add(command: &Arguments) -> Understood {
     })
 }
 
-fn remove(command: &Arguments) -> Understood {
+fn remove(command: &Arguments) -> ParseResult {
     let members = command.bytes_from(2);
     on_key(command, move |entry| {
         let mut set = entry.set()?;
@@ -147,7 +147,7 @@ fn choose(entry: &mut Entry, set: &Set, count: i64) -> Result<Vec<Bytes>, Fault>
 }
 
 /// `SPOP key [count]`. With a count, the reply is a set.
-fn pop(command: &Arguments) -> Understood {
+fn pop(command: &Arguments) -> ParseResult {
     let count = match command.len() {
         2 => None,
         3 => Some(at_least(0, command.get(2), Fault::NotPositive)?),
@@ -170,7 +170,7 @@ fn pop(command: &Arguments) -> Understood {
 }
 
 /// `SRANDMEMBER key [count]`. With a count, the reply is an array.
-fn random(command: &Arguments) -> Understood {
+fn random(command: &Arguments) -> ParseResult {
     let count = match command.len() {
         2 => None,
         3 => Some(random_count(command.get(2))?),
@@ -187,7 +187,7 @@ fn random(command: &Arguments) -> Understood {
 }
 
 /// `SMOVE source destination member`
-fn transfer(command: &Arguments) -> Understood {
+fn transfer(command: &Arguments) -> ParseResult {
     let (names, member) = (vec![command.bytes(1), command.bytes(2)], command.bytes(3));
     let is_same = names[0] == names[1];
     Ok(Call::on_keys(command, names, move |entries| {
@@ -266,7 +266,7 @@ fn sets_of<'a>(entries: impl Iterator<Item = &'a Entry>) -> Result<Vec<Set>, Fau
     entries.map(Entry::set).collect()
 }
 
-fn look(command: &Arguments, combine: Combine) -> Understood {
+fn look(command: &Arguments, combine: Combine) -> ParseResult {
     let names = distinct(command.bytes_from(1));
     Ok(Call::on_keys(command, names, move |entries| {
         let members = combine(&sets_of(entries.iter())?);
@@ -276,7 +276,7 @@ fn look(command: &Arguments, combine: Combine) -> Understood {
 }
 
 /// `SINTERCARD numkeys key [key...] [LIMIT limit]`
-fn count_common(command: &Arguments) -> Understood {
+fn count_common(command: &Arguments) -> ParseResult {
     const NEGATIVE_LIMIT: Fault = Fault::Other("ERR LIMIT can't be negative");
     let options = key_count(command.get(1))?.saturating_add(2);
     if options > command.len() {
@@ -300,7 +300,7 @@ fn count_common(command: &Arguments) -> Understood {
 }
 
 /// Stores the result at the first key. That key loses its value, of any type, and its expiry.
-fn store(command: &Arguments, combine: Combine) -> Understood {
+fn store(command: &Arguments, combine: Combine) -> ParseResult {
     let mut names = vec![command.bytes(1)];
     names.extend(distinct(command.bytes_from(2)));
     Ok(Call::on_keys(command, names, move |entries| {

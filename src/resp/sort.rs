@@ -5,13 +5,13 @@ use bytes::Bytes;
 
 use super::{
     call::Call,
-    command::{Asked, ScriptCall, ScriptName},
+    command::{ParsedCommand, ScriptCall, ScriptName},
     entry::{Entry, Life},
     fault::Fault,
     numbers::{float, integer},
     parser::Arguments,
     reply::Reply,
-    row::{Group, Understood, read, write},
+    row::{Group, ParseResult, read, write},
 };
 use crate::collections::{Kind, List, kind_of};
 
@@ -54,10 +54,12 @@ struct Options {
 }
 
 /// `SORT key [BY pattern] [LIMIT offset count] [GET pattern...] [ASC | DESC] [ALPHA] [STORE destination]`
-fn sort(command: &Arguments, can_store: bool) -> Understood {
+fn sort(command: &Arguments, can_store: bool) -> ParseResult {
     let options = Options::parse(command, can_store)?;
     if options.names_other_keys() {
-        return Ok(Asked::Script(Box::new(options.script(command.bytes(1)))));
+        return Ok(ParsedCommand::Script(Box::new(
+            options.script(command.bytes(1)),
+        )));
     }
     let Some(destination) = options.destination.clone() else {
         return Ok(Call::on_key(command, move |entry| {
@@ -255,7 +257,7 @@ mod tests {
         ] {
             let asked = sort(&Arguments::of_parts(command), true);
             assert_eq!(
-                matches!(asked, Ok(Asked::Script(_))),
+                matches!(asked, Ok(ParsedCommand::Script(_))),
                 expected,
                 "{command:?}"
             );

@@ -23,7 +23,7 @@ use super::{
     numbers::float,
     parser::Arguments,
     reply::{Reply, double},
-    row::{Group, Understood, read, write},
+    row::{Group, ParseResult, read, write},
     scanning::{bounded, random_count, random_places, scan_options, single_page},
 };
 use crate::collections::SortedSet;
@@ -155,7 +155,7 @@ const FEW: usize = 256;
 fn on_key(
     command: &Arguments,
     apply: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
-) -> Understood {
+) -> ParseResult {
     Ok(Call::on_key(command, apply).into())
 }
 
@@ -163,7 +163,7 @@ fn on_key(
 fn on_sorted_set(
     command: &Arguments,
     look: impl Fn(&SortedSet) -> Reply + Send + Sync + 'static,
-) -> Understood {
+) -> ParseResult {
     on_key(command, move |entry| Ok(look(&entry.sorted_set()?)))
 }
 
@@ -205,7 +205,7 @@ fn replace(entry: &mut Entry, members: &[(Bytes, f64)]) -> Result<Reply, Fault> 
     Ok(Reply::count(members.len()))
 }
 
-fn remove(command: &Arguments) -> Understood {
+fn remove(command: &Arguments) -> ParseResult {
     let members = command.bytes_from(2);
     on_key(command, move |entry| {
         let mut set = entry.sorted_set()?;
@@ -235,7 +235,7 @@ fn remove_all(set: &mut SortedSet, members: &[Bytes]) -> usize {
 }
 
 /// `ZRANDMEMBER key [count [WITHSCORES]]`. A negative count allows repetitions.
-fn random(command: &Arguments) -> Understood {
+fn random(command: &Arguments) -> ParseResult {
     let count = match command.len() {
         2 => None,
         _ => Some(random_count(command.get(2))?),
@@ -267,7 +267,7 @@ fn random(command: &Arguments) -> Understood {
     })
 }
 
-fn scan(command: &Arguments) -> Understood {
+fn scan(command: &Arguments) -> ParseResult {
     let options = scan_options(command)?;
     on_key(command, move |entry| {
         let set = entry.sorted_set()?;

@@ -15,7 +15,7 @@ use super::{
     numbers::{added_float, float, integer, integer_text},
     parser::Arguments,
     reply::{OK, Reply},
-    row::{Group, Understood, read, write},
+    row::{Group, ParseResult, read, write},
 };
 
 pub(super) use self::set::SetOptions;
@@ -113,7 +113,7 @@ pub(super) const GROUPS: &[Group] = &[
 pub(super) fn on_key(
     command: &Arguments,
     apply: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
-) -> Understood {
+) -> ParseResult {
     Ok(Call::on_key(command, apply).into())
 }
 
@@ -173,7 +173,7 @@ pub(super) fn ordered(start: i64, end: i64, len: usize) -> Range<usize> {
     clamped(start, end, len)
 }
 
-fn append(command: &Arguments) -> Understood {
+fn append(command: &Arguments) -> ParseResult {
     let suffix = command.bytes(2);
     on_key(command, move |entry| {
         let value = match entry.string()? {
@@ -188,7 +188,7 @@ fn append(command: &Arguments) -> Understood {
 }
 
 /// `GETRANGE key start end`
-fn get_range(command: &Arguments) -> Understood {
+fn get_range(command: &Arguments) -> ParseResult {
     let (start, end) = (integer(command.get(2))?, integer(command.get(3))?);
     on_key(command, move |entry| {
         let value = entry.string()?.cloned().unwrap_or_default();
@@ -197,7 +197,7 @@ fn get_range(command: &Arguments) -> Understood {
 }
 
 /// `SETRANGE key offset value`
-fn set_range(command: &Arguments) -> Understood {
+fn set_range(command: &Arguments) -> ParseResult {
     let (offset, part) = (integer(command.get(2))?, command.bytes(3));
     let offset = usize::try_from(offset).map_err(|_| Fault::Other("ERR offset is out of range"))?;
     on_key(command, move |entry| {
@@ -213,7 +213,7 @@ fn set_range(command: &Arguments) -> Understood {
     })
 }
 
-fn increment(command: &Arguments, increment: i64) -> Understood {
+fn increment(command: &Arguments, increment: i64) -> ParseResult {
     on_key(command, move |entry| {
         let present = entry.string()?.map_or(Ok(0), |value| integer(value))?;
         let sum = present.checked_add(increment).ok_or(Fault::Overflow)?;
@@ -222,7 +222,7 @@ fn increment(command: &Arguments, increment: i64) -> Understood {
     })
 }
 
-fn increment_float(command: &Arguments) -> Understood {
+fn increment_float(command: &Arguments) -> ParseResult {
     let increment = float(command.get(2));
     on_key(command, move |entry| {
         let present = entry.string()?.map_or(Ok(0.0), |value| float(value))?;
@@ -234,7 +234,7 @@ fn increment_float(command: &Arguments) -> Understood {
 }
 
 /// Keys without a value and collections are null.
-fn get_many(command: &Arguments) -> Understood {
+fn get_many(command: &Arguments) -> ParseResult {
     let names = command.bytes_from(1);
     Ok(Call::on_keys(command, names, |entries| {
         let values = entries
@@ -252,7 +252,7 @@ fn get_many(command: &Arguments) -> Understood {
 }
 
 /// `MSET key value [key value...]`
-fn set_many(command: &Arguments, name: &'static str, when: When) -> Understood {
+fn set_many(command: &Arguments, name: &'static str, when: When) -> ParseResult {
     if command.len().is_multiple_of(2) {
         return Err(Fault::LateCount(name));
     }

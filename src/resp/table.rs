@@ -6,12 +6,12 @@ use foldhash::fast::FixedState;
 
 use super::{
     bits,
-    command::Asked,
+    command::ParsedCommand,
     expiry_commands,
     fault::Fault,
     hashes, keys, lists, objects,
     parser::Arguments,
-    row::{Group, Row, Understood},
+    row::{Group, ParseResult, Row},
     scripts, server, sets, sort, sorted_sets, strings,
     subcommand::has_count,
     transactions,
@@ -54,7 +54,7 @@ pub(super) fn find(name: &[u8]) -> Option<&'static Row> {
 }
 
 /// Parses a command.
-pub(super) fn parse(command: &Arguments) -> Understood {
+pub(super) fn parse(command: &Arguments) -> ParseResult {
     let row = find(command.get(0)).ok_or_else(|| Fault::unknown(command))?;
     if !has_count(command, row.arity) {
         return Err(if row.name == "exec" {
@@ -63,11 +63,11 @@ pub(super) fn parse(command: &Arguments) -> Understood {
             Fault::Count(row.name.to_owned())
         });
     }
-    let mut asked = (row.parse)(command)?;
-    if let Asked::Call(call) = &mut asked {
+    let mut parsed = (row.parse)(command)?;
+    if let ParsedCommand::Call(call) = &mut parsed {
         call.is_write = row.is_write;
     }
-    Ok(asked)
+    Ok(parsed)
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ const PAUSE_MICROS_MAX: u64 = 20_000;
 /// Maximum total size of the values that a transaction or a command on several keys reads, in bytes.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Requests in progress at a time.
-const TOGETHER: usize = 64;
+const CONCURRENT_REQUESTS: usize = 64;
 
 /// A watched key, and what was known of it when it was first watched. Clones share it.
 #[derive(Clone, Debug)]
@@ -137,7 +137,7 @@ impl Transaction {
 }
 
 /// Why a transaction has no reply yet.
-enum Undone {
+enum Unfinished {
     /// Another client has changed a key. Nothing was stored.
     Conflict,
     /// The transaction must lock these keys first. Nothing was stored.
@@ -163,7 +163,7 @@ fn function_of(transaction: &Transaction, places: &[usize]) -> KeyFunction {
 impl Requests {
     /// Remembers what is known of keys.
     pub(super) async fn watch(&self, watched: &[Watched]) -> Reply {
-        for some in watched.chunks(TOGETHER) {
+        for some in watched.chunks(CONCURRENT_REQUESTS) {
             let turn = &self.next_turn();
             let reads = some.iter().map(|watched| async move {
                 let done = turn.ask(watched.key.clone(), Command::Exists).await?;
@@ -205,9 +205,9 @@ impl Requests {
         while clock.monotonic() < end {
             tries += 1;
             match self.next_turn().try_transaction(transaction, locked).await {
-                Ok(reply) | Err(Undone::Failed(reply)) => return reply,
-                Err(Undone::Conflict) => {}
-                Err(Undone::Unlocked(keys)) => match self.lock_keys(keys, locked).await {
+                Ok(reply) | Err(Unfinished::Failed(reply)) => return reply,
+                Err(Unfinished::Conflict) => {}
+                Err(Unfinished::Unlocked(keys)) => match self.lock_keys(keys, locked).await {
                     Ok(true) => continue,
                     Ok(false) => {}
                     Err(refusal) => return refused(&refusal),
@@ -266,7 +266,7 @@ impl Requests {
         });
         let mut replies: Vec<Reply> = replies.by_ref().collect();
         let mut limit = ReplyLimit::default();
-        for some in groups.chunks(TOGETHER) {
+        for some in groups.chunks(CONCURRENT_REQUESTS) {
             let turn = self.next_turn();
             let answers = some.iter().map(|(key, places)| {
                 let function = function_of(transaction, places);
@@ -302,7 +302,7 @@ impl Requests {
         &self,
         transaction: &Transaction,
         locked: &LockedKeys,
-    ) -> Result<Reply, Undone> {
+    ) -> Result<Reply, Unfinished> {
         let caller = transaction.caller;
         let mut state = TransactionState {
             work: ScriptWork::new(&caller),
@@ -328,7 +328,7 @@ impl Requests {
             if let Item::Script(script) = item
                 && let Err(reply) = self.find_script(script).await
             {
-                return Err(Undone::Failed(reply));
+                return Err(Unfinished::Failed(reply));
             }
         }
         let mut replies = loop {
@@ -352,10 +352,10 @@ impl Requests {
                 replies.push(reply);
             }
             if limit.is_exceeded() && transaction.is_exec {
-                return Err(Undone::Failed(Fault::LargeReplies.into()));
+                return Err(Unfinished::Failed(Fault::LargeReplies.into()));
             }
             if state.work.is_exceeded() {
-                return Err(Undone::Failed(Fault::SlowScripts.into()));
+                return Err(Unfinished::Failed(Fault::SlowScripts.into()));
             }
             if missing.is_empty() {
                 break replies;
@@ -373,7 +373,7 @@ impl Requests {
         let changes = state.workspace.into_changes(is_watched);
         if changes.len() > 1 && !changes.iter().all(|pending| locked.contains(&pending.key)) {
             let keys = changes.into_iter().map(|pending| pending.key);
-            return Err(Undone::Unlocked(keys.collect()));
+            return Err(Unfinished::Unlocked(keys.collect()));
         }
         self.store_all(changes).await?;
         Ok(if transaction.is_exec {
@@ -389,31 +389,31 @@ impl Requests {
         workspace: &mut Workspace,
         keys: Vec<Key>,
         caller: Caller,
-    ) -> Result<(), Undone> {
+    ) -> Result<(), Unfinished> {
         let mut seen = HashSet::new();
         let keys = keys.into_iter();
         let keys: Vec<Key> = keys
             .filter(|key| !workspace.contains(key) && seen.insert(key.clone()))
             .collect();
-        for some in keys.chunks(TOGETHER) {
+        for some in keys.chunks(CONCURRENT_REQUESTS) {
             let turn = self.next_turn();
             let reads = some.iter().map(|key| turn.ask(key.clone(), Command::Get));
             for (key, read) in some.iter().zip(join_all(reads).await) {
                 let CommandResult { hit, version, .. } =
-                    read.map_err(|refusal| Undone::Failed(refused(&refusal)))?;
+                    read.map_err(|refusal| Unfinished::Failed(refused(&refusal)))?;
                 let seed = caller.seed ^ key.hash();
                 let entry = self.route.entry(hit, Caller { seed, ..caller });
                 workspace.add(key.clone(), entry, version);
             }
             if workspace.value_bytes() > VALUE_BYTES_MAX {
-                return Err(Undone::Failed(Fault::LargeValues.into()));
+                return Err(Unfinished::Failed(Fault::LargeValues.into()));
             }
         }
         Ok(())
     }
 
     /// Stores changes one by one until the first one that changes a value is stored, and then the others together.
-    async fn store_all(&self, mut changes: Vec<PendingChange>) -> Result<(), Undone> {
+    async fn store_all(&self, mut changes: Vec<PendingChange>) -> Result<(), Unfinished> {
         // Watched keys that stay as they are come first: if one of them has changed, nothing is stored.
         changes.sort_by_key(|pending| !matches!(pending.change, Change::Keep));
         let mut changes = changes.into_iter();
@@ -422,18 +422,18 @@ impl Requests {
             let is_kept = matches!(pending.change, Change::Keep);
             match self.next_turn().store(pending).await {
                 Ok(true) => has_stored = !is_kept,
-                Ok(false) => return Err(Undone::Conflict),
-                Err(refusal) => return Err(Undone::Failed(refused(&refusal))),
+                Ok(false) => return Err(Unfinished::Conflict),
+                Err(refusal) => return Err(Unfinished::Failed(refused(&refusal))),
             }
         }
         while changes.len() > 0 {
             let turn = self.next_turn();
-            let some = changes.by_ref().take(TOGETHER);
+            let some = changes.by_ref().take(CONCURRENT_REQUESTS);
             let outcomes = join_all(some.map(|pending| turn.store(pending))).await;
             if !outcomes.iter().all(|outcome| matches!(outcome, Ok(true))) {
                 let (stored, needed) = (0, 1);
                 let unknown = RequestError::Unknown { stored, needed };
-                return Err(Undone::Failed(refused(&unknown.into())));
+                return Err(Unfinished::Failed(refused(&unknown.into())));
             }
         }
         Ok(())

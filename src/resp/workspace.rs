@@ -28,7 +28,7 @@ pub(super) struct PendingChange {
 
 /// A key as it was read.
 #[derive(Debug)]
-struct Found {
+struct ReadKey {
     key: Key,
     entry: Entry,
     version: Option<Version>,
@@ -37,7 +37,7 @@ struct Found {
 #[derive(Default, Debug)]
 pub(super) struct Workspace {
     places: HashMap<Key, usize>,
-    found: Vec<Found>,
+    found: Vec<ReadKey>,
     /// The entries with all changes, in the order of `found`.
     entries: Vec<Entry>,
     /// Total size of the values that were read.
@@ -50,7 +50,7 @@ impl Workspace {
         self.places.insert(key.clone(), self.found.len());
         self.value_bytes += entry.raw().map_or(0, Bytes::len);
         self.entries.push(entry.clone());
-        self.found.push(Found {
+        self.found.push(ReadKey {
             key,
             entry,
             version,

@@ -6,7 +6,7 @@ use super::{
         numbers::integer,
         parser::Arguments,
         reply::Reply,
-        row::Understood,
+        row::ParseResult,
         strings::{on_key, padded, store},
     },
     offset,
@@ -182,7 +182,7 @@ fn operations(command: &Arguments) -> Result<Vec<Operation>, Fault> {
     Ok(operations)
 }
 
-pub(super) fn parse(command: &Arguments) -> Understood {
+pub(super) fn parse(command: &Arguments) -> ParseResult {
     let operations = operations(command)?;
     let writes = operations.iter().filter(|it| it.action != Action::Get);
     let Some(len_min) = writes.map(|it| it.field.end()).max() else {
@@ -198,7 +198,7 @@ pub(super) fn parse(command: &Arguments) -> Understood {
     })
 }
 
-pub(super) fn parse_read_only(command: &Arguments) -> Understood {
+pub(super) fn parse_read_only(command: &Arguments) -> ParseResult {
     let operations = operations(command)?;
     if operations.iter().any(|it| it.action != Action::Get) {
         return Err(Fault::Other(
@@ -209,7 +209,7 @@ pub(super) fn parse_read_only(command: &Arguments) -> Understood {
 }
 
 /// Operations that only read.
-fn look(command: &Arguments, operations: Vec<Operation>) -> Understood {
+fn look(command: &Arguments, operations: Vec<Operation>) -> ParseResult {
     on_key(command, move |entry| {
         let value = entry.string()?.cloned().unwrap_or_default();
         let numbers = operations.iter().map(|it| it.field.read(&value));

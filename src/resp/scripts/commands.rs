@@ -1,11 +1,11 @@
 //! EVAL, EVALSHA and SCRIPT.
 
 use crate::resp::{
-    command::{Asked, Question, ScriptCall, ScriptName},
+    command::{ParsedCommand, Question, ScriptCall, ScriptName},
     fault::Fault,
     numbers::integer,
     parser::Arguments,
-    row::{Group, Understood, other},
+    row::{Group, ParseResult, other},
     subcommand::{Subcommand, lower},
 };
 
@@ -33,14 +33,14 @@ fn digest(command: &Arguments) -> ScriptName {
 }
 
 /// `EVAL text count key... argument...`
-fn eval(command: &Arguments, script: ScriptName, is_read_only: bool) -> Understood {
+fn eval(command: &Arguments, script: ScriptName, is_read_only: bool) -> ParseResult {
     let count = integer(command.get(2))?;
     let count = usize::try_from(count).map_err(|_| Fault::NegativeKeys)?;
     let first = count.saturating_add(3);
     if first > command.len() {
         return Err(Fault::ManyKeys);
     }
-    Ok(Asked::Script(Box::new(ScriptCall {
+    Ok(ParsedCommand::Script(Box::new(ScriptCall {
         script,
         keys: (3..first).map(|place| command.bytes(place)).collect(),
         arguments: command.bytes_from(first),
@@ -48,9 +48,9 @@ fn eval(command: &Arguments, script: ScriptName, is_read_only: bool) -> Understo
     })))
 }
 
-fn script(command: &Arguments) -> Understood {
+fn script(command: &Arguments) -> ParseResult {
     let part = Subcommand::of("script", command);
-    Ok(Asked::Cluster(match part.name.as_str() {
+    Ok(ParsedCommand::Cluster(match part.name.as_str() {
         "load" => {
             part.check(3)?;
             Question::LoadScript(command.bytes(2))

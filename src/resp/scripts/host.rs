@@ -10,7 +10,7 @@ use crate::{
     resp::{
         Port, about,
         call::Call,
-        command::{About, Asked, Question, SessionCommand},
+        command::{About, ParsedCommand, Question, SessionCommand},
         entry::{Caller, Entry},
         fault::Fault,
         identity::authorize_question,
@@ -120,7 +120,7 @@ impl ScriptWork {
 }
 
 /// Parses a command of a script. Its errors differ from those that clients get.
-fn parse_in_script(command: &Arguments, is_read_only: bool) -> Result<Asked, Fault> {
+fn parse_in_script(command: &Arguments, is_read_only: bool) -> Result<ParsedCommand, Fault> {
     const UNKNOWN: Fault = Fault::Other("ERR Unknown Redis command called from script");
     const COUNT: Fault = Fault::Other("ERR Wrong number of args calling Redis command from script");
     const READ_ONLY: Fault =
@@ -156,13 +156,15 @@ impl Host for SingleKey {
     fn call(&mut self, command: Arguments) -> Reply {
         match parse_in_script(&command, self.is_read_only) {
             Err(fault) => fault.into(),
-            Ok(Asked::Call(call)) if call.keys().iter().all(|key| *key == self.name) => {
+            Ok(ParsedCommand::Call(call)) if call.keys().iter().all(|key| *key == self.name) => {
                 let reply = call.apply_to_one(&mut self.entry);
                 let value_bytes = self.entry.raw().map_or(0, Bytes::len);
                 self.work.note_command(&call, value_bytes);
                 reply
             }
-            Ok(Asked::Node(About::Time)) => about::time(self.entry.now_millis().cast_unsigned()),
+            Ok(ParsedCommand::Node(About::Time)) => {
+                about::time(self.entry.now_millis().cast_unsigned())
+            }
             Ok(_) => {
                 self.needs_more = true;
                 Reply::Null
@@ -233,13 +235,15 @@ impl Host for Keyspace {
     fn call(&mut self, command: Arguments) -> Reply {
         match parse_in_script(&command, self.is_read_only) {
             Err(fault) => fault.into(),
-            Ok(Asked::Call(call)) => self.apply(&call).unwrap_or_else(|it| refused(&it)),
-            Ok(Asked::Cluster(question)) => match authorize_question(&self.access, &question) {
-                Ok(()) => self.ask(question, &command),
-                Err(denied) => refused(&self.port.guard.refused(denied)),
-            },
-            Ok(Asked::Node(question)) => about::answer(&self.port, question),
-            Ok(Asked::Session(SessionCommand::Select(database))) => {
+            Ok(ParsedCommand::Call(call)) => self.apply(&call).unwrap_or_else(|it| refused(&it)),
+            Ok(ParsedCommand::Cluster(question)) => {
+                match authorize_question(&self.access, &question) {
+                    Ok(()) => self.ask(question, &command),
+                    Err(denied) => refused(&self.port.guard.refused(denied)),
+                }
+            }
+            Ok(ParsedCommand::Node(question)) => about::answer(&self.port, question),
+            Ok(ParsedCommand::Session(SessionCommand::Select(database))) => {
                 self.database = database;
                 OK
             }

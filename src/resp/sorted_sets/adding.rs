@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{FEW, on_key, score, sort};
 use crate::{
     collections::SortedSet,
-    resp::{fault::Fault, parser::Arguments, reply::Reply, row::Understood},
+    resp::{fault::Fault, parser::Arguments, reply::Reply, row::ParseResult},
 };
 
 /// The options of ZADD. They precede the scores and members.
@@ -63,7 +63,7 @@ impl Condition {
 }
 
 /// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member...]`
-pub(super) fn add(command: &Arguments) -> Understood {
+pub(super) fn add(command: &Arguments) -> ParseResult {
     let is_option = |given: &&[u8]| {
         let mut options = OPTIONS.iter();
         options.any(|option| option.eq_ignore_ascii_case(given))
@@ -117,7 +117,7 @@ fn add_all(
     members: Vec<(f64, Bytes)>,
     condition: Condition,
     counts_changed: bool,
-) -> Understood {
+) -> ParseResult {
     on_key(command, move |entry| {
         let mut set = entry.sorted_set()?;
         let Changes { added, changed } = if members.len() <= FEW {
@@ -163,13 +163,13 @@ fn add_many(set: &mut SortedSet, members: &[(f64, Bytes)], condition: Condition)
 }
 
 /// `ZINCRBY key increment member`
-pub(super) fn increment(command: &Arguments) -> Understood {
+pub(super) fn increment(command: &Arguments) -> ParseResult {
     increment_if(command, 2, Condition::NONE)
 }
 
 /// Adds the number at `place` to the score of the member behind it. Returns the new score, or null if the condition does not
 /// hold.
-fn increment_if(command: &Arguments, place: usize, condition: Condition) -> Understood {
+fn increment_if(command: &Arguments, place: usize, condition: Condition) -> ParseResult {
     let (increment, member) = (score(command.get(place))?, command.bytes(place + 1));
     on_key(command, move |entry| {
         let mut set = entry.sorted_set()?;

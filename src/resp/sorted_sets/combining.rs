@@ -12,7 +12,7 @@ use crate::{
         numbers::integer,
         parser::Arguments,
         reply::Reply,
-        row::Understood,
+        row::ParseResult,
         subcommand::lower,
     },
 };
@@ -290,7 +290,12 @@ impl Combination {
 
 /// A command with invalid options. As in Redis, a wrong type of a source is found first. `destinations` is the number of keys
 /// before the sources.
-fn invalid(command: &Arguments, keys: Vec<Bytes>, destinations: usize, fault: Fault) -> Understood {
+fn invalid(
+    command: &Arguments,
+    keys: Vec<Bytes>,
+    destinations: usize,
+    fault: Fault,
+) -> ParseResult {
     let sources: Vec<WeightedKey> = (0..keys.len() - destinations)
         .map(|key| (key, 1.0))
         .collect();
@@ -302,7 +307,7 @@ fn invalid(command: &Arguments, keys: Vec<Bytes>, destinations: usize, fault: Fa
 }
 
 /// ZUNION, ZINTER and ZDIFF.
-pub(super) fn combine(command: &Arguments, operation: Operation) -> Understood {
+pub(super) fn combine(command: &Arguments, operation: Operation) -> ParseResult {
     let keys = source_keys(command, 1)?;
     let combination = match Combination::parse(command, 2 + keys.len(), operation, keys.len()) {
         Ok(combination) => combination,
@@ -322,7 +327,7 @@ pub(super) fn combine(command: &Arguments, operation: Operation) -> Understood {
 }
 
 /// ZUNIONSTORE, ZINTERSTORE and ZDIFFSTORE, whose first key is the destination.
-pub(super) fn store(command: &Arguments, operation: Operation) -> Understood {
+pub(super) fn store(command: &Arguments, operation: Operation) -> ParseResult {
     let sources = source_keys(command, 2)?;
     let count = sources.len();
     let mut keys = vec![command.bytes(1)];
@@ -344,7 +349,7 @@ pub(super) fn store(command: &Arguments, operation: Operation) -> Understood {
 }
 
 /// `ZINTERCARD numkeys key [key...] [LIMIT limit]`. Limit 0 means no limit.
-pub(super) fn count_common(command: &Arguments) -> Understood {
+pub(super) fn count_common(command: &Arguments) -> ParseResult {
     let keys = source_keys(command, 1)?;
     let limit = match limit(command, 2 + keys.len()) {
         Ok(0) => usize::MAX,

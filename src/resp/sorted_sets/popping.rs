@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{on_key, ranges::select, scored};
 use crate::resp::{
     call::Call, entry::Entry, fault::Fault, numbers::integer, parser::Arguments, reply::Reply,
-    row::Understood,
+    row::ParseResult,
 };
 
 /// The end of a sorted set from which members are removed.
@@ -37,7 +37,7 @@ fn take<T>(
 }
 
 /// `ZPOPMIN key [count]`, and ZPOPMAX.
-pub(super) fn pop(command: &Arguments, end: End) -> Understood {
+pub(super) fn pop(command: &Arguments, end: End) -> ParseResult {
     let count = match command.len() {
         2 => None,
         3 => {
@@ -60,7 +60,7 @@ pub(super) fn pop(command: &Arguments, end: End) -> Understood {
 }
 
 /// `ZMPOP numkeys key [key...] MIN | MAX [COUNT count]`: removes members from the first sorted set that is not empty.
-pub(super) fn pop_first(command: &Arguments) -> Understood {
+pub(super) fn pop_first(command: &Arguments) -> ParseResult {
     let positive = |place: usize, message| {
         let number = integer(command.get(place)).ok().filter(|it| *it > 0);
         let number = number.map(|it| usize::try_from(it).unwrap_or(usize::MAX));

@@ -13,7 +13,7 @@ use crate::{
         numbers::{float, integer},
         parser::Arguments,
         reply::Reply,
-        row::Understood,
+        row::ParseResult,
     },
 };
 
@@ -255,7 +255,7 @@ impl Options {
 }
 
 /// ZRANGE and the older commands for ranges.
-pub(super) fn range(command: &Arguments, form: Form) -> Understood {
+pub(super) fn range(command: &Arguments, form: Form) -> ParseResult {
     let options = Options::parse(command, 4, form)?;
     let (selection, has_scores) = (options.selection(command, 2)?, options.has_scores);
     on_sorted_set(command, move |set| {
@@ -270,7 +270,7 @@ pub(super) fn range(command: &Arguments, form: Form) -> Understood {
 }
 
 /// `ZRANGESTORE destination source start stop`, with the options of ZRANGE except WITHSCORES.
-pub(super) fn store(command: &Arguments) -> Understood {
+pub(super) fn store(command: &Arguments) -> ParseResult {
     let selection = Options::parse(command, 5, Form::Stored)?.selection(command, 3)?;
     let keys = vec![command.bytes(1), command.bytes(2)];
     Ok(Call::on_keys(command, keys, move |entries| {
@@ -282,7 +282,7 @@ pub(super) fn store(command: &Arguments) -> Understood {
 }
 
 /// ZCOUNT and ZLEXCOUNT.
-pub(super) fn count(command: &Arguments, by: By) -> Understood {
+pub(super) fn count(command: &Arguments, by: By) -> ParseResult {
     let selection = Selection::parse(command, 2, by, false)?;
     on_sorted_set(command, move |set| {
         Reply::count(selection.positions(set).len())
@@ -290,7 +290,7 @@ pub(super) fn count(command: &Arguments, by: By) -> Understood {
 }
 
 /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
-pub(super) fn remove(command: &Arguments, by: By) -> Understood {
+pub(super) fn remove(command: &Arguments, by: By) -> ParseResult {
     let selection = Selection::parse(command, 2, by, false)?;
     on_key(command, move |entry| {
         let mut set = entry.sorted_set()?;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::super::{
     call::Call, entry::Entry, fault::Fault, numbers::integer, parser::Arguments, reply::Reply,
-    row::Understood,
+    row::ParseResult,
 };
 
 /// Maximum number of cells, as in Redis with its default settings. It bounds the time to a few milliseconds.
@@ -90,7 +90,7 @@ impl Options {
     }
 }
 
-pub(super) fn parse(command: &Arguments) -> Understood {
+pub(super) fn parse(command: &Arguments) -> ParseResult {
     let options = Options::parse(command);
     let names = vec![command.bytes(1), command.bytes(2)];
     Ok(Call::on_keys(command, names, move |entries| {

@@ -7,7 +7,7 @@ use super::{
         fault::Fault,
         parser::Arguments,
         reply::{OK, Reply},
-        row::Understood,
+        row::ParseResult,
     },
     get, on_key, persist,
 };
@@ -84,7 +84,7 @@ fn expiry_option(
     Ok(next)
 }
 
-pub(super) fn set(command: &Arguments) -> Understood {
+pub(super) fn set(command: &Arguments) -> ParseResult {
     let (value, options) = (command.bytes(2), SetOptions::parse(command)?);
     on_key(command, move |entry| {
         let previous = options.returns_previous.then(|| get(entry));
@@ -104,7 +104,7 @@ pub(super) fn set(command: &Arguments) -> Understood {
 }
 
 /// `SETEX key time value`
-pub(super) fn set_for(command: &Arguments, name: &'static str, unit: Unit) -> Understood {
+pub(super) fn set_for(command: &Arguments, name: &'static str, unit: Unit) -> ParseResult {
     let life = positive(command.get(2), unit, name, Life::For)?;
     let value = command.bytes(3);
     on_key(command, move |entry| {
@@ -115,7 +115,7 @@ pub(super) fn set_for(command: &Arguments, name: &'static str, unit: Unit) -> Un
 }
 
 /// `GETEX key [EX | PX | EXAT | PXAT time | PERSIST]`
-pub(super) fn get_and_touch(command: &Arguments) -> Understood {
+pub(super) fn get_and_touch(command: &Arguments) -> ParseResult {
     let (mut place, mut expiry) = (2, None);
     while place < command.len() {
         place = expiry_option(command, place, &mut expiry, b"persist")?;

@@ -140,7 +140,7 @@ fn history(drafts: &[OperationDraft]) -> History {
 }
 
 /// Every violation as (invariant, id of the later operation).
-type Found = BTreeSet<(Invariant, u64)>;
+type Violations = BTreeSet<(Invariant, u64)>;
 
 fn is_credible(all: &[Operation], read: &Operation, value: ValueId, seen: Version) -> bool {
     all.iter().any(|set| {
@@ -165,8 +165,8 @@ fn vouches(all: &[Operation], o: &Operation) -> Option<(Version, Option<ValueId>
     }
 }
 
-fn pairwise(all: &[Operation]) -> Found {
-    let mut found = Found::new();
+fn pairwise(all: &[Operation]) -> Violations {
+    let mut found = Violations::new();
     for later in all.iter().filter(|o| o.is_covered()) {
         let known: Vec<_> = all
             .iter()
@@ -274,7 +274,7 @@ proptest! {
             let first = ids.first().and_then(|id| usize::try_from(*id).ok());
             first.is_some_and(|first| history.operations[first].request.value().is_none())
         };
-        let found: Found = verdict
+        let found: Violations = verdict
             .violations
             .iter()
             .filter(|v| v.invariant != Invariant::FailedMeansFailed || is_of_reads(&v.operations))
