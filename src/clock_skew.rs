@@ -86,6 +86,11 @@ impl Sample {
         self.ahead_millis.unsigned_abs() > OFFSET_MAX_MILLIS.saturating_add(self.uncertainty_millis)
     }
 
+    /// Whether this node may be ahead of the peer by more than the limit.
+    fn may_be_ahead(self) -> bool {
+        self.peer_ahead_between().0 < -OFFSET_MAX_MILLIS.cast_signed()
+    }
+
     /// Smallest possible difference to the peer's clock, in milliseconds. Positive if the peer is ahead.
     pub(crate) fn peer_ahead_at_least(&self) -> i64 {
         let difference_millis = self.ahead_millis.unsigned_abs();
@@ -137,9 +142,10 @@ struct Observations {
     samples: BTreeMap<NodeId, (Sample, Monotonic)>,
     /// When this node's clock was last corrected. Older samples are ignored.
     corrected: Option<Monotonic>,
-    /// Correction in milliseconds that would set this node's clock to that of the last peer that sent its ring. `None`
-    /// if the two clocks agree.
-    off_ring: Option<i64>,
+    /// The difference to the hybrid logical clock of the last peer that sent its ring.
+    ring_sample: Option<Sample>,
+    /// Since when a joining node has been waiting for a more exact sample.
+    uncertain_since: Option<Monotonic>,
     /// Since when the samples have suggested that the node should start or stop rejecting clients.
     changed_since: Option<Monotonic>,
 }
@@ -212,35 +218,52 @@ impl PeerClocks {
     pub fn correct(&self, millis: i64, now: Monotonic) {
         let mut observed = lock(&self.observed);
         observed.corrected = Some(now);
-        for (sample, _) in observed.samples.values_mut() {
+        let Observations {
+            samples,
+            ring_sample,
+            ..
+        } = &mut *observed;
+        for sample in samples.values_mut().map(|it| &mut it.0).chain(ring_sample) {
             sample.ahead_millis = sample.ahead_millis.saturating_add(millis);
         }
-        let off_ring = observed.off_ring.map(|off| off.saturating_sub(millis));
-        observed.off_ring = off_ring.filter(|off| *off != 0);
     }
 
     /// Records the time of the hybrid logical clock of a peer that has sent its ring in a push-pull.
     pub fn observe_ring(&self, peer_millis: u64, now: Now, round_trip: Duration) {
-        let sample = Sample::of_reply(peer_millis, now, round_trip);
-        // Uses the earliest time that the peer's clock may show. If this node is then a little behind, its clock can
-        // still be stepped forward later, but never back.
-        let earliest = difference(peer_millis, now.wall_millis);
-        lock(&self.observed).off_ring = sample.is_off().then_some(earliest);
+        lock(&self.observed).ring_sample = Some(Sample::of_reply(peer_millis, now, round_trip));
     }
 
     /// Returns the correction in milliseconds that sets this node's clock to the time of the cluster that it joins.
     /// `None` if the clocks agree.
     ///
-    /// Uses the median of the recent samples. With samples of fewer than two peers, uses the clock of the last peer
-    /// that has sent its ring.
+    /// The correction leads to the earliest time that the cluster may have. If this node is then a little behind, its clock
+    /// can still be stepped forward later, but never back.
     #[must_use]
     pub fn off_cluster(&self, now: Monotonic) -> Option<i64> {
+        let sample = self.cluster_sample(now)?;
+        (sample.is_off() || sample.may_be_ahead()).then(|| sample.peer_ahead_between().0)
+    }
+
+    /// Whether a joining node should wait for another sample before it adopts the time of the cluster. That is the case for at
+    /// most [`HEARD_WITHIN`] if a slow round trip leaves open whether its clock is too far ahead.
+    pub fn awaits_exact_sample(&self, now: Monotonic) -> bool {
+        let sample = self.cluster_sample(now);
+        let mut observed = lock(&self.observed);
+        if !sample.is_some_and(|sample| sample.may_be_ahead() && !sample.is_off()) {
+            observed.uncertain_since = None;
+            return false;
+        }
+        now.saturating_sub(*observed.uncertain_since.get_or_insert(now)) < HEARD_WITHIN
+    }
+
+    /// The median of the recent samples. With samples of fewer than two peers, the sample of the last peer that has sent its
+    /// ring.
+    fn cluster_sample(&self, now: Monotonic) -> Option<Sample> {
         let samples = self.samples(now);
         if samples.len() < 2 {
-            return lock(&self.observed).off_ring;
+            return lock(&self.observed).ring_sample;
         }
-        let median = median(samples.into_iter().map(|it| it.1))?;
-        median.is_off().then(|| median.peer_ahead_between().0)
+        median(samples.into_iter().map(|it| it.1))
     }
 
     /// The recent samples, one for each peer.

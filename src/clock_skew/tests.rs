@@ -153,6 +153,25 @@ fn a_joining_node_adopts_the_time_of_most_peers() {
 }
 
 #[test]
+fn a_joining_node_does_not_trust_a_slow_round_trip() {
+    let clocks = PeerClocks::default();
+    let now = Now {
+        monotonic: SECOND,
+        wall_millis: 100_000,
+    };
+    // Either the reply took 3 s, or the request did and this node's clock is 3 s ahead.
+    clocks.observe_ring(97_000, now, 3 * SECOND);
+    assert!(clocks.awaits_exact_sample(SECOND));
+    assert!(!clocks.awaits_exact_sample(SECOND + HEARD_WITHIN));
+    assert_eq!(clocks.off_cluster(SECOND + HEARD_WITHIN), Some(-3_000));
+    for (peer_millis, correction) in [(100_000, None), (97_000, Some(-3_000))] {
+        clocks.observe_ring(peer_millis, now, Duration::ZERO);
+        assert!(!clocks.awaits_exact_sample(SECOND));
+        assert_eq!(clocks.off_cluster(SECOND), correction);
+    }
+}
+
+#[test]
 fn extreme_clocks_do_not_overflow() {
     for wall_millis in [0, 1, u64::MAX] {
         for peer in [0, 1, u64::MAX] {

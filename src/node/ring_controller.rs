@@ -434,10 +434,12 @@ impl RingController {
         if oldest_announced(&view).is_some_and(|oldest| oldest < state.bootstrap()) {
             return;
         }
-        match self
-            .roster
-            .adopt(state, &view, self.context.clock.monotonic())
-        {
+        // The next push-pull brings the ring again.
+        let now = self.context.clock.monotonic();
+        if self.roster.ring().is_none() && self.context.clocks.awaits_exact_sample(now) {
+            return;
+        }
+        match self.roster.adopt(state, &view, now) {
             Ok(()) => {
                 tracing::info!(bootstrap = ?state.bootstrap(), "adopted a ring");
                 // Removes all data of the previous ring, including writes that were just applied.
