@@ -86,6 +86,20 @@ impl RequestGuard {
         outcome
     }
 
+    /// Sheds a request before its message is read, if too many requests are in flight. `span` begins its span.
+    pub(crate) fn shed_if_full(
+        &self,
+        (api, op): (Api, Op),
+        arrived: Monotonic,
+        span: impl FnOnce() -> Option<Box<Span>>,
+    ) -> Option<ApiError> {
+        let overloaded = self.admission.rejection_if_full()?;
+        self.metrics.requests_shed.get(reason(overloaded)).inc();
+        let rejected = Err(overloaded.into());
+        Recorder::begin(self, (api, op), arrived, 1, span()).end(&rejected);
+        rejected.err()
+    }
+
     /// Admits requests. Every client request passes here, so a limit per user belongs here too.
     ///
     /// # Errors

@@ -52,6 +52,18 @@ pub struct Router {
 
 type ResponseFuture = BoxFuture<Result<GrpcResponse, Infallible>>;
 
+/// The method and operation of a path, if it is that of a Get, a Set, a Delete or an Exists.
+fn key_method(path: &str) -> Option<(&'static str, Op)> {
+    let methods = [
+        (pb::GetRequest::METHOD, Op::Get),
+        (pb::SetRequest::METHOD, Op::Set),
+        (pb::DeleteRequest::METHOD, Op::Delete),
+        (pb::ExistsRequest::METHOD, Op::Exists),
+    ];
+    let name = path.strip_prefix('/')?;
+    methods.into_iter().find(|(method, _)| *method == name)
+}
+
 impl Router {
     /// Responds to a request. `caller` is the client of its connection.
     ///
@@ -86,7 +98,11 @@ impl Router {
             },
             encoding,
         };
-        let answering = self.dispatch_call(parts.uri, call);
+        let answering = if self.api.guard().refusals.is_delaying() {
+            Box::pin(Arc::clone(self).dispatch_overloaded(parts.uri, call))
+        } else {
+            self.dispatch_call(parts.uri, call)
+        };
         if encoding == Encoding::Identity && metadata_bytes <= SMALL_BYTES {
             return answering;
         }
@@ -100,6 +116,32 @@ impl Router {
             advertise_encodings(&mut answer);
             Ok(answer)
         })
+    }
+
+    /// Responds to a call while the node sheds many. Sheds requests on one key before it reads their messages and allocates
+    /// their futures, which leaves more CPU time for the admitted requests.
+    async fn dispatch_overloaded(
+        self: Arc<Self>,
+        uri: http::Uri,
+        call: Call<TimedBody>,
+    ) -> Result<GrpcResponse, Infallible> {
+        let guard = self.api.guard();
+        let arrived = self.api.now();
+        let shed = key_method(uri.path()).and_then(|(method, op)| {
+            let span = || guard.begin_span(method, op, &call.headers);
+            guard.shed_if_full((Api::Grpc, op), arrived, span)
+        });
+        let Some(error) = shed else {
+            return self.dispatch_call(uri, call).await;
+        };
+        let deadline = self
+            .api
+            .deadline(arrived, &MetadataMap::from_headers(call.headers));
+        guard
+            .refusals
+            .delay(&*guard.clock, deadline.unwrap_or(arrived))
+            .await;
+        Ok(refuse(error.into()))
     }
 
     fn dispatch_call(self: &Arc<Self>, uri: http::Uri, call: Call<TimedBody>) -> ResponseFuture {

@@ -39,9 +39,9 @@ pub const RETRY_PUSHBACK: Duration = Duration::from_millis(100);
 pub const SHED_PUSHBACK_MIN: Duration = Duration::from_millis(50);
 /// Longest time that clients should wait after a request was shed.
 pub const SHED_PUSHBACK_MAX: Duration = Duration::from_millis(150);
-/// Number of different pushbacks, the times that clients should wait before a retry. The encoded responses fit in the
-/// header table of an HTTP/2 connection, so that each of them takes a few bytes.
-const PUSHBACKS: u32 = 16;
+/// Number of different pushbacks, the times that clients should wait before a retry. Each response takes about 450 bytes
+/// in the header table of an HTTP/2 connection, which has 4096. If all of them fit, a rejection is sent as a few bytes.
+const PUSHBACKS: u32 = 6;
 /// The golden ratio as a fraction of 2^32. Its multiples are spread evenly, however many there are (Knuth, The Art of
 /// Computer Programming, volume 3, section 6.4).
 const GOLDEN_RATIO: u32 = 0x9E37_79B9;
@@ -162,6 +162,15 @@ impl Admission {
                 requests_max,
                 pushback: self.next_pushback(),
             })
+    }
+
+    /// The rejection that a request would get now because too many are in flight.
+    pub fn rejection_if_full(&self) -> Option<Overloaded> {
+        let requests_max = self.in_flight_max.load(Ordering::Relaxed);
+        (self.in_flight() >= requests_max).then(|| Overloaded::Concurrency {
+            requests_max,
+            pushback: self.next_pushback(),
+        })
     }
 
     /// Admits requests that are executed together. Their single permit counts as `places` requests in flight. Returns
@@ -363,7 +372,7 @@ mod tests {
         pushbacks.sort_unstable();
         assert!(pushbacks[0] >= SHED_PUSHBACK_MIN && pushbacks[99] <= SHED_PUSHBACK_MAX);
         let widest = pushbacks.windows(2).map(|pair| pair[1] - pair[0]).max();
-        assert!(widest < Some(Duration::from_millis(8)), "{widest:?}");
+        assert!(widest < Some(Duration::from_millis(21)), "{widest:?}");
     }
 
     #[test]

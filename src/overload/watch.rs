@@ -8,11 +8,16 @@ use super::{
     meter::{Meter, Utilization},
     system::{CpuReading, CpuSource},
 };
-use crate::clock::Clock;
+use crate::clock::{Clock, Monotonic};
 
 /// The kernel pauses a node that has used up its quota, which already delays the requests in flight. Fewer of them then
 /// suffice to keep the node busy.
 const PAUSED_LIMIT: f64 = 0.5;
+/// Longest time between readings with a quota of less than one CPU: two of the kernel's periods. Requests that the node admits
+/// before it notices that the quota is used up wait for several pauses.
+const QUOTA_INTERVAL_MAX: Duration = Duration::from_millis(200);
+/// How long the limit stays reduced after the last reading that found the quota used up. Short readings vary a lot.
+const REDUCED_FOR: Duration = Duration::from_secs(2);
 
 /// Measures the CPU utilisation periodically.
 pub struct CpuWatch {
@@ -21,7 +26,11 @@ pub struct CpuWatch {
     clock: Arc<dyn Clock>,
     meter: Meter,
     controller: Controller,
+    /// Time until the next reading.
     interval: Duration,
+    window: Duration,
+    /// Until this time, the limit on requests in flight is reduced.
+    reduced_until: Monotonic,
 }
 
 impl CpuWatch {
@@ -40,6 +49,8 @@ impl CpuWatch {
             meter: Meter::new(window.max(control::WINDOW_MIN)),
             controller: Controller::new(threshold, window),
             interval: control::interval(window),
+            window,
+            reduced_until: Monotonic::ZERO,
         }
     }
 
@@ -55,7 +66,8 @@ impl CpuWatch {
     /// Takes one reading. Returns the new pressure.
     fn observe(&mut self, pressure: Pressure) -> Pressure {
         let CpuReading { busy, quota_cpus } = self.source.read();
-        let Some((used, length)) = self.meter.observe(self.clock.monotonic(), busy) else {
+        let now = self.clock.monotonic();
+        let Some((used, length)) = self.meter.observe(now, busy) else {
             return pressure;
         };
         let threshold = self.admission.cpu_threshold();
@@ -63,16 +75,19 @@ impl CpuWatch {
         // With a quota of less than one CPU, the node does not shed a share of the requests. It only reduces the limit on
         // requests in flight, and rejects those above it.
         let core_share = quota_cpus.min(1.0);
+        self.interval = control::interval(self.window);
         let next = if core_share < 1.0 {
+            self.interval = self.interval.min(QUOTA_INTERVAL_MAX);
+            if used.recent > threshold {
+                self.reduced_until = now + REDUCED_FOR;
+            }
             self.controller.reset()
         } else {
             self.controller.step(used, length)
         };
         log_change(pressure, next, used);
         self.admission.publish(used.windowed, next);
-        let is_saturated = used.recent.max(used.windowed) > threshold;
-        let is_reduced = is_saturated && core_share < 1.0;
-        self.admission.reduce_limit(if is_reduced {
+        self.admission.reduce_limit(if now < self.reduced_until {
             core_share * PAUSED_LIMIT
         } else {
             1.0

@@ -3,7 +3,10 @@
 //! Rejecting a request costs almost as much as serving it, and clients retry. If rejections were immediate, clients
 //! that send much more than the node can serve would receive only rejections.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
 
 use crate::{
     clock::{Clock, Monotonic},
@@ -16,21 +19,41 @@ const IMMEDIATE_PER_SECOND: u32 = 1000;
 const INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Default, Debug)]
-pub struct Refusals(Pacer);
+pub struct Refusals {
+    pacer: Pacer,
+    /// Number of rejections that are being delayed.
+    delayed: AtomicUsize,
+}
+
+/// Counts a delayed rejection until it is dropped.
+struct Delayed<'a>(&'a AtomicUsize);
+
+impl Drop for Delayed<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 impl Refusals {
+    /// Whether the node rejects more requests than it answers without delay.
+    pub(crate) fn is_delaying(&self) -> bool {
+        self.delayed.load(Ordering::Relaxed) > 0
+    }
+
     /// Delays a rejection until [`IMMEDIATE_PER_SECOND`] permits it, but for at most three quarters of the time until
     /// the client's deadline.
     pub(crate) async fn delay(&self, clock: &dyn Clock, deadline: Monotonic) {
         let now = clock.monotonic();
         let left = deadline.saturating_sub(now) * 3 / 4;
         let wait = self
-            .0
+            .pacer
             .reserve(now, IMMEDIATE_PER_SECOND, left)
             .unwrap_or(left);
         let since = (now + wait).as_nanos() % INTERVAL.as_nanos();
         let since = Duration::from_nanos(u64::try_from(since).unwrap_or_default());
         if wait > since {
+            self.delayed.fetch_add(1, Ordering::Relaxed);
+            let _delayed = Delayed(&self.delayed);
             clock.sleep(wait - since).await;
         }
     }
