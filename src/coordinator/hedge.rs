@@ -1,15 +1,28 @@
-//! The hedging budget limits how many reads may ask another owner because the first ones are late. Such an additional
-//! request is a *hedge*.
+//! Hedged reads. If the first owners are late, a read also asks another one. Such an additional request is a *hedge*.
 //!
-//! A token bucket to which each read adds a fraction of a token, as in Dean and Barroso, "The Tail at Scale", CACM
-//! 2013. If many owners are slow, hedging therefore cannot double the load.
+//! - [`delay`] decides when owners are late.
+//! - [`HedgeBudget`] limits how many reads are hedged. It is a token bucket to which each read adds a fraction of a token, as
+//!   in Dean and Barroso, "The Tail at Scale", CACM 2013. If many owners are slow, hedging therefore cannot double the load.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
+/// Shortest delay before a hedge.
+const DELAY_MIN: Duration = Duration::from_millis(1);
 /// Cost of one hedge. The bucket counts thousandths of a hedge.
 const HEDGE_COST: u64 = 1000;
 /// Capacity of the bucket, in hedges.
 const HEDGES_SAVED_MAX: u64 = 16;
+
+/// How long a read waits for its first owners before it is hedged: at least [`DELAY_MIN`] and at most `max`. `late_after` has
+/// the 95th percentile of each owner's round-trip times, which its link measures. An owner with too few measurements counts as
+/// `max`.
+pub(super) fn delay(late_after: impl Iterator<Item = Option<Duration>>, max: Duration) -> Duration {
+    let slowest = late_after.map(|it| it.unwrap_or(max)).max();
+    slowest.unwrap_or(max).clamp(DELAY_MIN.min(max), max)
+}
 
 /// The token bucket.
 #[derive(Debug)]

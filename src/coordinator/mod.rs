@@ -13,7 +13,7 @@
 //! - `in_flight`: matches replies to exchanges, and keeps hints for owners that missed a write.
 //! - `exchange`: the states of exchanges.
 //! - `write`, `read`: the two kinds of request. `preference`: the order in which they contact owners. `hedge`: the
-//!   limit on hedged reads.
+//!   delay and the limit of hedged reads.
 //! - `single_owner`: reads and writes of keys that only this node owns.
 //! - `batch`: several Sets that share one exchange.
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.

@@ -24,7 +24,6 @@ pub(super) struct Preference {
 
 /// Minimum number of copies of a write that are sent without delay, at any consistency level.
 const PROMPT_COPIES_MIN: u8 = 2;
-const HEDGE_MIN: Duration = Duration::from_millis(1);
 
 impl Preference {
     /// Ranks the owners: the node `own` first, then owners whose link works by round-trip time, then owners whose link
@@ -81,17 +80,9 @@ impl Preference {
         copies
     }
 
-    /// Delay after which the replies of all these owners are late, at least 1 ms and at most `max`. Owners with too
-    /// few measurements count as `max`.
-    pub(super) fn late_after(&self, positions: &[u8], max: Duration) -> Duration {
-        let late_after = positions.iter().map(|position| {
-            let known = self.late_after.get(usize::from(*position));
-            known.copied().flatten().unwrap_or(max)
-        });
-        late_after
-            .max()
-            .unwrap_or(max)
-            .clamp(HEDGE_MIN.min(max), max)
+    /// Delay after which the reply of the owner at `position` is late. `None` if too few replies have been measured.
+    pub(super) fn late_after(&self, position: u8) -> Option<Duration> {
+        *self.late_after.get(usize::from(position))?
     }
 
     /// Returns the next `count` owners that have not been asked, and marks them as asked.

@@ -14,6 +14,7 @@ use crate::{
         Attempt, Coordinator, PROMPT_RECORD, PROMPT_VALUE_BYTES_MAX, Placement,
         exchange::{Exchange, ReadExchange},
         explanation::{Choice, Event, Purpose, Stage},
+        hedge,
         in_flight::ExchangeHandle,
         pending::{Schedule, WakeReason},
         preference::Preference,
@@ -444,8 +445,8 @@ impl Coordinator {
             ),
         }));
         let hedge_at = self.hedge_after.get().map(|max| {
-            let after = preference.late_after(first, max);
-            self.clock.monotonic() + after
+            let late_after = first.iter().map(|it| preference.late_after(*it));
+            self.clock.monotonic() + hedge::delay(late_after, max)
         });
         let schedule = Schedule {
             deadline: attempt.options.deadline,
