@@ -185,7 +185,7 @@ pub(crate) struct Peers {
     /// The view of all nodes.
     view: watch::Sender<Arc<View>>,
     nodes: BTreeMap<NodeId, NodeState>,
-    /// The slots of each node, for nodes that answer questions about their slots.
+    /// The slot state of each node that answers `exchange_slots` calls.
     slots: Mutex<BTreeMap<NodeId, Arc<Slots>>>,
     tracer: Tracer,
     behaviour: Mutex<BTreeMap<NodeId, Behaviour>>,
@@ -385,7 +385,8 @@ impl Peers {
             .collect()
     }
 
-    /// Peers, and the times up to which the node has told them that it has copied all their data, in order.
+    /// The reports that peers have received, in order. Each has the peer and a time in milliseconds, and says that the
+    /// sender has copied everything that the peer held at that time.
     pub(crate) fn agreed(&self) -> Vec<(NodeId, u64)> {
         lock(&self.agreed).clone()
     }

@@ -71,8 +71,9 @@ impl PartialEq for dyn Function {
     }
 }
 
-/// Computes the new value of a key on the node of the client, which therefore needs no encoding of the function or its reply.
-/// Returns `None` if the value stays the same. It is called again if another thread changes the key meanwhile.
+/// Computes the new value of a key on the node that received the client's request, so neither the function nor its
+/// reply has to be encoded. Returns `None` if the value stays the same. It is called again if another thread changes
+/// the key meanwhile.
 pub type Compute<'a> = &'a mut dyn FnMut(&Input<'_>) -> Option<NewValue>;
 
 /// Decodes a [`Function`] that another node has encoded. `None` if it is malformed or unknown.
@@ -128,8 +129,8 @@ impl NewValue {
 /// The expiry of the new value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiry {
-    /// The new value keeps the expiry of the existing value. If the key has no value, the new one expires after this time,
-    /// or never if this is `None`.
+    /// The new value keeps the expiry of the existing value. If the key has no value, the new one expires after this
+    /// time, or never if this is `None`.
     Keep(Option<Duration>),
     /// The new value expires after this time, or never if this is `None`.
     Replace(Option<Duration>),
@@ -251,8 +252,8 @@ impl NotUpdated {
 }
 
 /// Applies `updates` to the current record in order. `versions` has one version for each update, and all of them are
-/// above `newest`, the newest version that the owners know. It can belong to a deleted or expired value. Returns the
-/// resulting record, which has the last version, and the outcome of each update.
+/// above `newest`. `newest` is the newest version that the owners know, and can belong to a deleted or expired value.
+/// Returns the resulting record, which has the last version, and the outcome of each update.
 #[must_use]
 pub fn apply_all(
     updates: &[&Update],
@@ -263,7 +264,7 @@ pub fn apply_all(
     let last = versions.last().copied().unwrap_or_default();
     let mut now = current.as_ref().map_or(last, |current| current.version);
     let mut outcomes = Vec::with_capacity(updates.len());
-    // The place of the last update that changed the record.
+    // The index of the last update that changed the record.
     let mut changed = 0;
     for (update, version) in updates.iter().zip(versions) {
         let state = State {
@@ -315,7 +316,7 @@ pub fn apply_all(
     (record, outcomes)
 }
 
-/// What an update finds.
+/// The state of a key before an update.
 #[derive(Clone, Copy, Debug)]
 pub struct State<'a> {
     /// The current record. `None` if the key has no value or it has expired.
@@ -522,7 +523,8 @@ impl Update {
     }
 }
 
-/// Executes a function. Returns the new record with this version, or `None` if the value stays the same, and the encoded reply.
+/// Executes a function. Returns the new record with this version, and the encoded reply. The record is `None` if the
+/// value stays the same.
 fn call(function: &dyn Function, state: State<'_>, version: Version) -> (Option<Record>, Bytes) {
     let effect = function.apply(&state.input());
     (effect.new.map(|new| new.into_record(version)), effect.reply)

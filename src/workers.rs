@@ -23,8 +23,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub(crate) use self::poll_on_wake::PollOnWake;
 use crate::clock::{BoxFuture, Clock, Monotonic};
 
-/// Lets the tasks of this thread that are ready run first. Unlike `tokio::task::yield_now`, it does not wait for a poll of the
-/// sockets, so it takes no system call.
+/// Yields to the other runnable tasks of this thread. Unlike `tokio::task::yield_now`, it does not wait for a poll of
+/// the sockets, so it takes no system call.
 pub(crate) async fn yield_to_ready_tasks() {
     let mut has_yielded = false;
     poll_fn(|context| {
@@ -171,7 +171,7 @@ impl Drop for Entry {
 }
 
 impl IoThreads {
-    /// Returns a handle to the same set of tasks that starts new tasks on the caller's runtime.
+    /// Returns a handle that starts new tasks on the caller's runtime. It shares its set of tasks with this handle.
     ///
     /// # Panics
     /// Outside a tokio runtime.

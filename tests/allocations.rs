@@ -16,12 +16,13 @@ use inproc::{Caller, TOGETHER};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const ROUNDS: usize = 50;
-/// Maximum number of measurements. The test ends earlier if the lowest count is within its limit. For several seconds,
-/// responses of peers can arrive in more socket reads than necessary, which adds 3.5 allocations per request.
+/// Maximum number of measurements. The test ends earlier if the lowest count is within its limit. Repeating is
+/// necessary because, for several seconds at a time, responses of peers can arrive in more socket reads than usual.
+/// That adds 3.5 allocations per request.
 const TURNS_MAX: usize = 30;
 
-/// Maximum number of allocations per request on three nodes together. Measured: 17.3 per Set and 15.7 per Get on an idle
-/// machine, 19.6 and 18.0 on a busy one.
+/// Maximum number of allocations per request on three nodes together. Measured: 17.3 per Set and 15.7 per Get on an
+/// idle machine, 19.6 and 18.0 on a busy one.
 const SET_ALLOCATIONS_MAX: f64 = 20.0;
 const GET_ALLOCATIONS_MAX: f64 = 18.5;
 

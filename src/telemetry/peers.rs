@@ -41,7 +41,7 @@ impl Peers {
         Arc::clone(known.entry(peer).or_default())
     }
 
-    /// Returns the metrics of a peer. `None` if this node never had a link to it.
+    /// Returns the metrics of a peer. `None` if this node never had a link to it, or has removed its metrics.
     pub(super) fn get(&self, peer: NodeId) -> Option<Arc<PeerRequests>> {
         self.lock().get(&peer).cloned()
     }

@@ -72,8 +72,8 @@ pub trait Connection: Send {
         request: peer::ReportRequest,
     ) -> BoxFuture<Result<peer::ReportResponse, Status>>;
 
-    /// Asks from which sequence number on the peer's encrypted gossip datagrams are valid, and reports the same for
-    /// this node.
+    /// Asks for the sequence number above which the peer's encrypted gossip datagrams are valid, and sends the
+    /// corresponding number of this node. Nodes use these numbers to reject replayed datagrams.
     fn introduce(
         self: Box<Self>,
         ours: peer::Introduction,

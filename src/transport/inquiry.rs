@@ -1,5 +1,5 @@
-//! Push-pull for a node that has not joined yet. It has no links and no replica, and does not send its clock, because
-//! the clock may be wrong.
+//! Push-pull (an exchange of the full membership state) for a node that has not joined yet. Such a node has no links to
+//! peers and no replica. It does not send its time, because its clock may be wrong.
 
 use std::net::SocketAddr;
 

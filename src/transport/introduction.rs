@@ -1,5 +1,6 @@
-//! Asks an unknown sender of encrypted gossip from which sequence number on its datagrams are valid, over its peer
-//! port. See [`shard_cache_membership::replay`].
+//! Calls the peer port of an unknown sender of encrypted gossip, and asks for the sequence number above which its
+//! datagrams are valid. Datagrams up to that number are rejected as possible replays. See
+//! [`shard_cache_membership::replay`].
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -11,7 +12,7 @@ use shard_cache_proto::peer;
 
 use crate::{clock::Clock, transport::dial::Dialer};
 
-/// Timeout of an exchange. The sender's next datagram starts another one.
+/// Timeout of the call, including connecting. After a timeout, the sender's next datagram starts another call.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An [`Introducer`] that calls the sender's peer port.

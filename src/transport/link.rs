@@ -10,8 +10,9 @@
 //! unanswered for longer than the stall timeout, the link counts as stalled. Waiting requests are notified, so that
 //! they can use other owners, and the peer becomes the last choice until it answers again.
 //!
-//! **Patches.** The link keeps a write that it has sent as a patch until the peer answers. If the peer lacks the base of the
-//! patch, the link queues the write again with its value. The coordinator only sees the second answer.
+//! **Patches.** The link keeps a write that it has sent as a patch until the peer answers. If the peer lacks the base
+//! (the previous value, to which the patch applies), the link queues the write again with its value. The coordinator
+//! only sees the second answer.
 //!
 //! **Clock probes.** If a peer has answered nothing for two seconds, the link sends an empty batch, whose answer
 //! carries the peer's clock.
@@ -55,8 +56,9 @@ const SAMPLE_PAUSE: Duration = Duration::from_millis(100);
 /// If a peer has answered nothing for this long, the link sends a clock probe.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
-/// How long writes are sent with their values after the peer has lacked the base of a patch. A write that is sent again arrives
-/// after the next update of its key has begun, so the peer rejects it. Only a value that is sent at once lets it catch up.
+/// How long writes are sent with their values after the peer has lacked the base of a patch. Resending the failed write
+/// is not enough for a busy key: it arrives after the next update has begun, so the peer rejects it. The peer only
+/// catches up if a write has the whole value on its first attempt.
 const PATCH_PAUSE: Duration = Duration::from_millis(20);
 
 /// Limits of a link.
@@ -180,8 +182,8 @@ impl Link {
         }
     }
 
-    /// Queues operations. With `busy`, defers them if the link sent a batch less than `busy` ago. On a less busy link,
-    /// deferring would only add latency, because no other operations follow.
+    /// Queues operations. Defers them if `busy` is set and the link sent a batch less than `busy` ago. On a less busy
+    /// link, deferring would only add latency, because no other operations follow.
     pub(super) fn submit(
         &self,
         operations: impl IntoIterator<Item = Operation>,
@@ -356,8 +358,8 @@ impl Link {
     }
 
     /// Matches the peer's answers to the operations in flight, and passes them to `complete`. An empty list answers a
-    /// clock probe. Returns the shortest round trip among these answers, for comparing clocks. Returns one per
-    /// [`SAMPLE_PAUSE`] at most, because comparing clocks costs more than handling an answer.
+    /// clock probe. Returns the shortest round trip among these answers, for comparing clocks. Returns at most one
+    /// round trip per [`SAMPLE_PAUSE`], because comparing clocks costs more than handling an answer.
     pub(super) fn record_replies(
         &self,
         replies: impl IntoIterator<Item = (u64, OperationReply)>,

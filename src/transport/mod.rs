@@ -167,8 +167,8 @@ pub trait PeerTransport: Send + Sync + 'static {
     ) -> BoxFuture<Result<SurveyResult, CallError>>;
 
     /// Delivers hints to a peer. Returns the indexes of the records that it refused: their versions are too far ahead
-    /// of its clock, their slots have another root there or none yet, or an atomic update of the key is in progress. It
-    /// has accepted all other records.
+    /// of its clock, the peer has another root or no root yet for their slots, or an atomic update of the key is in
+    /// progress. It has accepted all other records.
     fn deliver(&self, peer: NodeId, delivery: HintBatch) -> BoxFuture<Result<Vec<u32>, CallError>>;
 
     /// Asks a peer for its status, an encoded `shardcache.v1.NodeReport`.

@@ -1,4 +1,5 @@
-//! Encodes questions and replies about slot configurations as protobuf messages.
+//! Encodes the protobuf messages of `ExchangeSlots`. In this call, a node sends one *question* per slot, which has its
+//! own state of the slot and asks for the peer's. The peer sends *replies*.
 //!
 //! Thousands of slots share a few configurations. A message therefore lists each configuration once, and slots refer to
 //! it by its position, which starts at 1.

@@ -115,8 +115,8 @@ pub struct TransportParts {
     pub completions: Arc<dyn Completions>,
     pub metrics: Arc<Metrics>,
     /// Receives the address of a peer that answers with another boot id than gossip reports, because it has restarted.
-    /// The receiver exchanges member states with the peer. Without this exchange, the peer may not know any members
-    /// until the failure detector has removed its old boot id.
+    /// The task that reads this channel then exchanges the membership state with the peer. Without this exchange, the
+    /// peer may not know any members until the failure detector has removed its old boot id.
     pub restarted_peers: mpsc::Sender<SocketAddr>,
 }
 

@@ -25,7 +25,7 @@ use crate::{
 
 /// Maximum number of owners in a received configuration.
 pub(super) const OWNERS_MAX: usize = 16;
-/// Maximum number of questions or replies in a received message.
+/// Maximum number of slots in a received request or response of `ExchangeSlots`.
 pub(super) const SLOTS_MAX: usize = u16::MAX as usize + 1;
 
 /// Why a message of a peer could not be decoded.
@@ -136,7 +136,8 @@ pub(crate) fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
         | OperationReply::Read(ReadReply::Failed(failure))
         | OperationReply::Failed(failure) => match failure {
             Failure::WrongConfig => Outcome::WrongConfig,
-            // Owners do not send `Ahead`: the coordinator detects it in an answer.
+            // Owners never send `Ahead`. The coordinator sets it if the version in an answer is too far ahead of its
+            // clock.
             Failure::Drift | Failure::Ahead => Outcome::Drift,
             Failure::Shed => Outcome::Shed,
             Failure::Expired => Outcome::Expired,

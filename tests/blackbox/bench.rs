@@ -9,7 +9,7 @@ use crate::harness::{
     until,
 };
 
-/// Requests of each kind before the test interrupts a run.
+/// Number of requests of each kind that a node must serve before the test interrupts a run.
 const ENOUGH: u64 = 50;
 /// Flags for runs that the test interrupts.
 const ENDLESS: &str = "--duration 1h --warm-up 0s --timeout 30s";

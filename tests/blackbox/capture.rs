@@ -41,7 +41,8 @@ async fn captured(settings: &[(&str, &str)], authority: Option<&str>, token: &st
     };
     let client = client.expect("the port accepts connections");
     client.authorize(token).expect("it is a token");
-    // HTTP/2 compresses headers, so the test could miss a readable token there. It uses the Redis protocol instead.
+    // HTTP/2 compresses headers, so the test could miss a readable token there. The test therefore also sends the token
+    // with the Redis command `AUTH`.
     let auth = format!("AUTH shop {token}\r\n");
     let response = match authority {
         Some(authority) => answered(entrance.address(), authority, &auth).await,

@@ -137,8 +137,8 @@ impl Clock for CorrectedClock {
     }
 }
 
-/// When two clusters meet, the younger one discards its data. The age must therefore be right, even if the clock was
-/// wrong when the node started.
+/// When two clusters meet, the younger one discards its data. The recorded age of a cluster's ring must therefore be
+/// right, even if the clock was wrong when the node started.
 #[tokio::test]
 async fn the_age_of_a_ring_is_the_wall_clock_time_of_its_formation() {
     let before = SystemClock::new().wall_millis();

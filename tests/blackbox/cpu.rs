@@ -26,7 +26,7 @@ use crate::harness::{
 
 /// CPU threshold, in tenths.
 const THRESHOLD: u8 = 9;
-/// Pressure at which writes are shed and reads are not, with some margin.
+/// Range of the load shedding pressure (0 to 1) in which writes are shed and reads are not, with some margin.
 const WRITES_ONLY: Range<f64> = 0.05..0.45;
 
 /// A CPU source that reports the usage that the test sets, in tenths.
@@ -67,7 +67,7 @@ async fn cpu_usage_of_other_programs_causes_no_load_shedding() {
     let client = cluster.client(0).await;
     // Starting the node used CPU time as well.
     nothing_is_shed(cluster[0].addresses().http).await;
-    // Five measuring windows.
+    // 5 s of CPU time span at least five periods of `cpu_window`.
     let mut programs = busy_programs(5);
     let mut tally = Tally::default();
     while programs

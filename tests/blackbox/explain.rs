@@ -1,5 +1,6 @@
-//! Explained requests: how they report an owner that has crashed or hangs, before gossip has declared it down.
-//! `tests/timings` checks the reported durations.
+//! Requests with `explain`, whose response describes how the node executed them. The tests check how the explanation
+//! shows an owner that has crashed or hangs, before gossip has declared it down. `tests/timings` checks the reported
+//! durations.
 
 use std::time::Duration;
 
@@ -115,7 +116,7 @@ async fn the_explanation_shows_a_killed_owner_its_hint_and_its_replacement() {
         if request(&read, &dead).is_some() || owner(&read, &dead).link == "down" {
             return Ok((dead, other, read));
         }
-        // The node had become the slower one between the two reads, so it was not asked.
+        // Between the two reads, this node had become the slower of the two peers, so n1 did not ask it.
         cluster[index].restart().await;
         cluster.wait_until_safe().await;
         Err(format!("{read:?}"))
@@ -220,7 +221,7 @@ async fn the_explanation_shows_a_frozen_owner_the_hedge_and_the_hint() {
                 _ => return Ok((frozen, other, with_explanation(write))),
             }
         } else {
-            // The node had become the slower one between the two reads, so it was not asked.
+            // Between the two reads, this node had become the slower of the two peers, so n1 did not ask it.
             format!("{read:?}")
         };
         cluster[index].thaw();
@@ -232,8 +233,8 @@ async fn the_explanation_shows_a_frozen_owner_the_hedge_and_the_hint() {
     assert!(written.degraded && explain.needed == 3, "{explain:?}");
     check(&explain);
     let silent = request(&explain, &frozen).expect("all owners are asked");
-    // A link without a response for 2 s, which is also the deadline, counts as broken. Both answers are therefore
-    // possible.
+    // A link counts as broken after 2 s without a response, and the deadline is 2 s as well. The frozen owner can
+    // therefore appear as `pending` or as `unreachable`.
     let is_told = ["pending", "unreachable"].contains(&silent.answer.as_str());
     assert!(is_told && silent.hint == "kept", "{explain:?}");
     assert_eq!(

@@ -71,7 +71,7 @@ async fn junk_on_the_peer_port_is_harmless() {
         let mut bytes = vec![0; 16 * 1024];
         rng.fill_bytes(&mut bytes);
         if number % 2 == 0 {
-            // Valid up to the HTTP/2 preface, so that the node takes the connection for a peer's.
+            // Begins with a valid HTTP/2 preface, so that the node treats the connection as one from a peer.
             bytes[..24].copy_from_slice(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
         }
         send_junk(cluster[number % 2].addresses().peer, &bytes).await;

@@ -145,7 +145,7 @@ async fn idle_connections_are_closed_in_favour_of_probes() {
         let port = [ports.http, ports.grpc, ports.peer][number % 3];
         silent.push(TcpStream::connect(port).await.expect("a connection"));
     }
-    // While the node still accepts the other connections, it can close a probe's connection in their favour.
+    // While the node is still accepting the idle connections, it can close a probe's connection to make room for them.
     until(
         "probes are answered, idle connections closed",
         PATIENCE,

@@ -17,10 +17,10 @@ use crate::harness::{
     met, until,
 };
 
-/// Short, so that a dead node is replaced soon.
+/// With this short grace period, a dead node is replaced soon.
 const GRACE: (&str, &str) = ("cluster.ring_down_grace", "1s");
 
-/// The default of nodes that the tests start as processes. All members must agree on it.
+/// The number of slots of nodes that the tests start as processes. All members must agree on it.
 const SLOTS: (&str, &str) = ("cluster.slots", "512");
 
 /// With this profile, nodes exchange their full state often. Gossip datagrams do not reach a node that is not at its
@@ -81,8 +81,9 @@ async fn wait_until_member(nodes: &[&NodeProcess], name: &str, at: SocketAddr, c
 
 #[tokio::test]
 async fn a_new_node_with_the_name_or_address_of_a_member_is_rejected_without_effect() {
-    // A new node waits 1 s for an objection, which can be too short on a busy machine. It then joins, and one of the
-    // two processes exits later. Another test covers that case, so this one starts again.
+    // A new node waits 1 s for a member to report a duplicate name or address, which can be too short on a busy
+    // machine. It then joins, and one of the two processes exits later. Another test covers that case, so this one
+    // starts again.
     let mut tries = 0;
     while !is_refused_unnoticed().await {
         tries += 1;
@@ -137,8 +138,8 @@ async fn a_frozen_node_that_was_replaced_exits_and_its_successor_stays() {
     assert!(set.expect("the cluster serves").stored >= 2);
 }
 
-/// The other node does not respond when the new one checks its address, but requests to this address still reach the
-/// other node.
+/// The new node advertises the address of n2. n2 is frozen while the new node checks for duplicates, so the check
+/// passes. Afterwards, requests for the new node reach n2.
 #[tokio::test]
 async fn a_node_that_is_unreachable_at_its_advertised_address_exits() {
     let options = Options::default().setting(EXCHANGES.0, EXCHANGES.1);
@@ -213,7 +214,7 @@ async fn nodes_join_and_restart_after_the_seed_is_permanently_lost() {
     let at = joined.addresses().peer;
     wait_until_member(&[&cluster[1], &cluster[2], &joined], "n4", at, 3).await;
 
-    // Two of three copies must not be lost at once.
+    // Wait until n4 has replaced n1. Otherwise, killing n3 would lose a second of the three copies.
     let all = [&cluster[1], &cluster[2], &joined];
     until("n1 is replaced", PATIENCE, async || replaced(&all).await).await;
     // The only configured seed is the dead one.

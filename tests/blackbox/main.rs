@@ -1,7 +1,7 @@
 //! Black-box tests: real processes on loopback, used through gRPC, HTTP, the Redis protocol and the command line. There
 //! is one file per behaviour. `harness` starts the processes, waits for conditions and generates load.
 //!
-//! Tests do not sleep for a fixed time. They wait for conditions with a deadline. The system chooses all ports.
+//! Tests do not sleep for a fixed time. They wait for conditions with a deadline. Nodes listen on any free ports.
 
 #![allow(
     clippy::disallowed_methods,

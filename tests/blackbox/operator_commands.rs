@@ -6,7 +6,7 @@ use crate::harness::{Cluster, Options, PATIENCE, until};
 
 #[tokio::test]
 async fn a_forgotten_node_leaves_the_ring_at_once_and_returns_empty() {
-    // Long, so that no node leaves the ring because it is down.
+    // With this grace period, no node leaves the ring only because it is down.
     let options = Options::default()
         .setting("cluster.ring_down_grace", "1h")
         .setting("cluster.slots", 256);
@@ -40,7 +40,7 @@ async fn a_forgotten_node_leaves_the_ring_at_once_and_returns_empty() {
             "{members:?}"
         );
     }
-    // Two other nodes had copies of all its data, and new owners have copied them.
+    // The new owners have copied the slots of n4 from the two other owners, so the loss of n3 loses no key.
     cluster[2].kill9();
     for number in 0..100 {
         let key = format!("key-{number}");
@@ -129,8 +129,8 @@ async fn lost_slots_wait_for_an_operator_if_configured() {
         .await;
     assert_eq!(written.expect("both nodes are up").stored, 2);
     cluster.wait_until_safe().await;
-    // Only one of the two owners still has its data. One owner is not a cover of two, so it may lack acknowledged
-    // writes.
+    // Only one of the two owners still has its data. A slot with two owners needs both for a cover (a set of owners
+    // that is sure to have every acknowledged write), so all slots count as lost.
     cluster[1].kill9();
     cluster[1].restart().await;
     until("lost slots wait", PATIENCE, async || {

@@ -14,10 +14,10 @@ use crate::harness::{Cluster, Options, PATIENCE, until};
 const CAPACITY: usize = 250;
 const KEYS: usize = 2 * CAPACITY;
 const VALUE_BYTES: usize = 200;
-/// Number of operations to warm up, and of those that count.
+/// Number of operations that warm up the cache. The `OPERATIONS` after them are measured.
 const WARM: usize = 1_000;
 const OPERATIONS: usize = 3_000;
-/// Concurrent operations. Few, so that their order hardly affects the result.
+/// Number of concurrent operations. With so few, their order hardly affects the result.
 const TOGETHER: usize = 8;
 /// Largest difference to the hit rate of a single LRU cache, as a share of all reads.
 const WORSE_MAX: f64 = 0.02;

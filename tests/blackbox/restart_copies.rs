@@ -60,7 +60,7 @@ async fn restarting_one_node_after_another_keeps_every_key() {
         cluster[node].restart().await;
         cluster.wait_until_safe().await;
     }
-    // Without this node, the copies that the restarted nodes have made are the only ones left.
+    // n2 and n3 restarted last. Without n1, reads depend on the copies that these two have made.
     cluster[0].kill9();
     assert_keys(&cluster, &[1, 2]).await;
 }

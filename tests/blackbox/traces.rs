@@ -1,5 +1,5 @@
 //! Traces: one per request, across all nodes that take part. A failing collector does not affect requests.
-//! `tests/timings` measures how long they take then.
+//! `tests/timings` measures the latency of requests while the collector fails.
 
 use std::collections::BTreeSet;
 

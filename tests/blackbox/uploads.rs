@@ -1,4 +1,4 @@
-//! Uploads of large values over gRPC: those that wait for memory, and other requests on the same connection.
+//! Uploads of large values over gRPC that wait for memory do not block other requests on the same connection.
 
 use std::{
     convert::Infallible,

@@ -17,10 +17,11 @@ use tokio::{
     net::TcpStream,
 };
 
-/// Requests in one write, as from a client with this many concurrent calls.
+/// Number of requests in a round. The client sends a round in one socket write, like a client with this many concurrent
+/// calls.
 pub(crate) const TOGETHER: usize = 16;
 const VALUE_BYTES: usize = 100;
-/// Timeout until the nodes are ready. Long, because all three share one thread.
+/// Maximum time until the three nodes, which share one thread, are ready.
 const READY_MAX: Duration = Duration::from_secs(600);
 const KEYS: usize = 64;
 const NODE_SETTINGS: [(&str, &str); 3] = [

@@ -10,8 +10,8 @@ use crate::harness::{
     until,
 };
 
-/// Concurrent requests in closed loops. Below a node's limit, so that it sheds load only because of its CPU
-/// utilisation.
+/// Number of closed-loop callers. It is below a node's concurrency limit, so that the node sheds load only because of
+/// its CPU utilisation.
 const CALLERS: usize = 512;
 /// Answered requests between two checks.
 const ANSWERED: usize = 1_000;

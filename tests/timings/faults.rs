@@ -8,8 +8,8 @@ use crate::harness::{
     zones::{LOST, SURVIVORS, start_in_zones},
 };
 
-/// Longer than the default of 500 ms, so that short pauses of the machine cause no errors. `P99_MAX` limits the
-/// latency.
+/// Deadline of requests. It is longer than the default of 500 ms, so that short pauses of the machine cause no errors.
+/// `P99_MAX` limits the latency.
 const DEADLINE: Duration = Duration::from_secs(2);
 const P99_MAX: Duration = Duration::from_millis(400);
 /// Acknowledged writes per phase of a test.
@@ -90,7 +90,7 @@ async fn freeze_once(cluster: &Cluster) -> Duration {
 async fn killing_one_of_three_nodes_under_load_fails_few_requests() {
     let mut cluster = Cluster::start(3, Options::default()).await;
     let load = load(&cluster, &[0, 1]).await;
-    // Enough requests for the share that may fail.
+    // Only 0.1 % of the requests may fail, so the test needs thousands of them.
     load.wait_for(4 * ACKED_PER_PHASE).await;
     let killed_at = Instant::now();
     cluster[2].kill9();

@@ -39,7 +39,7 @@ pub struct ExporterSettings {
 pub enum ExporterError {
     #[error("the thread of the span exporter could not be started: {0}")]
     Thread(#[from] std::io::Error),
-    /// The settings are invalid, or the environment variables that the OTLP library reads.
+    /// A setting of the exporter, or an environment variable that the OTLP library reads, is invalid.
     #[error("the settings of the span exporter are invalid: {0}")]
     Settings(#[from] opentelemetry_otlp::ExporterBuildError),
     #[error("the endpoint of the span exporter is invalid: {0}")]
@@ -123,8 +123,8 @@ fn build(
         .with_tonic()
         .with_channel(rejected::channel(endpoint, timeout, Arc::clone(queue))?)
         .with_timeout(settings.export_timeout)
-        // Without retries, a failed batch is dropped and counted. Retries would delay newer spans, which would be
-        // dropped instead.
+        // Without retries, a failed batch is dropped and counted. Retries would only fill the queue, so that newer
+        // spans are dropped instead.
         .with_retry_policy(RetryPolicy::disabled())
         .build()?;
     let resource = Resource::builder_empty().with_attributes(settings.resource.clone());

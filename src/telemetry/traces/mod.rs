@@ -38,7 +38,7 @@ use crate::{
     trace::TraceParent,
 };
 
-/// If the wall clock is behind the time that the monotonic clock predicts, by more than this, it was set back. A
+/// The wall clock counts as set back if it is more than this behind the time that the monotonic clock predicts. A
 /// smaller difference is a rounding error, because readings of the wall clock are truncated to milliseconds.
 const WALL_LAG_MAX_NANOS: u64 = 2_000_000;
 
@@ -171,7 +171,8 @@ impl Recorder {
     }
 
     /// Updates the wall-clock time at the origin of the monotonic clock. Readings of the wall clock are truncated to
-    /// milliseconds, so the latest such time is the most precise, unless the wall clock was set back.
+    /// milliseconds, so each gives an estimate that is up to 1 ms too low. The highest estimate is therefore kept,
+    /// unless the wall clock was set back.
     fn set_origin(&self, now: Now) {
         let wall = now.wall_millis.saturating_mul(1_000_000);
         let seen = wall.saturating_sub(nanos(now.monotonic));

@@ -135,7 +135,7 @@ impl Answers {
     }
 }
 
-/// The required part of `ExportTraceServiceResponse`.
+/// The part of `ExportTraceServiceResponse` that this module reads.
 #[derive(Clone, PartialEq, Message)]
 struct Response {
     #[prost(message, optional, tag = "1")]

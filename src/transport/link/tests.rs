@@ -501,7 +501,7 @@ fn the_hedging_delay_is_the_95th_percentile() {
     );
 }
 
-/// A write of a record with a key of 6 KiB, of which the queue has room for one.
+/// A write with a patch and a key of 6 KiB. The queue has room for only one such write.
 fn patch_write(token: u64) -> Operation {
     let record = record(Duration::ZERO);
     let patch = Patch {

@@ -45,7 +45,8 @@ pub(crate) struct Batch {
 pub(crate) fn read_batch(frame: &Bytes, now: Monotonic) -> Result<Batch, DecodeError> {
     match read_fields(frame, now) {
         Ok(batch) => Ok(batch),
-        // Another release may add fields or encode them in another order, or an operation is malformed.
+        // The direct decoder fails if another release has added or reordered fields, or if an operation is malformed.
+        // Fall back to the generated code.
         Err(_) => Ok(decode_batch(peer::Batch::decode(frame.clone())?, now)),
     }
 }
@@ -63,7 +64,7 @@ fn read_fields(frame: &Bytes, now: Monotonic) -> Result<Batch, Malformed> {
     Ok(Batch { clock, operations })
 }
 
-/// Decodes a batch that the generated code has decoded before.
+/// Converts a batch from its generated protobuf type.
 pub(crate) fn decode_batch(batch: peer::Batch, now: Monotonic) -> Batch {
     let operations = batch.operations.into_iter().map(|operation| {
         let frame = &Bytes::from(operation.encode_to_vec());
@@ -92,7 +93,8 @@ pub(crate) fn put_operation(operation: Operation, now: Monotonic, out: &mut Byte
     head.put(configuration.bytes());
     head.varint(4, budget_micros(operation.deadline, now));
     head.length_unless_empty(5, trace.len());
-    // Appends everything before the fields of the kind.
+    // Appends the fields that all operations share, then the tag and length of the field `kind` (read, write and so
+    // on).
     let begin = |kind: u8, kind_bytes: usize, out: &mut BytesMut| {
         let mut of_kind = Head::<8>::new();
         of_kind.length(kind, kind_bytes);

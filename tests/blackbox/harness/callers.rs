@@ -1,4 +1,4 @@
-//! Closed-loop clients, which can exceed what a node serves at once, and their results.
+//! Closed-loop clients, and their results. There can be more clients than a node serves concurrently.
 
 use std::{
     ops::RangeInclusive,
@@ -129,8 +129,8 @@ pub(crate) struct Rejection {
 /// must be rejected.
 ///
 /// # Errors
-/// If the node has closed the links to its peers meanwhile, which it does after 2 s without a response. The writes have
-/// then ended.
+/// If the node has closed the links to its peers meanwhile, which it does after 2 s without a response. The writes then
+/// end, and no longer fill the limit.
 pub(crate) async fn refusals_while_peers_are_frozen(
     cluster: &Cluster,
     limit: usize,

@@ -21,7 +21,7 @@ pub(crate) struct Ended {
 
 impl Ended {
     /// # Panics
-    /// If the exit code is another one.
+    /// If the exit code is not `code`.
     #[track_caller]
     pub(crate) fn exits(self, code: i32) -> Self {
         assert_eq!(self.code, code, "{self:?}");
@@ -29,7 +29,7 @@ impl Ended {
     }
 
     /// # Panics
-    /// If the exit code or the output is another one.
+    /// If the exit code is not `code`, or the output is not `stdout`.
     #[track_caller]
     pub(crate) fn prints(self, code: i32, stdout: &str) -> Self {
         assert_eq!((self.code, &*self.stdout), (code, stdout), "{self:?}");

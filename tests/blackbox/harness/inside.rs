@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use shard_cache::config::{self, Config, Sources};
 
-/// Settings for free ports and little memory, together with these, by their paths in the configuration.
+/// A configuration with free ports, little memory, and `settings`. Each setting is a dotted path and its value.
 pub(crate) fn configuration(settings: &[(&str, &str)]) -> Config {
     let common = [
         ("server.grpc.port", "0"),

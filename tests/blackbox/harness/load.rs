@@ -15,9 +15,10 @@ use tokio::task::JoinSet;
 
 use super::{PATIENCE, callers, until};
 
-/// Most attempts to read a key at the end if reads fail. A miss is a result, and is not retried.
+/// Maximum number of attempts per key and client when `read_back` checks the acknowledged writes. A miss is a result,
+/// and is not retried.
 const READ_ATTEMPTS_MAX: u32 = 5;
-/// Concurrent readers at the end.
+/// Number of concurrent readers in `read_back`.
 const READERS: usize = 8;
 
 /// Size of the load.
@@ -59,7 +60,7 @@ pub(crate) struct Attempt {
     pub(crate) op: Op,
     pub(crate) begun: Instant,
     pub(crate) took: Duration,
-    /// Why the request failed, or its retry if there was one.
+    /// Why the request failed. If it was retried, only the result of the retry counts.
     pub(crate) failure: Option<Failure>,
     /// Whether the request was retried at another node.
     pub(crate) retried: bool,
@@ -117,7 +118,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Number of successful attempts that pass the filter, and the failed ones.
+    /// Of the attempts that pass the filter, returns the number that succeeded and the list of those that failed.
     pub(crate) fn tally(&self, filter: impl Fn(&Attempt) -> bool) -> (usize, Vec<&Attempt>) {
         let (ok, failed): (Vec<_>, Vec<_>) = self
             .attempts

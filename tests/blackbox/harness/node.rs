@@ -57,13 +57,14 @@ impl LaunchOptions {
             min_members,
             settings: vec![
                 ("server.threads".to_owned(), "1".to_owned()),
-                // Few, because unoptimised builds need three times as long to agree on the default number of slots.
+                // With the default number of slots, unoptimised builds need three times as long to agree.
                 ("cluster.slots".to_owned(), "512".to_owned()),
                 // Large enough for the keys of all tests.
                 ("server.cache.capacity".to_owned(), "200000".to_owned()),
-                // Off, because other processes use this machine as well. Load shedding has its own tests.
+                // Turns off load shedding by CPU usage, because other processes use this machine as well. Load shedding
+                // has its own tests.
                 ("server.limits.cpu_threshold".to_owned(), "1".to_owned()),
-                // Long, because a node can get no CPU time for a while on a busy machine.
+                // On a busy machine, a node can get no CPU time for a while.
                 ("server.peer.connect_timeout".to_owned(), "5s".to_owned()),
                 // For HTTP requests without a timeout.
                 (
@@ -198,7 +199,7 @@ impl NodeProcess {
         );
     }
 
-    /// Keeps the node running until the tests end, because statics are not dropped.
+    /// Removes the node's log when the tests end. Call it for a node in a static, which is never dropped.
     pub(super) fn keep(&self) {
         group::remove_with_tests(&self.log);
     }
@@ -353,7 +354,7 @@ impl Drop for NodeProcess {
     }
 }
 
-/// Options with the longest timeout for connections, and this one for calls.
+/// Client options with `RESPONSE_TIMEOUT` for connecting, and `timeout` for calls.
 pub(crate) fn client_options(timeout: Duration) -> ClientOptions {
     ClientOptions {
         connect_timeout: RESPONSE_TIMEOUT,

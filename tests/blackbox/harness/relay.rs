@@ -1,5 +1,5 @@
 //! A UDP and TCP proxy in front of a node, which can simulate a network partition. While it is cut, it forwards nothing
-//! and closes no connection. Bytes in flight on a connection arrive afterwards, as after a retransmission.
+//! and closes no connection. Bytes in flight on a connection arrive when the partition ends, as after a retransmission.
 
 use std::{
     collections::VecDeque,
@@ -41,7 +41,7 @@ impl RecordedTraffic {
 
 /// Size of the listen queue.
 const BACKLOG: u32 = 1024;
-/// Most attempts to find a port that is free for both UDP and TCP.
+/// Maximum number of attempts to find a port that is free for both UDP and TCP.
 const PORT_ATTEMPTS_MAX: u32 = 32;
 
 /// A network link that several relays share.

@@ -6,7 +6,7 @@ use shard_cache_client::{CallOptions, Client, ClientError, Ttl, Value};
 
 use super::{PATIENCE, callers::PUSHBACK, http};
 
-/// Number of requests by result. Reads come first, then writes.
+/// Number of requests by result. Index 0 counts reads, and index 1 writes.
 #[derive(Default, Debug)]
 pub(crate) struct Tally {
     pub(crate) ok: [u32; 2],

@@ -165,7 +165,8 @@ async fn a_reload_uses_the_environment_of_the_service() {
         let text = [ended.stdout, ended.stderr].concat();
         (ended.status.code(), String::from_utf8(text).expect("text"))
     };
-    // A reload uses the environment of the service, not that of the shell that requests it.
+    // A reload takes the variables of the `reload` command only if the command has the `INVOCATION_ID` of the service.
+    // Variables of any other shell are ignored.
     let (code, text) = reload("b", "7m");
     assert!(code == Some(0) && text.contains("already"), "{text}");
     let (code, text) = reload("a", "7m");
