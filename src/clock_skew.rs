@@ -11,7 +11,8 @@
 //! disagrees with most of its peers for [`OFF_FOR`] rejects client requests, until it has agreed with them for the same
 //! time.
 //!
-//! [`PeerClocks`] is shared between links, the task that assesses the clocks, and the coordinator. Time is a parameter.
+//! [`PeerClocks`] is shared between links, the task that assesses the clocks, and the coordinator. It reads no clock:
+//! callers pass the current time.
 
 pub mod discipline;
 
@@ -114,8 +115,8 @@ impl Sample {
     }
 }
 
-/// The median sample, ordered by the smallest possible difference. Of the two middle ones, returns the one with the
-/// smaller difference.
+/// The median of the samples, which are ordered by `Sample::peer_ahead_at_least`. Of two middle samples, returns the
+/// one with the smaller absolute difference.
 pub(crate) fn median(peers: impl Iterator<Item = Sample>) -> Option<Sample> {
     let mut peers: Vec<Sample> = peers.collect();
     peers.sort_unstable_by_key(Sample::peer_ahead_at_least);
@@ -228,7 +229,8 @@ impl PeerClocks {
         }
     }
 
-    /// Records the time of the hybrid logical clock of a peer that has sent its ring in a push-pull.
+    /// Records the time of the hybrid logical clock of a peer that has sent its ring in a push-pull (a full exchange of
+    /// membership state).
     pub fn observe_ring(&self, peer_millis: u64, now: Now, round_trip: Duration) {
         lock(&self.observed).ring_sample = Some(Sample::of_reply(peer_millis, now, round_trip));
     }
@@ -236,16 +238,17 @@ impl PeerClocks {
     /// Returns the correction in milliseconds that sets this node's clock to the time of the cluster that it joins.
     /// `None` if the clocks agree.
     ///
-    /// The correction leads to the earliest time that the cluster may have. If this node is then a little behind, its clock
-    /// can still be stepped forward later, but never back.
+    /// Network delay makes the time of the cluster uncertain, and the correction chooses the earliest possible time.
+    /// Being slightly behind is safer than being ahead, because after the join, node time is only stepped forward.
     #[must_use]
     pub fn off_cluster(&self, now: Monotonic) -> Option<i64> {
         let sample = self.cluster_sample(now)?;
         (sample.is_off() || sample.may_be_ahead()).then(|| sample.peer_ahead_between().0)
     }
 
-    /// Whether a joining node should wait for another sample before it adopts the time of the cluster. That is the case for at
-    /// most [`HEARD_WITHIN`] if a slow round trip leaves open whether its clock is too far ahead.
+    /// Whether a joining node should wait for another sample before it adopts the time of the cluster. It waits if the
+    /// round trip of the sample was too slow to tell whether its clock is more than `OFFSET_MAX_MILLIS` ahead. After
+    /// [`HEARD_WITHIN`], it uses the inexact sample.
     pub fn awaits_exact_sample(&self, now: Monotonic) -> bool {
         let sample = self.cluster_sample(now);
         let mut observed = lock(&self.observed);

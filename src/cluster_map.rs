@@ -20,11 +20,11 @@ pub struct ClusterMap {
     pub snapshot: Arc<PublishedSlots>,
     /// Notified after every change of the ring or a slot.
     pub changed: Arc<Notify>,
-    /// Slots whose configuration on this node may be outdated, because an owner was in another one. This node asks its
-    /// peers about them at once.
+    /// Slots whose configuration on this node may be outdated, because an owner answered from another configuration.
+    /// This node asks its peers about these slots at once.
     pub stale: MarkedSlots,
-    /// Slots that anti-entropy compares with the other owners at once. This node may lack records there because other
-    /// nodes have dropped their hints, or another owner may not know of a flush.
+    /// Slots that anti-entropy compares with the other owners at once. A slot is added if this node may lack records
+    /// because other nodes have dropped hints for it, or if another owner may have missed a flush.
     pub to_repair: MarkedSlots,
 }
 

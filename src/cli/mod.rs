@@ -114,11 +114,11 @@ enum Command {
     Version(OutputArguments),
 }
 
-/// Commands that ignore environment variables with invalid values. Other commands fail.
+/// Commands that ignore environment variables with invalid values. Other commands fail on such a value.
 const IGNORE_INVALID_VARIABLES: [&str; 4] = ["config", "healthcheck", "metrics", "version"];
 
 /// Runs the command in `argv`, whose first element is the program, and returns the exit code of the process.
-/// `allocator` gives a node access to the figures of the program's allocator, if it has any.
+/// `allocator` lets a node read the statistics of the memory allocator. It is `None` if the allocator provides none.
 #[must_use]
 pub fn run(argv: impl IntoIterator<Item = OsString>, allocator: Option<Allocator>) -> ExitCode {
     let argv: Vec<_> = argv.into_iter().collect();

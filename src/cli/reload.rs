@@ -4,9 +4,9 @@
 //! namespace of Linux, whose name contains the process id of the node. The response consists of one byte with the exit
 //! code, and the text to print.
 //!
-//! systemd runs the command with the current environment of the service, but the node still has that of its start. The
-//! command therefore sends its variables. The node uses them if the command and the node belong to the same run of a
-//! systemd service.
+//! systemd runs the command with the current environment of the service, but the node still has the environment that it
+//! started with. The command therefore sends its own variables. The node uses them if the command and the node belong
+//! to the same run of a systemd service.
 
 use std::{
     collections::BTreeMap,
@@ -80,7 +80,7 @@ fn send_request(pid: i32) -> io::Result<(u8, String)> {
     let process = Pid::from_raw(pid).ok_or(io::ErrorKind::InvalidInput)?;
     let stream = net::UnixStream::connect_addr(&address(process)?)?;
     stream.set_nonblocking(true)?;
-    // Another process could have bound this name before the node.
+    // Checks which process owns the socket, because another process could have bound this name before the node.
     let found = block_on(async { Ok(UnixStream::from_std(stream).map(with_peer)) });
     let found = found.map_err(|failure| io::Error::other(failure.message))??;
     let (Some(peer), mut stream) = found? else {

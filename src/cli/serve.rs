@@ -128,7 +128,7 @@ pub(super) fn run(
     let Loaded {
         config, ignored, ..
     } = load()?;
-    // The number of connections is derived from this limit later.
+    // Raises the limit before the node starts, because the node derives its connection limit from it.
     let files_warning = raise_file_limit();
     init_logs(&config.telemetry)?;
     if let Some(name) = &config.node.name {
@@ -167,8 +167,8 @@ pub(super) fn run(
     result
 }
 
-/// Number of open files. The node warns if its limit is lower, because clients with connection pools soon reach such a
-/// limit.
+/// The node warns if its limit on open files is below this number, because clients with connection pools soon reach
+/// such a limit.
 const FILES_LOW: u64 = 4096;
 
 /// Raises the soft limit to the hard limit. Shells and containers often set the soft limit to 1024 for programs that
@@ -200,7 +200,8 @@ fn warn(ignored: &[Problem]) {
     }
 }
 
-/// Activates the planted bug. A build with planted bugs does not start unless the variable names one of them.
+/// Activates a planted bug: an intentional bug that tests must detect. A build with planted bugs does not start unless
+/// the environment variable `planted::VARIABLE` names one of them.
 #[cfg(feature = "planted-bugs")]
 fn plant() -> Result<(), Failure> {
     let name = config::environment::variable(planted::VARIABLE);

@@ -82,7 +82,8 @@ pub(super) fn execute(
     Ok(Exit::Absent)
 }
 
-/// Describes why an update was not applied. Reasons that only later versions know are returned unchanged.
+/// Describes why an update was not applied. An unknown reason, such as one from a newer node, is returned with only its
+/// control characters escaped.
 fn reason(updated: &Updated) -> String {
     let reason = match updated.reason.as_str() {
         "condition" if !updated.found => "the key has no value",

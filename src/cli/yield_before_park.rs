@@ -1,14 +1,14 @@
 //! Yields the CPU once before a thread that serves connections parks.
 //!
-//! If nodes and clients share CPU cores, the data for which a thread is about to park often comes from other threads
-//! that are ready to run. If these run first, the data has arrived when the thread polls again, and the thread does not
-//! park. This saves the wake-up, which costs the thread that writes the data more than the write itself, and lets the
-//! thread process more data at once. Yielding more than once costs more than it saves.
+//! A thread parks to wait for data. If nodes and clients share CPU cores, this data often comes from other threads that
+//! are ready to run. If those threads run first, the data has arrived when the thread polls again, and the thread does
+//! not park. The writing thread then saves a wake-up, which costs more than the write itself. The reading thread also
+//! processes more data at once. Yielding more than once costs more than it saves.
 //!
 //! A compute-bound thread uses its whole time slice when another thread yields to it, and requests would have to wait.
 //! After a few long yields, threads therefore stop yielding for a while, and for longer each time this recurs. A single
-//! long yield does not count, because several threads of this program may have run in it. The first pause is short,
-//! because requests cost more without yielding.
+//! long yield does not start such a pause, because several threads of this program may have run during it. The first
+//! pause is short, because requests cost more without yielding.
 
 use std::{
     io,
@@ -21,10 +21,10 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::clock::{Clock as _, SystemClock};
 
-/// A yield that takes longer than this counts as long. The threads of this program usually return the CPU sooner, and a
-/// compute-bound thread later.
+/// A yield that takes longer than this counts as long. The threads of this program usually give up the CPU within this
+/// time, whereas a compute-bound thread keeps it longer.
 const SHORT_YIELD_MAX: Duration = Duration::from_millis(1);
-/// This many long yields out of `WINDOW_YIELDS` start a pause.
+/// If this many yields in a window of `WINDOW_YIELDS` yields are long, the thread stops yielding for a pause.
 const LONG_YIELDS_MAX: u32 = 3;
 const WINDOW_YIELDS: u32 = 8;
 /// Shortest and longest pause. Each pause is twice as long as the previous one. The length halves after each window

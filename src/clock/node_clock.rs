@@ -16,13 +16,13 @@ use super::{BoxFuture, Clock, Monotonic};
 /// Longest time that one comparison of two clocks may take. If the thread is preempted between the two readings, the
 /// pause would look like an offset.
 const READING_MAX: Duration = Duration::from_millis(1);
-/// How often the comparison is repeated until it is fast enough.
+/// Largest number of attempts to get a comparison that takes at most `READING_MAX`.
 const READINGS_MAX: usize = 5;
 
 /// Unix time at the pace of the boot-time clock.
 pub struct NodeClock {
     system: Arc<dyn Clock>,
-    /// Node time less [`Clock::boottime`], in milliseconds.
+    /// Node time minus [`Clock::boottime`], in milliseconds.
     offset_millis: AtomicI64,
 }
 

@@ -3,23 +3,25 @@
 //!
 //! - If the system clock is at most [`FOLLOWED_MILLIS`] ahead, node time follows it at once.
 //! - Any other difference to the system clock is slewed at 1 ms per second, so that it changes a time to live by at
-//!   most 0.1 %. Meanwhile, node time stays within [`APART_MILLIS`] of the peers that agree with it within
-//!   [`OFFSET_MAX_MILLIS`], and is set forward if it falls further behind them. One wrong system clock thus changes the
-//!   time of no other node. If all system clocks are off by the same amount, all nodes are slewed together. Network
-//!   delay makes the measured differences uncertain. A node is therefore slewed away from its peers only while the
-//!   largest possible difference is within the limit, and is set forward only if the smallest possible difference
-//!   exceeds it.
+//!   most 0.1 %. Peers *agree* with this node if their time differs by at most [`OFFSET_MAX_MILLIS`]. Slewing keeps
+//!   node time within [`APART_MILLIS`] of these peers, and node time is set forward if it falls further behind them.
+//!   One wrong system clock thus changes the time of no other node. If all system clocks are off by the same amount,
+//!   all nodes are slewed together. Network delay makes the measured differences uncertain. A node is therefore slewed
+//!   away from its peers only while the largest possible difference is within `APART_MILLIS`, and is set forward only
+//!   if the smallest possible difference exceeds this limit.
 //! - If a node has been more than [`OFFSET_MAX_MILLIS`] behind for [`OFF_FOR`], as after a pause of its machine, it
-//!   catches up in one step. Most of its peers must confirm the difference, or its own system clock and one peer.
+//!   catches up in one step. The difference must be confirmed either by most of its peers, or by both its own system
+//!   clock and one peer.
 //!
-//! Node time is never stepped back, because the versions and expiries that the node holds would lie in the future.
+//! These corrections never step node time back, because the versions and expiries that the node holds would lie in the
+//! future.
 
 use std::time::Duration;
 
 use super::{OFF_FOR, OFFSET_MAX_MILLIS, Sample, median};
 use crate::clock::Monotonic;
 
-/// Largest lead of the system clock that node time follows at once, in milliseconds.
+/// If the system clock is ahead by at most this many milliseconds, node time follows it at once.
 pub const FOLLOWED_MILLIS: i64 = 100;
 /// Largest difference that slewing may cause between a node and the peers that agree with it, in milliseconds.
 pub const APART_MILLIS: i64 = 100;

@@ -14,7 +14,7 @@ const fn exact(ahead_millis: i64) -> Sample {
     }
 }
 
-/// Adds samples of all peers in every step for `lasts`.
+/// Adds a sample of each peer and assesses the clocks, once per `STEP`, until the duration `lasts` has passed.
 fn receive_clocks(clocks: &PeerClocks, now: &mut Monotonic, lasts: Duration, ahead: &[i64]) {
     let until = *now + lasts;
     loop {
@@ -241,7 +241,8 @@ proptest! {
         }
     }
 
-    /// The node starts or stops rejecting clients only after [`OFF_FOR`], and never names a difference of 0.
+    /// The node starts or stops rejecting clients only after [`OFF_FOR`], and never reports a clock difference of 0 as
+    /// the reason.
     #[test]
     fn a_change_takes_the_whole_delay(
         heard in prop::collection::vec((0u64..4, -2_000i64..2_000), 1..400),

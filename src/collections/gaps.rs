@@ -21,7 +21,8 @@ impl Gaps {
         self.0.iter().map(ExactSizeIterator::len).sum()
     }
 
-    /// Moves the bytes behind each gap forward. Returns by how much their offsets decrease.
+    /// Closes the gaps by moving the bytes after each gap towards the start. Returns by how much their offsets
+    /// decrease.
     pub(super) fn close(mut self, buffer: &mut Vec<u8>) -> Shifts {
         self.0.sort_unstable_by_key(|gap| gap.start);
         let mut shifts = Vec::with_capacity(self.0.len());
@@ -68,7 +69,8 @@ impl Shifts {
         }
     }
 
-    /// Each pass continues from the result of the one before.
+    /// Makes one pass over the offsets for each shift. A pass subtracts only what the earlier passes have not
+    /// subtracted.
     fn apply_in_passes(&self, offsets: &mut [Offset]) {
         let mut done = 0;
         for shift in &self.0 {

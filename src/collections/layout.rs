@@ -4,12 +4,14 @@
 //! mark | entries | 0xffffffff | offsets in order | offsets by name | count | index mark
 //! ```
 //!
-//! An entry is a name (the field, member or element) after its length. In a hash, the field's value follows after its
-//! length. In a sorted set, the score follows as a big-endian f64. Lengths, offsets and the count are big-endian u32.
+//! The mark is a fixed prefix that identifies the type. An entry starts with a length-prefixed name: the field, member
+//! or element. In a hash, the length-prefixed value of the field follows. In a sorted set, the score follows as a
+//! big-endian f64. Lengths, offsets and the count are big-endian u32.
 //!
 //! Values with at least [`INDEXED_FROM`] entries have an index, and their entries are in any order. Smaller values end
 //! after the last entry, and their entries are in the order of the collection. Earlier releases stop reading a hash at
-//! 0xffffffff. Only hashes and sorted sets have offsets by name, because the order of a set is that of its members.
+//! 0xffffffff. Only hashes and sorted sets have offsets sorted by name. A set needs none, because it is already ordered
+//! by name.
 
 use std::ops::Range;
 
@@ -43,7 +45,7 @@ pub(super) enum ValueFormat {
     Nothing,
     /// 8 bytes without a length.
     Score,
-    /// Bytes after their length.
+    /// Length-prefixed bytes.
     Bytes,
 }
 
@@ -66,8 +68,9 @@ pub(super) struct Contents {
 impl Layout {
     /// Finds the entries of a value: by its index if it has one, otherwise by reading them all.
     ///
-    /// Earlier releases write large hashes without an index, and the last field of such a hash may end with a forged one.
-    /// Therefore all fields of a hash are read, and an index counts only if it begins where they end.
+    /// Earlier releases write large hashes without an index, and the last field of such a hash may end with bytes that
+    /// look like an index. Therefore all fields of a hash are read, and an index counts only if it begins where the
+    /// fields end.
     pub(super) fn read(&self, value: &Bytes) -> Result<Contents, Malformed> {
         // The last entry of a small value may end like an index. Reading the first entries tells whether it is small.
         let is_hash = self.value == ValueFormat::Bytes;
@@ -150,7 +153,7 @@ impl Layout {
     /// Appends an entry. Returns its offset, or `None` if the value would exceed 4 GiB.
     pub(super) fn append(&self, bytes: &mut Vec<u8>, entry: Entry<'_>) -> Option<Offset> {
         let start = offset(bytes.len())?;
-        // With the end below `END`, no length equals `END`.
+        // If the entry ends before position 0xffffffff, none of its lengths can be mistaken for `END`.
         offset(bytes.len() + self.entry_bytes(entry)).filter(|end| *end < END)?;
         bytes.extend_from_slice(&offset(entry.name.len())?);
         bytes.extend_from_slice(entry.name);

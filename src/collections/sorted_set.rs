@@ -29,7 +29,8 @@ impl SortedSet {
         Table::read(value, &LAYOUT).map(Self)
     }
 
-    /// A sorted set of members that are in the order of [`SortedSet::iter`]. No member may be repeated, and no score NaN.
+    /// A sorted set of members that are in the order of [`SortedSet::iter`]. Members must be unique, and scores must
+    /// not be NaN.
     pub fn from_sorted(members: &[(Bytes, f64)]) -> Self {
         let scores: Vec<_> = members
             .iter()
@@ -54,7 +55,7 @@ impl SortedSet {
         self.0.named(member).map(score)
     }
 
-    /// Sets the score of a member. Returns the previous one. NaN changes nothing.
+    /// Sets the score of a member. Returns the previous score. If `score` is NaN, the set is not changed.
     pub fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
         let previous = self.score(member);
         let is_same = previous.is_some_and(|previous| compare(previous, score).is_eq());
@@ -93,7 +94,8 @@ impl SortedSet {
         Some((self.0.part(entry.name), score(entry)))
     }
 
-    /// The number of members at the start for which `is_before` holds. It must not hold for later members.
+    /// The number of members at the start for which `is_before` holds. These members must precede all members for which
+    /// it does not hold.
     pub fn partition_point(&self, mut is_before: impl FnMut(&[u8], f64) -> bool) -> usize {
         let is_before = |entry: Entry<'_>| is_before(entry.name, score(entry));
         self.0.partition_point(is_before)

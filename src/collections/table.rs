@@ -114,7 +114,8 @@ impl Table {
         self.offset_of(name).map(|offset| self.entry(offset))
     }
 
-    /// The position of a name in an order that can't be searched. Only for hashes and sorted sets.
+    /// The position of the entry with this name in the order of the collection, found by a linear search. Only for
+    /// hashes and sorted sets.
     pub(super) fn position_of(&self, name: &[u8]) -> Option<usize> {
         let offset = self.offset_of(name)?;
         let mut order = self.order.as_slice().iter();
@@ -249,7 +250,7 @@ impl Table {
         self.buffer.into()
     }
 
-    /// Writes the entries in their order, if they are not.
+    /// Rewrites the buffer so that its entries are in the order of the collection, unless they already are.
     fn sort_entries(&mut self) {
         if self.order.as_slice().is_sorted() {
             return;
@@ -287,7 +288,8 @@ impl Table {
 pub(super) struct Entries<'a, T> {
     table: &'a Table,
     positions: Range<usize>,
-    /// Entries beyond this size read as empty. Otherwise, a forged index could repeat a large entry many times.
+    /// How many more bytes of entries the iterator may return. Entries beyond this limit read as empty. Otherwise, a
+    /// forged index could repeat a large entry many times.
     bytes_left: usize,
     item: fn(&'a Table, Entry<'a>) -> T,
 }

@@ -196,7 +196,7 @@ fn comes_before(problem: &Problem, next: &Problem) -> bool {
 }
 
 /// Finds the invisible or lookalike character that caused a problem: the one nearest to its line. Returns `None` unless
-/// replacing all of them moves the problem to a later line or solves it.
+/// replacing all such characters moves the problem to a later line or solves it.
 fn cause(file: &Path, text: &str, problem: &Problem) -> Option<Problem> {
     let (line, _) = problem.position()?;
     let found = characters::confusables(text).min_by_key(|found| found.line.abs_diff(line))?;
@@ -262,7 +262,7 @@ mod tests {
             let refusal = error_for(text);
             assert!(refusal.starts_with(expected), "{text:?}: {refusal}");
         }
-        // Not the cause.
+        // The typographic quotes are not the cause of this error, so the message names the unknown key.
         let typing_error = error_for("node:\n  zone: “a”\n  nmae: b\n");
         assert!(
             typing_error.contains("unknown key `nmae`"),

@@ -507,7 +507,7 @@ fn opentelemetry_variables_override_the_file_and_our_own_override_them() {
     let off = ("OTEL_SDK_DISABLED", "true");
     let foreign = ("OTEL_EXPORTER_OTLP_ENDPOINT", "https://collector:4318");
     assert!(!load(&[off, foreign, ("OTEL_TRACES_SAMPLER", "jaeger_remote")]).enabled);
-    // Without an endpoint, the variable is probably meant for another program.
+    // No OpenTelemetry variable sets an endpoint, so the protocol variable is probably meant for another program.
     assert!(load(&[("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")]).enabled);
 }
 

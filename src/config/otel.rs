@@ -18,8 +18,8 @@ use Conversion::{Millis, Text};
 enum Conversion {
     Text,
     Millis,
-    /// The value `off` disables traces. The value `on` has no effect, so that two variables of this kind cannot
-    /// contradict each other.
+    /// The value `off` disables traces. The value `on` has no effect, so that one variable cannot enable traces that
+    /// another has disabled.
     Switch {
         off: &'static str,
         on: &'static str,

@@ -1,6 +1,6 @@
 //! Recognises variables that Kubernetes and Docker create for other containers. For a Service or linked container named
-//! `shard-cache-grpc`, their names begin with `SHARD_CACHE_GRPC_`, as does the variable `SHARD_CACHE_GRPC_PORT` of a
-//! node.
+//! `shard-cache-grpc`, their names begin with `SHARD_CACHE_GRPC_`. They can therefore collide with a node's own
+//! variables, such as `SHARD_CACHE_GRPC_PORT`.
 
 use std::collections::BTreeMap;
 

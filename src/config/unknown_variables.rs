@@ -42,15 +42,14 @@ const CLIENT_VARIABLES: [(&str, &str); 3] = [
     ("SHARD_CACHE_USERS_FILE", "security.users_file"),
 ];
 
-/// Lowest Jaro-Winkler similarity of a name to the suggested one, from 0 to 1. Abbreviations such as `CERT_FILE` have
-/// 0.84.
+/// Lowest Jaro-Winkler similarity of a name to the suggested one, from 0 to 1. Abbreviations such as `CERT_FILE` reach
+/// 0.84, so they get a suggestion.
 const SIMILARITY_MIN: f64 = 0.83;
 
 const UNKNOWN_VARIABLE: &str = "unknown variable";
 
-/// Warnings about unknown variables that begin with `SHARD_CACHE_` or a misspelling of it, with suggestions.
-/// `of_commands` has the variables that set flags of commands. This module knows the variables that set fields of a
-/// node.
+/// Warnings about unknown variables that begin with `SHARD_CACHE_` or a misspelling of it, with suggestions. A variable
+/// is known if it sets a field of a node, or if it is in `of_commands`, the variables that set flags of commands.
 pub fn unknown_variables(of_commands: &BTreeSet<String>) -> Vec<Problem> {
     let (variables, misspelt) = (environment::variables(), environment::misspelt());
     find_unknown(&variables, &misspelt, of_commands)

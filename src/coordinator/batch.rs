@@ -1,6 +1,6 @@
-//! Several Sets of different keys that share one exchange, which is the operations of one attempt and the owners'
-//! replies to them. The coordinator reads its clocks and the state of each link once for all of them, and sends each
-//! peer its operations in one message. A Set that the first attempt does not acknowledge continues on its own.
+//! Several Sets of different keys that share one *exchange*: the operations of one attempt and the owners' replies to
+//! them. The coordinator reads its clocks and the state of each link once for all of them, and sends each peer its
+//! operations in one message. If a Set needs another attempt, it is retried individually.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
@@ -140,7 +140,7 @@ impl Coordinator {
             .map(Some)
             .chain(std::iter::repeat_with(|| None));
         let rest = sets.into_iter().zip(attempts);
-        // Boxed because it is rare.
+        // Boxed, so that this rare path does not enlarge the future of every batch.
         let results = Box::pin(join_all(
             rest.map(|(set, attempt)| self.finish_set(set, attempt, options)),
         ))

@@ -15,8 +15,9 @@ use crate::{
     update::{UpdateError, UpdateOutcome},
 };
 
-/// The position byte in the token of an operation selects the owner and, in a batch, the record. This is the number of
-/// its low bits that select the owner. The remaining bits select the record.
+/// Each operation carries a token that matches its reply to the exchange. One byte of the token, the position, selects
+/// the owner and, in a batch, the record. This many low bits of the byte select the owner. The remaining bits select
+/// the record.
 const POSITION_BITS: u32 = 3;
 /// Maximum number of Sets in a batch. More would not fit into the position byte of a token.
 pub const BATCH_SETS_MAX: usize = 1 << (u8::BITS - POSITION_BITS);
@@ -190,8 +191,8 @@ pub(super) struct WriteExchange {
 pub(super) enum Hinting {
     /// Owners that missed the record get a hint if at least one owner has stored it.
     Enabled,
-    /// No owner gets a hint. Either the write is retried, or this is a write-back, which later reads and anti-entropy
-    /// repeat.
+    /// No owner gets a hint. Either the write is retried, or it is the write-back of a read. If an owner misses a
+    /// write-back, a later read or anti-entropy repairs its copy.
     Disabled,
 }
 
@@ -238,7 +239,7 @@ impl BatchExchange {
         let before = count(&write.tally);
         write.tally.record_reply(position, reply);
         let after = count(&write.tally);
-        // A late reply that replaces a broken link can make a decided write open again.
+        // A late reply can replace the failure that a broken link caused. A decided write can then become open again.
         self.open = self.open + after.0 - before.0;
         self.unanswered = self.unanswered + after.1 - before.1;
     }
@@ -246,6 +247,6 @@ impl BatchExchange {
 
 /// The position in a token for the reply of one owner about one of the writes.
 pub(super) fn batch_position(write: usize, position: u8) -> u8 {
-    // Fewer than BATCH_SETS_MAX.
+    // `write` is less than BATCH_SETS_MAX, so the result fits into a byte.
     u8::try_from(write << POSITION_BITS).unwrap_or(u8::MAX) | position
 }

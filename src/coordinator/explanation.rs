@@ -1,5 +1,5 @@
-//! How a request was executed: which owners were asked, their replies, and where the time went. Plain values, recorded
-//! by `recorder`. An owner is *full* if it has every write that was acknowledged before the slot last changed its
+//! How a request was executed: which owners were asked, their replies, and where the time went. `recorder` fills in
+//! these values. An owner is *full* if it has every write that was acknowledged before the slot last changed its
 //! owners.
 
 use std::time::Duration;
@@ -154,7 +154,8 @@ named! {
         Miss = "miss",
         /// The owner is in another configuration of the slot.
         WrongConfig = "wrong_config",
-        /// The owner or the coordinator rejected a version of the other one, which was too far ahead of its own clock.
+        /// The owner rejected the coordinator's version, or the coordinator rejected the owner's version, because the
+        /// version was too far ahead of the receiver's clock.
         Drift = "drift",
         /// The owner had no memory for the value, or no room for another promise.
         Shed = "shed",

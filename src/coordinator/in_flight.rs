@@ -31,8 +31,8 @@ const STRIPES: usize = 16;
 /// Interval at which deadlines are checked.
 const SWEEP_INTERVAL: Monotonic = Monotonic::from_millis(2);
 /// After this many checks of an empty table, the task that checks deadlines sleeps until the next exchange, so that an
-/// idle node causes no wakeups. Until then it keeps running, so that requests that arrive one at a time need not wake
-/// it.
+/// idle node causes no wakeups. The task does not sleep earlier, so that requests that arrive one at a time need not
+/// wake it.
 const SWEEPS_EMPTY_MAX: u32 = 50;
 
 /// All exchanges in flight of one node.
@@ -162,7 +162,7 @@ impl InFlightRequests {
 }
 
 /// Whether a reply has a version too far ahead of this node's clock. Such replies are rejected, so that one owner with
-/// a wrong clock cannot move the others.
+/// a wrong clock cannot advance the hybrid logical clocks of other nodes.
 fn is_ahead(reply: &OperationReply, wall_millis: impl FnOnce() -> u64) -> bool {
     let version = match reply {
         OperationReply::Write(

@@ -1,14 +1,14 @@
 //! The coordinator executes a client's request on the owners of its key. Any node can coordinate any request.
 //!
 //! Each request is one future. It sends one operation to each owner that it needs, and waits on one entry in the table
-//! of pending exchanges. An *exchange* is the operations of one attempt and the owners' replies to them. The tallies in
-//! `quorum` decide from the replies whether the attempt has succeeded, must wait or has failed.
+//! of pending exchanges. An *exchange* is the operations of one attempt and the owners' replies to them. A *tally* (see
+//! `quorum`) counts the replies and decides whether the attempt has succeeded, must wait or has failed.
 //!
 //! Replies to a write that arrive after the client has its answer are still counted. For each owner that has not stored
 //! the record, the coordinator keeps a *hint*, which is a copy of the record that it delivers later.
 //!
 //! - `request`: requests and their results, independent of the client protocol.
-//! - `quorum`: tallies of reads and writes. Pure.
+//! - `quorum`: tallies of reads and writes. No I/O.
 //! - `pending`: the table of pending exchanges. No I/O.
 //! - `in_flight`: matches replies to exchanges, and keeps hints for owners that missed a write.
 //! - `exchange`: the states of exchanges.
@@ -91,8 +91,8 @@ use crate::{
     workers::Workers,
 };
 
-/// Pause before a request is retried because the slot's owners have changed. It ends early if this node learns of the
-/// change. It grows by this much with each attempt, up to `RECONFIGURE_PAUSE_MAX`.
+/// Pause before a request is retried because the slot's owners have changed. The pause ends early if this node learns
+/// of the change. It grows by this much with each attempt, up to `RECONFIGURE_PAUSE_MAX`.
 const RECONFIGURE_PAUSE: Duration = Duration::from_millis(10);
 const RECONFIGURE_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// How long a request waits for broken links to reconnect, and how often it checks.
@@ -100,7 +100,8 @@ const LINK_WAIT_MAX: Duration = Duration::from_millis(500);
 const LINK_PAUSE: Duration = Duration::from_millis(5);
 /// Largest value in bytes that an owner includes in its first reply to a read. For a larger value, the owner returns
 /// only the version, and the coordinator fetches the record with a second request. At most `LARGE_READS_MAX` of these
-/// second requests run at a time, because the memory limit for large responses applies only once a response is built.
+/// second requests run at a time, because the memory limit for large responses does not cover a value until its
+/// response has been built.
 const PROMPT_VALUE_BYTES_MAX: u32 = 64 * 1024;
 const LARGE_READS_MAX: usize = 8;
 /// The record, or only its version if the value is longer than `PROMPT_VALUE_BYTES_MAX`.

@@ -1,15 +1,15 @@
-//! The table of pending exchanges. Each attempt has one entry. The token that travels with each operation identifies
-//! the entry and the owner.
+//! The table of pending exchanges. An *exchange* is the operations of one attempt and the owners' replies to them. Each
+//! exchange has one entry. The token that travels with each operation identifies the entry and the owner.
 //!
 //! A client's request waits on its entry with one future. The tasks that read replies from links put them into the
 //! entry, and a periodic sweep ends entries whose deadline has passed. No operation needs its own task, channel or
-//! timer. An entry stays until its caller has released it, and all owners have replied or its deadline has passed. So
-//! replies that arrive after the quorum was reached are still counted.
+//! timer. An entry stays until its caller has released it. The entry of a write also stays until all owners have
+//! replied or its deadline has passed. So replies that arrive after the quorum was reached are still counted.
 //!
 //! Invariants:
 //!
-//! - An entry that needs follow-up is returned exactly once, by the call that ended it. For example, the caller then
-//!   keeps the record of a write for owners that missed it.
+//! - An entry that needs follow-up is returned exactly once, by the call that ended it. An example of follow-up is to
+//!   keep the record of a write for owners that missed it.
 //! - A token of an ended entry never matches a later entry in the same place, because it contains a generation, which
 //!   counts the entries in that place.
 //! - The reply that decides an entry always wakes its caller.
@@ -149,7 +149,7 @@ pub struct PendingTable<E> {
     stripes: Box<[Mutex<Stripe<E>>]>,
     next_stripe: AtomicUsize,
     entries: AtomicUsize,
-    /// Whether the sweep waits in `sweeper` for the first entry.
+    /// Whether the sweep sleeps until an entry is inserted. Its waker is then in `sweeper`.
     idle: AtomicBool,
     sweeper: Mutex<Option<Waker>>,
 }

@@ -26,8 +26,8 @@ pub(super) struct Preference {
 const PROMPT_COPIES_MIN: u8 = 2;
 
 impl Preference {
-    /// Ranks the owners: the node `own` first, then owners whose link works by round-trip time, then owners whose link
-    /// has stalled, then unreachable ones. `peer_health` returns the state of a peer.
+    /// Ranks the owners: the node `own` first, then owners with a working link (shortest round-trip time first), then
+    /// owners whose link has stalled, then unreachable ones. `peer_health` returns the state of a peer.
     pub(super) fn new(
         placement: &Placement,
         own: NodeId,

@@ -1,5 +1,6 @@
-//! Tallies of the owners' answers. They decide whether a quorum has been reached, whether further owners must be asked,
-//! or whether the request has failed, as soon as the answers allow it. No I/O and no clock.
+//! A *tally* counts the owners' answers to one attempt of a request. It decides whether a quorum has been reached,
+//! whether further owners must be asked, or whether the request has failed, as soon as the answers allow it. No I/O and
+//! no clock.
 //!
 //! A quorum is a sufficient number of answers from one configuration (numbered owner list) of the slot. Together, the
 //! answering owners must have every write that was acknowledged in earlier configurations. That is the case in two
@@ -58,7 +59,7 @@ pub struct QuorumRequirement {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum QuorumRule {
     /// At least one owner in the quorum is full, or the quorum contains a cover of an earlier configuration, and each
-    /// of its members carries that configuration. The answers then reflect all writes acknowledged in earlier
+    /// owner in the cover carries that configuration. The answers then reflect all writes acknowledged in earlier
     /// configurations.
     FullOwner,
     /// Any owners in the configuration.
@@ -89,7 +90,8 @@ impl From<Failure> for OwnerAnswer {
             Failure::Shed => Self::Shed,
             Failure::NotFull | Failure::Unsettled => Self::Unsettled,
             Failure::Expired => Self::Expired,
-            // The link does not report `NoBase`, but sends the value.
+            // `NoBase` means that the owner cannot apply a patch. The link then sends the whole value instead of
+            // reporting this failure.
             Failure::NotSent | Failure::Broken | Failure::NoBase => Self::Unreachable,
         }
     }

@@ -87,7 +87,7 @@ pub(super) struct ReadPlan<'a> {
 }
 
 impl ReadPlan<'_> {
-    /// A read without a function that may settle its key.
+    /// A read that has no function and is allowed to settle its key.
     pub(super) const fn of(projection: Projection) -> Self {
         Self {
             projection,
@@ -308,8 +308,8 @@ impl Coordinator {
                 }
             }
         }
-        // A ghost, the version of an expired or evicted value, is always a miss. This node's clock may be behind, so
-        // the expiry alone would not show it.
+        // A ghost, the version of an expired or evicted value, is always a miss. Checking the record's expiry is not
+        // enough, because this node's clock may be behind.
         let hit = if is_ghost {
             None
         } else {
@@ -415,8 +415,8 @@ impl Coordinator {
         result
     }
 
-    /// Sends the read to the first owners. Not inlined into the future, which would otherwise reserve space for the
-    /// tally.
+    /// Sends the read to the first owners. This is a separate function, so that the request's future reserves no space
+    /// for the `ReadTally`.
     fn begin_read(
         &self,
         attempt: Attempt<'_>,
@@ -503,7 +503,8 @@ impl Coordinator {
     }
 
     /// Returns the result if there is one, and otherwise the further owners to ask. If the hedging delay has passed and
-    /// the budget allows it, the owners asked so far count as late, so that the tally requests another one.
+    /// the budget allows it, the owners asked so far count as late, so that the tally, which counts the answers, calls
+    /// for another owner.
     fn next_step(
         &self,
         read: &mut ReadExchange,

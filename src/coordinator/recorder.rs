@@ -156,8 +156,8 @@ impl<'a> Recorder<'a> {
             Event::HedgeRefused => Some(metrics.hedges.get(HedgeOutcome::NoBudget)),
             Event::Restamped => Some(&metrics.restamps),
             Event::WriteBack => Some(metrics.read_repairs.get(RepairMode::Blocking)),
-            // `Coordinator::next_step` counts hedges in `hedges`, even if no owner is left to ask. `HedgeSent` does not
-            // occur then.
+            // `Coordinator::next_step` updates the metric `hedges` itself, because a hedge also counts if no owner is
+            // left to ask. In that case there is no `HedgeSent` event.
             Event::HedgeSent | Event::OwnerReplaced | Event::Reconfigured => None,
         };
         if let Some(counter) = counter {

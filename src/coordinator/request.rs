@@ -86,7 +86,7 @@ pub enum Degrade {
 pub enum Ttl {
     /// Not specified. The configured default applies.
     Default,
-    /// Zero. The value never expires.
+    /// The client sent a time to live of zero. The value never expires.
     Never,
     /// Expires after this long.
     After(Duration),
@@ -109,8 +109,8 @@ pub struct Request {
 #[derive(Clone, Debug)]
 pub enum Command {
     Get,
-    /// A Get for a function that only reads the value. If the value is large and this node has no copy, an owner executes the
-    /// function. The result then has its reply in `updated`, and no `hit`.
+    /// A Get for a function that only reads the value. If the value is large and this node has no copy, an owner
+    /// executes the function. The result then has the function's reply in `updated`, and no `hit`.
     Evaluate(Arc<dyn Function>),
     /// Returns whether the key has a value, without the value.
     Exists,
@@ -120,7 +120,7 @@ pub enum Command {
     },
     Delete,
     /// A conditional or relative change of the existing value. If no time to live is given, the existing expiry is
-    /// kept.
+    /// kept, except that a touch applies the default time to live.
     Update {
         what: Box<(Condition, Change)>,
         ttl: Ttl,
@@ -129,8 +129,8 @@ pub enum Command {
 
 /// What a command requires from the owners.
 pub(super) enum Execution {
-    /// A read. The first owner returns this part of the record, the others only their version. It may execute the
-    /// function instead, if there is one.
+    /// A read. The first owner returns this part of the record, the others only their version. If there is a function,
+    /// the first owner may execute it instead of returning the record.
     Read(Projection, Option<Arc<dyn Function>>),
     /// A write with its time to live.
     Write(Body, Ttl),
@@ -221,7 +221,7 @@ pub enum Unavailable {
         /// Owners that the consistency level requires.
         needed: u8,
     },
-    /// The table of pending exchanges is full.
+    /// The table of requests that wait for owners' replies is full.
     #[error("overloaded: this node has too many pending requests to other nodes")]
     Overloaded,
     /// The node has not joined a ring yet.

@@ -4,8 +4,8 @@
 //!   owner is full if it has every write that was acknowledged under earlier owners of the slot.
 //! - *Accept:* the new value is computed from the newest answer, and stored with the ballot as its version.
 //!
-//! Queued updates of a key share the two rounds. Each one is computed from the result of the one before it. To *settle*
-//! a key is to run an update that keeps its value. This completes what a failed coordinator left unfinished.
+//! Queued updates of a key share the two rounds. Each update is computed from the result of the previous update. To
+//! *settle* a key is to run an update that keeps its value. This completes what a failed coordinator left unfinished.
 //!
 //! See Rystsov, "CASPaxos: Replicated state machines without logs", 2018, and Lamport, "Paxos made simple", 2001.
 
@@ -33,8 +33,9 @@ use crate::{
 };
 
 /// Pause before the third try of an update. The second try follows the first one at once. The pause doubles with each
-/// further try, at most `PAUSE_DOUBLINGS_MAX` times. The longest pause exceeds the time for which owners reserve a key
-/// for the coordinator that has their promise, so that one of several competing coordinators gets all promises.
+/// further try, at most `PAUSE_DOUBLINGS_MAX` times. After a promise, an owner briefly reserves the key for that
+/// coordinator. The longest pause outlasts this reservation, so that one of several competing coordinators gets all
+/// promises.
 const RETRY_PAUSE: Monotonic = Monotonic::from_millis(2);
 const PAUSE_DOUBLINGS_MAX: u32 = 7;
 /// Interval at which this node looks for promises older than `PROMISE_AGE_MILLIS` and settles their keys, at most
@@ -120,9 +121,9 @@ impl Coordinator {
         }
     }
 
-    /// Rejects updates without the two rounds if none of them would change anything. The local copy has to show this,
-    /// and an ordinary read has to confirm it. Otherwise returns `None`. Most attempts to take a lock that is already
-    /// held end here.
+    /// Rejects updates without the two rounds if none of them would change anything. This is checked against the local
+    /// copy first, and then confirmed with a quorum read. Otherwise returns `None`. Most attempts to take a lock that
+    /// is already held end here.
     async fn reject_by_reading(
         &self,
         key: &Key,
@@ -330,8 +331,8 @@ impl Coordinator {
         let (stored, needed) = (result.stored, requirement.required);
         let stored = match result.outcome {
             Some(WriteOutcome::Acknowledged) => stored,
-            // After `Reconfigured`, the update must not be confirmed, because that would store the record on owners in
-            // another configuration.
+            // `precedes_newer` must not run after `Reconfigured`, because its write-back would store the record on
+            // owners in another configuration.
             Some(WriteOutcome::Hopeless)
                 if stored > 0 && self.precedes_newer(attempt, &record).await =>
             {
@@ -373,8 +374,8 @@ impl Coordinator {
             let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
             let old = now_millis.saturating_sub(PROMISE_AGE_MILLIS);
             let mut keys = self.store.promises_older_than(old, SETTLE_BATCH_MAX);
-            // Settles only keys of slots in which this node is a full owner. The full owners of other slots do the
-            // same.
+            // Settles only keys of slots in which this node is a full owner. Keys of other slots are left to the full
+            // owners of those slots.
             let slots = self.map.snapshot.load();
             keys.retain(|key| slots.is_full(slots.slot(key)));
             for key in keys {

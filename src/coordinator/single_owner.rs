@@ -26,8 +26,8 @@ use crate::{
     version::Version,
 };
 
-/// Attempts to update a key inline. Further attempts take the full path. An attempt fails if another thread changes the key at
-/// the same time.
+/// Largest number of attempts to update a key without an exchange. After that, the update takes the full path. An
+/// attempt fails if another thread changes the key at the same time.
 const ATTEMPTS_MAX: usize = 4;
 
 /// Executes consecutive requests for keys that only this node owns. While this value exists, no slot changes its

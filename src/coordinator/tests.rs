@@ -141,7 +141,7 @@ impl TestCluster {
         hit.map(|hit| hit.value.bytes).unwrap_or_default()
     }
 
-    /// Waits until all exchanges have ended.
+    /// Waits until no operation to an owner is in flight.
     async fn settle(&self) {
         let settled = async {
             while self.in_flight.count() > 0 {

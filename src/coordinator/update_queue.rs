@@ -76,7 +76,8 @@ pub struct UpdateLimits {
     pub tries_max: u32,
     /// Maximum size of the value that results from an update, in bytes.
     pub value_bytes_max: usize,
-    /// Values above this size in bytes stay on their owners. Updates send a patch, and an owner executes functions that read.
+    /// Values above this size in bytes stay on their owners. An update sends only a patch, and an owner executes
+    /// read-only functions instead of returning the value.
     pub large_value_bytes: usize,
     /// Decodes functions that other nodes forward.
     pub decode_function: DecodeFunction,
@@ -216,7 +217,8 @@ impl Coordinator {
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> std::result::Result<CommandResult, RequestError> {
-        // For explanations. They do not include the two rounds, because another node may execute them.
+        // Records the owners for the explanation that a client may have requested. It omits the two rounds, because
+        // another node may execute them.
         let placement = self.placement(key)?;
         recorder.attempt();
         recorder.planned(
@@ -340,7 +342,7 @@ impl Coordinator {
         }
     }
 
-    /// Creates the entry in the table of pending exchanges at which the results of updates arrive.
+    /// Creates an entry in the table of in-flight requests. The results of the updates arrive at this entry.
     fn expect_results(
         &self,
         deadline: Monotonic,
@@ -474,7 +476,7 @@ impl Coordinator {
         updates: &[QueuedUpdate],
     ) -> Option<Vec<Result>> {
         // Only an owner can find in its own store that a condition is not met. Another node would need both rounds for
-        // that. It would also have to transfer the value of a function twice.
+        // that. To execute a function, it would also have to fetch the value and send it back.
         let is_owner = || {
             let placement = self.placement(key).ok();
             placement

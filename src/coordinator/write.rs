@@ -187,7 +187,7 @@ impl Coordinator {
     }
 
     /// Writes the record that a read found to a write quorum, before the read returns. Owners with a newer version
-    /// count as well. Returns `None` if the deadline passed first or the table of pending exchanges is full.
+    /// count as well. Returns `None` if the deadline passed first or the table of in-flight requests is full.
     pub(super) async fn write_back(
         &self,
         attempt: Attempt<'_>,
@@ -355,9 +355,9 @@ impl Coordinator {
         }
     }
 
-    /// Whether a planted bug, which tests enable to check that they find it, withholds a write from this owner. With
-    /// the bug, only one owner gets the write: the coordinator, or the first owner if the coordinator does not own the
-    /// slot.
+    /// Whether a planted bug withholds a write from this owner. Tests enable such bugs to check that they detect them.
+    /// With the bug, only one owner gets the write: the coordinator, or the first owner if the coordinator does not own
+    /// the slot.
     #[cfg(feature = "planted-bugs")]
     fn is_left_out(&self, placement: &Placement, node_id: NodeId) -> bool {
         let owners = placement.configuration.owners();

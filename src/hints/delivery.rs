@@ -13,8 +13,8 @@
 //! its target. A target refuses a record if it has no configuration of the slot yet, if its clock is behind, or if an
 //! update of the key is in progress. Refused records do not delay the other hints of the target.
 //!
-//! When a target has received all hints that it accepts, it is asked to repair its *marks*, the slots for which hints
-//! were dropped.
+//! In this module, the *marks* of a target are the slots for which this node has dropped hints. When a target has
+//! received all hints that it accepts, this node asks it to repair these slots.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,7 +55,7 @@ const BATCH_PAUSE: Duration = Duration::from_millis(5);
 /// it receives its hints within this time.
 pub const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Root that a delivery without records names. A root identifies the origin of a slot's data, and targets refuse
+/// Placeholder root for a delivery without records. A root identifies the origin of a slot's data, and targets refuse
 /// records of another root than their own.
 const NO_ROOT: u64 = 0;
 
@@ -88,7 +88,7 @@ impl Default for TargetSchedule {
     }
 }
 
-/// The result of a step. Variants are ordered by how soon the next step is due.
+/// The result of a step, which is one pass over all targets. Variants are ordered by how soon the next step is due.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Step {
     Busy,

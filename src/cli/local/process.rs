@@ -135,7 +135,7 @@ pub(super) fn spawn(arguments: &[String], log: &Path) -> io::Result<ProcessId> {
     let mut command = Command::new(std::env::current_exe()?);
     let child = launcher::spawn(command.args(arguments).process_group(0), log)?;
     let pid = Pid::from_child(&child);
-    // The process must outlive this command, and /proc tells its state.
+    // The handle is not needed: the process outlives this command, and later commands read its state from /proc.
     drop(child);
     Ok(ProcessId::of(pid))
 }

@@ -126,7 +126,8 @@ pub(super) fn run(arguments: &UpArguments) -> Result<Exit, Failure> {
     }
 }
 
-/// The nodes with the arguments of their processes. The first node is the seed of all, and skips its own address.
+/// The nodes with the arguments of their processes. All nodes get the first node as their seed. The first node itself
+/// ignores this seed.
 fn nodes(
     ports: &[Ports],
     flags: &[String],

@@ -12,7 +12,8 @@ use std::{
 
 use super::*;
 
-/// A tally that `wanted` of `owners` replies decide. Records which owners replied.
+/// A test exchange that sends to `owners` owners, and has its outcome when `wanted` of them have replied. Records which
+/// owners replied.
 #[derive(Debug)]
 struct Count {
     owners: usize,

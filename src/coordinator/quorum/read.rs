@@ -1,4 +1,5 @@
-//! Tally of a read. The comment of the parent module defines *quorum*, *full* and *configuration*.
+//! The tally of a read: counts the owners' answers and decides the outcome. The comment of the parent module defines
+//! *quorum*, *full* and *configuration*.
 //!
 //! An owner remembers the version of a value that it has evicted or that has expired. This version is a *ghost*. When
 //! an owner has dropped ghosts, it only knows a *mark*, which is the highest version that it may have forgotten.
@@ -398,7 +399,8 @@ impl ReadTally {
         self.requirement.rule.is_met(self.votes(|_| true))
     }
 
-    /// The votes of the answers that `counts` selects.
+    /// The votes of the answers that `counts` selects. A vote says whether the owner is full or carries an earlier
+    /// configuration.
     fn votes(
         &self,
         counts: impl Fn(&ReadReply) -> bool + Clone,

@@ -1,4 +1,5 @@
-//! Properties of the tallies, and a comparison with a simple implementation.
+//! Property tests of the tallies, which count the owners' answers and decide the outcome of a request, and a comparison
+//! with a simple implementation.
 
 use proptest::prelude::*;
 

@@ -1,5 +1,6 @@
-//! Tally of a write. The comment of the parent module defines *quorum*, *full* and *configuration*. A *hint* is a copy
-//! of the record that the coordinator keeps for an owner that missed it.
+//! The tally of a write: counts the owners' answers and decides the outcome. The comment of the parent module defines
+//! *quorum*, *full* and *configuration*. A *hint* is a copy of the record that the coordinator keeps for an owner that
+//! missed it.
 
 use super::{OWNERS_MAX, OwnerSet, QuorumRequirement};
 use crate::{
@@ -31,13 +32,13 @@ pub enum WriteOutcome {
 /// What a write does if an owner has a newer version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OnNewer {
-    /// A client's write is retried with a higher version, because it must succeed after everything acknowledged before
-    /// it.
+    /// A client's write is retried with a higher version, because it must be ordered after all writes that were
+    /// acknowledged before it.
     Restamp,
     /// A write-back succeeds: it only requires that owners hold this version *or a newer one*.
     Satisfied,
     /// An update must compute its value again. The write waits until it is known whether any owner stored the record,
-    /// because only then it can be retried safely.
+    /// because a retry is safe only if none did.
     Final,
 }
 
@@ -52,7 +53,7 @@ impl OnNewer {
     }
 }
 
-/// The vote of a full owner.
+/// How the answer of a full owner counts towards a quorum.
 const FULL: Vote = Vote {
     is_full: true,
     carry: None,
@@ -84,8 +85,8 @@ impl WriteTally {
         }
     }
 
-    /// Adds the answer of the owner at `position`. The first answer counts, except that a late answer replaces a broken
-    /// link.
+    /// Adds the answer of the owner at `position`. The first answer counts. If it was the failure of a broken link, a
+    /// late answer replaces it.
     pub fn record_reply(&mut self, position: u8, reply: WriteReply) {
         let is_open = matches!(
             self.reply_of(position),
@@ -208,7 +209,8 @@ impl WriteTally {
             || self.answered().any(|reply| match reply {
                 WriteReply::Stored { .. } | WriteReply::Failed(Failure::Broken) => true,
                 WriteReply::Newer { .. } | WriteReply::Promised { .. } => false,
-                // An owner in another configuration of the same root stores plain writes, although they do not count.
+                // An owner in another configuration of the same root still stores writes other than atomic updates,
+                // although its answer does not count towards the quorum.
                 WriteReply::Failed(Failure::WrongConfig) => self.on_newer != OnNewer::Final,
                 // An owner without room for the value has removed the older one, which would be outdated.
                 WriteReply::Failed(Failure::Shed) => true,

@@ -10,8 +10,8 @@ const BEHAVIOURS: [Behaviour; 4] = [
     Behaviour::Unreachable,
 ];
 
-/// Time until the deadline of a request, in milliseconds. Long, because each sleeping request advances the shared
-/// clock.
+/// Time until the deadline of a request, in milliseconds. All requests share one test clock, which each of their sleeps
+/// advances, so the deadline must allow for the sum of these sleeps.
 const MILLIS: u64 = 2_000;
 
 fn keys() -> impl Iterator<Item = Key> {

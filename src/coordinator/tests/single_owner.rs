@@ -1,4 +1,5 @@
-//! A node that is the only owner returns the same results with and without an exchange.
+//! A node that is the only owner returns the same results on the fast path and on the full path. Only the full path
+//! uses an *exchange*, an entry in the table of pending operations and replies.
 
 use super::*;
 use crate::update::{Change, Condition, NewValue};
@@ -92,7 +93,7 @@ async fn concurrent_updates_are_executed_one_after_the_other() {
         lengths
     });
     lengths.sort_unstable();
-    // Updates that failed too often take the full path, and have changed nothing.
+    // If an update conflicts too often with the other thread, it returns `None` and changes nothing.
     assert!(lengths.len() >= COUNT);
     assert_eq!(lengths, (0..lengths.len()).collect::<Vec<_>>());
 }

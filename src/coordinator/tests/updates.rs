@@ -153,7 +153,8 @@ async fn a_failed_condition_is_reported_after_a_quorum_holds_the_value() {
     assert!(matches!(world.held(0), Lookup::Hit(held) if held.body == Body::Value(text("first"))));
 }
 
-/// In the owner's configuration, another coordinator may have settled the key without the update.
+/// The owner must reject the update, because another coordinator may already have settled the key without it in the
+/// owner's configuration.
 #[tokio::test]
 async fn an_owner_in_another_configuration_stores_writes_but_no_update() {
     let world = TestCluster::new();
@@ -215,7 +216,7 @@ async fn an_update_superseded_by_plain_writes_took_effect_before_them() {
     assert_eq!(world.value().await, "7");
 }
 
-/// The other update may have computed its value without this one.
+/// The outcome is unknown, because the competing update may have computed its value without seeing the addition.
 #[tokio::test]
 async fn the_outcome_of_an_update_superseded_by_another_update_is_unknown() {
     let world = TestCluster::new();

@@ -163,7 +163,7 @@ async fn expired_hints_replace_older_values_and_are_never_served() {
     run_until(&mut delivery, 10 * second).await;
     assert!(world.peers.holds(PEER, "k"), "the older value");
     world.peers.set_broken(&[]);
-    // The target's clock is before the expiry, but it must not serve the value.
+    // By the target's clock the value has not expired yet, but the target must not serve it.
     world.peers.set_clocks(-9_900);
     run_until(&mut delivery, 16 * second).await;
     assert_eq!(world.pending_hints(PEER), 0);
@@ -257,7 +257,7 @@ async fn a_target_repairs_slots_with_dropped_hints_after_it_has_the_others() {
     assert!(world.peers.holds(PEER, "pending"));
     assert_eq!(world.peers.repairs(), []);
     run_until(&mut delivery, Duration::from_secs(2)).await;
-    // Refused hints do not delay this.
+    // The refused hint is still pending, but does not delay the repair request.
     assert_eq!(world.pending_hints(PEER), 1);
     assert_eq!(world.peers.repairs(), [(PEER, marks)]);
     assert!(world.hints.marked().is_empty());
@@ -382,7 +382,7 @@ async fn hints_are_kept_unless_the_member_has_left() {
         shown(FORMER, Liveness::Suspect, Phase::Leaving),
         came_back,
         down_again,
-        // The record belongs to an earlier boot id.
+        // The member's announcement that it is leaving belongs to an earlier boot id.
         Member {
             boot_id: BootId(99),
             ..left()
