@@ -472,7 +472,7 @@ impl Client {
     }
 
     /// Executes a call on keys at the connected node. With [`Routing::Owners`], chooses the node, and retries once at
-    /// another one if the call was certainly not applied and half of its timeout is left.
+    /// another one if the call was certainly not applied and at least half of its timeout is left.
     pub(crate) async fn call<M: Clone, T>(
         &self,
         subject: CallTarget<'_>,

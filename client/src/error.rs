@@ -84,7 +84,7 @@ pub enum ClientError {
     /// The deadline passed before the call completed. A write may still take effect.
     #[error("deadline exceeded: {message} (DeadlineExceeded)")]
     DeadlineExceeded {
-        /// The node's message, or that it has not responded.
+        /// The node's message, or a text that says that the node has not responded.
         message: String,
     },
     /// The node reports that it could not complete the request, for example because too few owners responded. A write

@@ -35,8 +35,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval and timeout of HTTP/2 pings, which detect broken connections. Sent only while calls are in flight, because
 /// servers close idle connections that send pings.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Timeout of the call that keeps pings active after a call without a response. Longer than ping interval and ping
-/// timeout together.
+/// Timeout of the health call that the client starts after another call got no response. Pings are sent while this call
+/// is in flight. The timeout exceeds ping interval plus ping timeout, so that a ping can detect a broken connection.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A node, and the connection to it, which is restored automatically.

@@ -2,8 +2,8 @@
 
 use std::{fmt, time::Duration};
 
-/// Well above the default `max_batch_bytes` of nodes. A batch that is too large then reaches the node, whose error
-/// names the limit.
+/// Default limit for the size of a message, well above the default `max_batch_bytes` of nodes. A batch that is too
+/// large then reaches the node, whose error names the limit.
 const MESSAGE_BYTES_MAX_DEFAULT: usize = 16 * 1024 * 1024;
 
 /// The node to which a client sends the calls for a key.

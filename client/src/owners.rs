@@ -1,5 +1,5 @@
-//! Routing of calls to the owners of keys. A background task follows the members and their health, so that calls never
-//! wait for it.
+//! Routing of calls to the owners of keys. A background task polls the members and their health, so that calls never
+//! wait for this information.
 
 use std::{iter, sync::Arc, time::Duration};
 
@@ -62,8 +62,8 @@ impl Owners {
     /// Chooses the node for a call, other than `tried`: the first owner of the key that is ready, or else `connected`
     /// if it is ready, or else any other ready node.
     ///
-    /// If no node is ready, the process of this client may have been paused, so that responses came too late. It then
-    /// chooses in the same way among the nodes that have ever been ready. Returns `None` if there is none.
+    /// If no node is ready, the process of this client may have been paused, so that responses came too late. This
+    /// method then chooses in the same way among the nodes that have ever been ready. Returns `None` if there is none.
     pub(crate) fn choose(&self, key: Option<&str>, tried: Option<&Arc<Node>>) -> Option<Arc<Node>> {
         let choose = |is_fit| self.choose_among(key, tried, is_fit);
         choose(Node::is_ready).or_else(|| choose(Node::was_ready))
@@ -167,8 +167,8 @@ impl Follower {
         let nodes = self.nodes();
         let node = |member: &Member| {
             let known = nodes.iter().find(|node| {
-                // The client was connected by a host name, which may resolve to another node now. In this case the node
-                // does not count as ready.
+                // The endpoint of `connected` may be a host name that now resolves to another node. `connected` is then
+                // not ready, and the client connects to the member's own address instead.
                 let is_connected = Arc::ptr_eq(node, &self.connected) && node.is_ready();
                 node.name() == Some(&member.name)
                     && (is_connected || node.endpoint == member.grpc_address)

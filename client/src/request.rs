@@ -65,7 +65,7 @@ pub enum Ttl {
     Default,
     /// No expiry. The value stays until it is deleted or evicted.
     Never,
-    /// The value expires after this time.
+    /// The value expires after this time. Zero means no expiry.
     After(Duration),
 }
 

@@ -1,4 +1,4 @@
-//! Writes the manual pages of `shard-cache`, one per command, and completions for shells: `shard-cache-pages DIRECTORY`.
+//! Writes the manual pages of `shard-cache`, one per command, and shell completions: `shard-cache-pages DIRECTORY`.
 
 use std::{env, fs, io, path::PathBuf};
 

@@ -1,6 +1,7 @@
-//! Any bytes of a Redis client are understood or refused, and the same whether they arrive whole or in pieces.
+//! Checks that the Redis protocol parser never panics, and returns the same result whether its input arrives whole or
+//! in pieces.
 //!
-//! The first byte says how long the pieces are.
+//! The first byte of the fuzzer's data is the length of the pieces.
 
 #![no_main]
 

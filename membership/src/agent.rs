@@ -61,8 +61,8 @@ pub const MEMBERS_MAX: usize = 4096;
 const TICK: Duration = Duration::from_millis(500);
 /// How often outdated records and peers are removed.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long members are remembered after they have left gracefully. After this time, no node still has an older state,
-/// in which they are alive.
+/// How long members are remembered after they have left gracefully. After this time, no other node still lists them as
+/// alive.
 const LEFT_MEMORY: Duration = Duration::from_secs(3600);
 /// If `handle` is called more than this after its deadline, this node is slow, and its health score rises. With a
 /// higher score, it waits longer before it declares other members down (see `health`).
@@ -71,11 +71,11 @@ const LATE: Duration = Duration::from_millis(100);
 const STALL: Duration = Duration::from_secs(1);
 /// Shortest time between two broadcasts of this node's unchanged record.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
-/// Limits how fast renewals raise the bump, in milliseconds. The bump of an identity is initially the start time of the
-/// process. When other members have marked this node as down, it renews its identity: it raises the bump by a step that
-/// doubles with each renewal. If the bump is further ahead of the clock than this limit, the step is reset to one
-/// millisecond and stays below three. Renewals therefore do not reach `BUMP_AHEAD_MILLIS_MAX`, beyond which other nodes
-/// reject the identity.
+/// How far the bump may be ahead of the clock before its growth is slowed down, in milliseconds. The bump orders the
+/// identities of a node, and is initially the start time of the process. When other members have marked this node as
+/// down, it renews its identity: it raises the bump by a step that doubles with each renewal. If the bump is further
+/// ahead of the clock than this limit, the step is reset to 1 ms and stays below 3 ms. Renewals therefore do not reach
+/// `BUMP_AHEAD_MILLIS_MAX`, beyond which other nodes reject the identity.
 const BUMP_AHEAD_SOFT_MILLIS: u64 = 24 * 3600 * 1000;
 
 /// The time of an input.
@@ -97,7 +97,7 @@ pub enum Input<'a> {
     Time,
     /// Replaces the seed addresses. A push-pull is requested at once with each new one.
     Seeds(Vec<SocketAddr>),
-    /// Changes this node's record.
+    /// Changes this node's record, the description of itself that it gossips to other members.
     UpdateRecord {
         /// The node's phase.
         phase: Phase,
@@ -191,7 +191,7 @@ pub struct Agent {
     /// When this node's record is broadcast next.
     record_due: Option<Duration>,
     record_sent: Option<Duration>,
-    /// Whether this node knows no other present member.
+    /// Whether this node knows no other member that is alive or suspect.
     is_only_member: bool,
     incarnation: u16,
     /// Members that were suspect at the last tick.
@@ -362,7 +362,8 @@ impl Agent {
         FullState::new(self.cluster, members, records).encode()
     }
 
-    /// The present identity of this node. Renewals raise its bump, and `ChangeBoot` changes its boot id.
+    /// The current identity of this node. Its bump rises when the node rejoins after it was declared down, and
+    /// `ChangeBoot` changes its boot id.
     #[must_use]
     pub const fn identity(&self) -> &NodeIdentity {
         self.swim.identity()
@@ -436,7 +437,7 @@ fn foca_member(theirs: &MemberState) -> Option<Member<NodeIdentity>> {
 }
 
 /// Converts the configuration for foca, which does not accept counts of 0. No gossip profile (`lan`, `wan`, `local`)
-/// has one.
+/// has such a count.
 fn foca_config(config: &AgentConfig, score: u8) -> foca::Config {
     let count = |count| NonZeroUsize::new(count).unwrap_or(NonZeroUsize::MIN);
     let periodic = |rounds: PeriodicFanout| {

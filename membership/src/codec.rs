@@ -172,7 +172,8 @@ impl WireCodec {
     }
 
     /// Tracks probes by the messages that this node sends. A request for an indirect probe means that the direct one
-    /// was not answered. It goes to several members. The next probe ends the previous one.
+    /// was not answered. Several members receive this request, but it counts only once. The next probe ends the
+    /// previous one.
     fn note_sent(&mut self, header: &Header<NodeIdentity>) {
         match &header.message {
             Message::Ping(number) => {

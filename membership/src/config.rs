@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-/// Maximum size of a foca payload in bytes. With envelope and seal, the datagram is within the minimum MTU of IPv6.
+/// Maximum size of a foca payload in bytes. With its frame and encryption overhead, the datagram is within the minimum
+/// MTU of IPv6.
 pub const PAYLOAD_BYTES_MAX: usize = 1100;
 
 /// The configuration of an agent. Normally the same on all nodes of a cluster.
@@ -22,8 +23,8 @@ pub struct AgentConfig {
     pub indirect_probes: usize,
     /// Time from suspect to down, multiplied by 1 + the local health score.
     pub suspect_timeout: Duration,
-    /// Number of times that each update is sent. Not derived from the size of the cluster, because that would give only
-    /// 2 for three nodes.
+    /// Number of times that each update is sent. This is a constant, because deriving it from the size of the cluster
+    /// would give only 2 transmissions for three nodes.
     pub max_transmissions: u8,
     /// Gossip of pending updates.
     pub gossip: PeriodicFanout,

@@ -42,7 +42,7 @@ pub enum DriverError {
         #[from]
         source: io::Error,
     },
-    /// The configuration is invalid, or the identity or description that this node announces to other members.
+    /// The configuration is invalid, or this node would announce an invalid identity or record to other members.
     #[error(transparent)]
     Agent(#[from] AgentError),
 }

@@ -142,8 +142,9 @@ impl Handle {
     }
 
     /// Leaves the cluster gracefully. The node announces that it is leaving, and leaves when the states of its peers
-    /// confirm that they know, or after `within`. The call returns when `leave_linger` has passed as well. If it is
-    /// called several times, the first `within` counts. The thread keeps running.
+    /// confirm that they know, or after `within`. It then keeps announcing its departure for `leave_linger`, after
+    /// which the call returns. If this method is called several times, the first `within` counts. The thread keeps
+    /// running.
     pub async fn leave(&self, within: Duration) -> Result<LeaveOutcome, CommandError> {
         self.ask(|reply| Command::Leave { within, reply }).await
     }

@@ -1,4 +1,6 @@
-//! Node ids, boot ids, and the identity of a node in gossip.
+//! Node ids, boot ids, and the identity of a node in gossip. In SWIM, an identity that was declared down stays down. If
+//! a running node learns that it was declared down, it therefore *renews* its identity: it raises the field `bump`, and
+//! rejoins with the new identity.
 //!
 //! Invariants:
 //! - Identities with the same address have a strict total order. It compares the `bump` first, which is the start time
@@ -26,7 +28,7 @@ impl NodeId {
 }
 
 /// A random number that a node chooses when its process starts, and when it discards its data. Another boot id thus
-/// means that the node has lost its earlier data. Not ordered.
+/// means that the node has lost its earlier data. A higher boot id is not newer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BootId(pub u64);
 
@@ -37,12 +39,12 @@ pub struct NodeIdentity {
     pub addr: SocketAddr,
     /// Node id, stable across restarts.
     pub node_id: NodeId,
-    /// Unix time of the process start in milliseconds, raised by every renewal. Decides conflicts; the other fields
-    /// only break ties.
+    /// Unix time of the process start in milliseconds, raised by every renewal. Of two identities with the same
+    /// address, the one with the higher bump wins. The other fields only break ties.
     pub bump: u64,
     /// Number of renewals since the process start, n. The next one raises `bump` by 2^n milliseconds.
     pub renews: u8,
-    /// Boot id. Not ordered.
+    /// Boot id. It is random, so a higher one is not newer.
     pub boot_id: BootId,
     /// TCP port for links between nodes, on the same host as `addr`.
     pub peer_port: u16,
@@ -93,7 +95,8 @@ impl NodeIdentity {
         SocketAddr::new(self.addr.ip(), self.peer_port)
     }
 
-    /// Placeholder for an unknown node at `addr`, as the target of an announcement.
+    /// Placeholder for a node of which only the address is known, such as a seed. The SWIM library foca needs an
+    /// identity as the destination of a request to join.
     #[must_use]
     pub(crate) const fn unknown_at(addr: SocketAddr) -> Self {
         Self {
@@ -123,8 +126,8 @@ impl NodeIdentity {
             && protocol_min <= self.protocol_max
     }
 
-    /// Whether this identity stays if both have the same address. Of two different identities, exactly one outranks the
-    /// other.
+    /// Whether this identity replaces `other` in the member table if both have the same address. Of two different
+    /// identities, exactly one outranks the other.
     #[must_use]
     pub(crate) fn outranks(&self, other: &Self) -> bool {
         self.rank() > other.rank()
@@ -196,7 +199,8 @@ impl fmt::Debug for NodeIdentity {
     }
 }
 
-/// The canonical form of an address, which encoding does not change.
+/// Converts an IPv4-mapped address to IPv4, and removes IPv6 flow information and scope. The gossip encoding omits
+/// these two, so only an address without them arrives unchanged at other nodes.
 pub(crate) fn canonical_addr(addr: SocketAddr) -> SocketAddr {
     let ip: IpAddr = addr.ip().to_canonical();
     SocketAddr::new(ip, addr.port())

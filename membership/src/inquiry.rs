@@ -1,6 +1,6 @@
-//! Asks a node for its identity and its members, without joining the cluster. The question is a push-pull (exchange of
-//! the full member state) without any members. A starting node asks it before it joins, to find out whether its name or
-//! address is already in use.
+//! Asks a node for its identity and its members, without joining the cluster. The request is a push-pull (exchange of
+//! the full member state) without any members. A starting node sends it before it joins, to find out whether its name
+//! or address is already in use.
 
 use crate::{
     envelope::ClusterHash,
@@ -17,13 +17,13 @@ pub struct InquiryResponse {
     pub others: Vec<NodeIdentity>,
 }
 
-/// Encodes the question: a member state of this cluster without members.
+/// Encodes the request: a member state of this cluster without members.
 #[must_use]
 pub fn encode_request(cluster_id: &str) -> Vec<u8> {
     State::new(ClusterHash::of_id(cluster_id), Vec::new(), Vec::new()).encode()
 }
 
-/// Decodes the answer to the question.
+/// Decodes the response to an inquiry.
 ///
 /// # Errors
 /// If it is not a valid state of this cluster, or has no members.

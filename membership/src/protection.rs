@@ -26,8 +26,8 @@ use crate::{
 const INTRODUCTIONS_MAX: usize = 64;
 /// Maximum number of datagrams that wait for one sender.
 const WAITING_MAX: usize = 8;
-/// Minimum time for which a datagram remains valid for a receiver that does not know the sender yet. The maximum is
-/// twice this time.
+/// When a new receiver asks which sequence numbers are valid, the answer includes the datagrams of at least this period
+/// before the request, and of at most twice this period.
 const FRESH: Duration = Duration::from_secs(2);
 
 /// How datagrams are encrypted.

@@ -84,8 +84,8 @@ impl Publication {
 }
 
 /// Builds the members of a view, with one entry for each node id. If two addresses have the same node id, the view
-/// shows the one that is present. If both or neither are present, it shows the one with the higher bump, which is
-/// usually the process that started later. This node's own entry always wins.
+/// shows the one that is alive or suspect. If that applies to both or neither, it shows the one with the higher bump,
+/// which is usually the process that started later. This node's own entry always wins.
 pub(crate) fn members_of(
     own: (NodeIdentity, Liveness),
     others: impl Iterator<Item = (NodeIdentity, Liveness)>,

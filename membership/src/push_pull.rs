@@ -2,7 +2,7 @@
 //!
 //! With gossip alone, it can take minutes until all nodes know all members after many have joined at once. A node
 //! therefore exchanges states when it joins and on first contact, again a few seconds later, and then every
-//! `push_pull_min` to `push_pull_max` with a random present member.
+//! `push_pull_min` to `push_pull_max` with a random member that is alive or suspect.
 //!
 //! Invariant: the queue is limited and has each target once.
 

@@ -22,17 +22,17 @@ pub const ATTACHMENT_BYTES_MAX: usize = 64;
 /// Bincode encodes the fields by position, without names or lengths, and a push-pull contains many records in one
 /// vector. Nodes of other releases therefore cannot decode a record with an added or removed field. New data needs a
 /// new format of the state, or a new kind of record, that is sent only if all members can read it. Do not put it into
-/// `attachment`. Nodes decode the attachment as a `Bootstrap` of 16 bytes. If it has another length, they treat the
-/// member as a node without a ring.
+/// `attachment`. Nodes decode the attachment as a `Bootstrap`: 16 bytes that identify the cluster's first ring. If it
+/// has another length, they treat the member as a node without a ring.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeRecord {
     /// Id of the node.
     pub node_id: NodeId,
     /// Boot id to which the record belongs.
     pub boot_id: BootId,
-    /// Start time of the process in milliseconds since the Unix epoch, or later, so that its record replaces those of
-    /// earlier processes. At least the [`bump`](crate::identity::NodeIdentity::bump) of the node's identity. If the
-    /// clock was set back before a restart, the node raises it above the value in its former record.
+    /// Orders the records of a node across restarts. It is initially the start time of the process in milliseconds
+    /// since the Unix epoch, and always at least the [`bump`](crate::identity::NodeIdentity::bump) of the node's
+    /// identity. If the clock was set back before a restart, the node raises it above the value in its former record.
     pub bump: u64,
     /// Incremented with every change within one process.
     pub sequence: u64,
@@ -55,7 +55,7 @@ pub struct NodeRecord {
 /// as down.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum Phase {
-    /// Copies its future slots, and owns none.
+    /// The node copies the slots that it will own, but owns none yet.
     Joining,
     /// In the ring.
     Active,

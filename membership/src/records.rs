@@ -1,4 +1,4 @@
-//! The table of node records.
+//! The table of node records: the descriptions that nodes gossip about themselves.
 //!
 //! Invariants:
 //! - The table has one record for each node, and a limited size.

@@ -1,4 +1,5 @@
-//! Selects the targets of periodic announcements: seeds and last-known peers that are not active members at present.
+//! Selects the targets of periodic announcements (requests to join): seeds and last-known peers that are not active
+//! members at present.
 //!
 //! This heals partitions. The SWIM library foca stops all timers when a node is alone, so two separated nodes would
 //! never meet again. After a partition that lasts longer than `down_memory`, the members of each side have forgotten
@@ -7,7 +8,7 @@
 //! Invariants:
 //! - The announcements never end.
 //! - The numbers of seeds and peers are limited.
-//! - Each round is limited, and rotates over all addresses.
+//! - Each round of announcements has a limited number of targets. Successive rounds rotate over all addresses.
 //! - A node is contacted only at its latest address.
 
 use std::{

@@ -93,9 +93,9 @@ impl MemberState {
         }
     }
 
-    /// Whether this state is new for a node that knows `known` at the same address. Filters updates that foca would
-    /// ignore, because each one costs a scan of the member table. An unknown member that is down is not new. Otherwise,
-    /// nodes would remind each other of forgotten members forever.
+    /// Whether this state is newer than `known`, the state that the receiving node has for the same address. Filters
+    /// updates that foca would ignore, because each one costs a scan of the member table. An unknown member that is
+    /// down is not new. Otherwise, nodes would remind each other of forgotten members forever.
     pub(crate) fn is_new_to(&self, known: Option<&Self>) -> bool {
         let (Some(liveness), Some(known)) = (self.liveness(), known) else {
             return known.is_none() && self.liveness().is_some_and(Liveness::is_present);
@@ -207,7 +207,7 @@ mod tests {
         );
     }
 
-    /// All releases since 93cfa4f use this encoding.
+    /// All releases since commit 93cfa4f use this encoding.
     #[test]
     fn the_encoding_is_compatible_with_earlier_releases() {
         let record = NodeRecord {

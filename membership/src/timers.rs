@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! - Timers fire in the order of deadline, the timer's own order, and submission.
-//! - A timer with a key replaces the pending one with the same key. Timers that run for a day therefore do not
-//!   accumulate while a member flaps.
+//! - A timer with a key replaces the pending one with the same key. The timers that remove a down member after a day
+//!   therefore do not accumulate while this member flaps.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

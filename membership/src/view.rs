@@ -35,7 +35,8 @@ pub struct Member {
     pub protocol_max: u8,
     /// Whether the node that this view belongs to considers the member to be up.
     pub liveness: Liveness,
-    /// The member's record. `None` until it has arrived, which may be after the member itself.
+    /// The description that the member gossips about itself. `None` until it has arrived, which may be after this node
+    /// has learned of the member.
     pub record: Option<Arc<NodeRecord>>,
 }
 

@@ -1,5 +1,6 @@
-//! Generates `proto/src/generated` from the `.proto` files with protox, so that no protoc is needed: messages and services
-//! for Rust, and the descriptor set for reflection. `make proto` runs it; everybody else compiles what is committed.
+//! Generates `proto/src/generated` from the `.proto` files with protox, so that no protoc is needed: messages and
+//! services for Rust, and the descriptor set for reflection. `make proto` runs this program. Normal builds compile the
+//! committed output.
 //!
 //! Arguments: the directory of the `.proto` files, and the one to write to.
 
@@ -26,7 +27,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .file
         .retain(|file| !file.package().starts_with("shardcache.peer"));
     fs::write(out.join("client_descriptor.bin"), public.encode_to_vec())?;
-    // A new method of the cache breaks no server of tests that does without it. Of streams that is not to be had.
+    // With default stubs, a new method of the cache service does not break mock servers in tests. The other services
+    // get none, because default stubs would change the signatures of their streaming methods.
     let mut cache = descriptors.clone();
     cache.file.retain(|file| file.package() == "cache");
     for (files, has_stubs) in [(descriptors, false), (cache, true)] {
@@ -34,7 +36,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             .out_dir(&out)
             .bytes(".")
             .generate_default_stubs(has_stubs)
-            // Nearly all answers go without one: they need not be as large as if they had it.
+            // Few responses have an explanation. Boxing it keeps the response structs small.
             .boxed(".cache.SetResponse.explain")
             .boxed(".cache.GetResponse.explain")
             .boxed(".cache.DeleteResponse.explain")

@@ -1,5 +1,5 @@
-//! The wire contract of shard-cache: protobuf messages and gRPC services generated from the `.proto` files beside
-//! this crate (`make proto` does it after a change of one). It knows nothing of the rest of the system.
+//! The wire contract of shard-cache: protobuf messages and gRPC services generated from the `.proto` files in `proto/`.
+//! Run `make proto` after you change one of these files. This crate depends on no other crate of the project.
 
 // Generated code carries the comments of the .proto files where there are any, and none elsewhere.
 #![allow(missing_docs, reason = "documented in the .proto files")]
@@ -10,19 +10,19 @@ pub mod cache {
     include!("generated/cache.rs");
 }
 
-/// `shardcache.v1.Cluster` and `shardcache.v1.Admin`: questions about the cluster, and what operators do with nodes.
+/// `shardcache.v1.Cluster` and `shardcache.v1.Admin`: queries about the cluster, and operator commands.
 pub mod cluster {
     include!("generated/shardcache.v1.rs");
 }
 
-/// `shardcache.peer.v1.Peer`, what nodes say to each other.
+/// `shardcache.peer.v1.Peer`, the internal service between nodes.
 pub mod peer {
     include!("generated/shardcache.peer.v1.rs");
 }
 
 pub mod profile;
 
-/// How an explanation travels with a failure: among the details of its gRPC status, a `google.rpc.Status`.
+/// Stores the `Explain` message of a failed request in the details of its gRPC status, an encoded `google.rpc.Status`.
 pub mod explained {
     use prost::Message;
 
@@ -30,14 +30,14 @@ pub mod explained {
 
     const TYPE_URL: &str = "type.googleapis.com/cache.Explain";
 
-    /// Of `google.rpc.Status`, only this.
+    /// `google.rpc.Status`, reduced to its field `details`.
     #[derive(Clone, PartialEq, Message)]
     struct Details {
         #[prost(message, repeated, tag = "3")]
         details: Vec<Any>,
     }
 
-    /// As `google.protobuf.Any`.
+    /// Same wire format as `google.protobuf.Any`.
     #[derive(Clone, PartialEq, Message)]
     struct Any {
         #[prost(string, tag = "1")]
@@ -46,7 +46,7 @@ pub mod explained {
         value: Vec<u8>,
     }
 
-    /// The details of a status with an explanation after them: encoded messages that follow each other are one.
+    /// Appends an explanation to the encoded details of a status. Protobuf decodes concatenated messages as one.
     #[must_use]
     pub fn with(details: &[u8], explain: &Explain) -> Vec<u8> {
         let one = Any {
@@ -57,7 +57,7 @@ pub mod explained {
         [details, &more].concat()
     }
 
-    /// The explanation among the details of a status.
+    /// Returns the explanation in the encoded details of a status, if there is one.
     #[must_use]
     pub fn find(details: &[u8]) -> Option<Explain> {
         let details = Details::decode(details).ok()?.details;

@@ -1,12 +1,12 @@
-//! Profiles as `go tool pprof` reads them: the messages of `profile.proto` of github.com/google/pprof, of which all fields
-//! are here that nodes write. Names are places in the table of strings, ids count from 1.
+//! The profile format of `go tool pprof`: the messages of `profile.proto` in github.com/google/pprof, with all fields
+//! that nodes write. Fields for strings contain indexes into `Profile::string_table`. Ids start at 1.
 
 use prost::Message;
 
-/// What was counted, and where.
+/// A profile: samples, and the code locations that they refer to.
 #[derive(Clone, PartialEq, Message)]
 pub struct Profile {
-    /// What the values of every sample mean.
+    /// Type and unit of each value in a sample.
     #[prost(message, repeated, tag = "1")]
     pub sample_type: Vec<ValueType>,
     #[prost(message, repeated, tag = "2")]
@@ -17,22 +17,23 @@ pub struct Profile {
     pub location: Vec<Location>,
     #[prost(message, repeated, tag = "5")]
     pub function: Vec<Function>,
-    /// The first is empty.
+    /// All strings of the profile. The first one must be empty.
     #[prost(string, repeated, tag = "6")]
     pub string_table: Vec<String>,
-    /// A regular expression: readers leave out what matches, and all that it calls.
+    /// A regular expression. pprof removes the frames of matching functions from each stack, and those of their
+    /// callees.
     #[prost(int64, tag = "7")]
     pub drop_frames: i64,
     #[prost(int64, tag = "8")]
     pub keep_frames: i64,
-    /// When it began, since 1970.
+    /// Start of the profile, in nanoseconds since the Unix epoch.
     #[prost(int64, tag = "9")]
     pub time_nanos: i64,
     #[prost(int64, tag = "10")]
     pub duration_nanos: i64,
     #[prost(message, optional, tag = "11")]
     pub period_type: Option<ValueType>,
-    /// So much lies between two samples.
+    /// Sampling interval, in the unit of `period_type`.
     #[prost(int64, tag = "12")]
     pub period: i64,
     #[prost(int64, repeated, tag = "13")]
@@ -50,7 +51,7 @@ pub struct ValueType {
     pub unit: i64,
 }
 
-/// A stack, innermost first, and how much was counted there.
+/// A call stack, innermost frame first, and the values that were measured for it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Sample {
     #[prost(uint64, repeated, tag = "1")]
@@ -61,7 +62,7 @@ pub struct Sample {
     pub label: Vec<Label>,
 }
 
-/// Something more that is known of a sample.
+/// An annotation of a sample: a key with a string or a number.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Label {
     #[prost(int64, tag = "1")]
@@ -108,7 +109,7 @@ pub struct Location {
     pub mapping_id: u64,
     #[prost(uint64, tag = "3")]
     pub address: u64,
-    /// Several where functions were inlined, the innermost first.
+    /// The source lines of this address. There are several if functions were inlined, the innermost first.
     #[prost(message, repeated, tag = "4")]
     pub line: Vec<Line>,
     #[prost(bool, tag = "5")]
@@ -133,7 +134,7 @@ pub struct Function {
     pub id: u64,
     #[prost(int64, tag = "2")]
     pub name: i64,
-    /// As the linker knows it.
+    /// The symbol name, which may be mangled.
     #[prost(int64, tag = "3")]
     pub system_name: i64,
     #[prost(int64, tag = "4")]

@@ -45,7 +45,7 @@ const NEXT_SERVER_DELAY: Duration = Duration::from_secs(2);
 /// Answers are accepted for at least this time, even if the configured timeouts are shorter.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// If a lookup has the answer for one IP version, it waits this long for the answer for the other one. Some routers
-/// drop questions for IPv6 addresses.
+/// drop queries for IPv6 addresses.
 const OTHER_VERSION_WAIT: Duration = Duration::from_secs(1);
 
 /// Why a DNS lookup failed.
@@ -70,7 +70,7 @@ pub(crate) struct Dns {
     servers: Vec<Server>,
     search: Vec<Name>,
     ndots: usize,
-    /// Timeout for one question, as in the C library.
+    /// Timeout for one query, as in the C library.
     timeout: Duration,
     attempts: usize,
     has_ipv6: bool,
@@ -121,7 +121,7 @@ impl Dns {
                 Ok(found) => return Ok(found),
                 Err(Failure::Unknown) => {}
                 Err(error @ Failure::ServerError(_)) => failure = error,
-                // Further names would wait for the same servers.
+                // Queries for the remaining candidate names would wait for the same unresponsive servers.
                 Err(error @ Failure::NoAnswer(_)) => return Err(error),
             }
         }
@@ -146,9 +146,9 @@ impl Dns {
 
     /// Asks the servers in order. The next one is asked when the previous one has failed or not answered in time.
     ///
-    /// Addresses are accepted from any server. The answer that a name does not exist counts only if no earlier server
-    /// may still answer within the first timeout, because the first server may know private names that the second does
-    /// not.
+    /// Addresses are accepted from any server. If a server answers that the name does not exist, the lookup still waits
+    /// for the servers before it in the list, until one timeout has passed since its start. Those servers may know
+    /// private names.
     async fn ask(&self, name: &Name) -> Result<Vec<IpAddr>, Failure> {
         let begun = Instant::now();
         let mut order = (0..self.servers.len()).cycle();
@@ -225,7 +225,7 @@ impl Server {
         let mut builder = Resolver::builder_with_config(servers, sockets);
         let options = builder.options_mut();
         options.timeout = answer_within;
-        // `Dns::ask` repeats questions, so that late answers to earlier ones still count.
+        // `Dns::ask` repeats queries, so that late answers to earlier ones still count.
         options.attempts = 0;
         options.edns0 = config.edns0;
         options.cache_size = 0;
@@ -262,8 +262,8 @@ impl Server {
         match (first, second) {
             (Ok(first), Ok(second)) => Ok([first, second].concat()),
             (Ok(found), Err(_)) | (Err(_), Ok(found)) => Ok(found),
-            // If the name has no address of one IP version, and the question for the other one failed, the name may
-            // still have an address. The result is therefore that failure.
+            // If the name has no address of one IP version, and the query for the other one failed, the name may still
+            // have an address. The result is therefore that failure.
             (Err(Failure::Unknown), Err(failure)) | (Err(failure), Err(_)) => Err(failure),
         }
     }

@@ -49,7 +49,7 @@ pub enum LookupError {
         /// The name.
         host: String,
     },
-    /// No name server has answered the question. A later lookup may succeed.
+    /// No name server has answered the query. A later lookup may succeed.
     #[error("{host} is not in /etc/hosts, and DNS does not answer: {reason}")]
     NoAnswer {
         /// The name.

@@ -292,7 +292,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Whether a member has lost its memory since `lives` was taken. Nodes that have left since then do not count.
+    /// Whether a member has lost its memory since the method `lives` returned these start counts. Nodes that have left
+    /// since then do not count.
     pub fn has_lost_memory_since(&self, lives: &BTreeMap<u16, u32>) -> bool {
         let now = self.lives();
         let mut members = lives.iter().filter(|(index, _)| self.is_member(**index));
@@ -312,8 +313,8 @@ impl Cluster {
         running.collect()
     }
 
-    /// Whether any other node is a member of a ring, so that it may hold data. A node can also know a ring without
-    /// being in it.
+    /// Whether any other node is a member of a ring, so that it may hold data. A node that only knows a ring, without
+    /// being in it, does not count.
     pub fn has_ring_without(&self, index: u16) -> bool {
         self.running_nodes().iter().any(|(other, node)| {
             let own = ring_member(*other, node);
@@ -422,8 +423,9 @@ pub struct RemainingWork {
     pub tasks: usize,
 }
 
-/// Number of hints that a node has yet to deliver, without those for nodes that may never return. If a node leaves
-/// before any other node has learned of its last restart, the other nodes consider it down, and keep the hints for it.
+/// Number of hints that a node has yet to deliver, except those for members that are down and outside the ring, but not
+/// known to have left. Such hints may stay undelivered: if a node leaves before any other node has learned of its last
+/// restart, the other nodes consider it down, and keep the hints for it.
 fn hints_owed(node: &Node) -> usize {
     let (view, ring) = (node.view(), node.ring());
     let may_be_back = |target: NodeId| {

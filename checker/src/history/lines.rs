@@ -32,7 +32,7 @@ pub enum Line<'a> {
     Operation(OperationLine<'a>),
     Mark(Cow<'a, Mark>),
     Copy(Cow<'a, OwnerCopy>),
-    /// Data for the recorder's own use. Only its field `updates` is judged.
+    /// Data for the recorder's own use. The checker reads only its field `updates`.
     Note(Cow<'a, Value>),
 }
 
@@ -68,7 +68,8 @@ enum OutcomeName {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OperationLine<'a> {
-    /// Unique number. Set it for all operations of a history, or for none. Without it, the line number is the id.
+    /// Unique number. Either all operations of a history have an id, or none has. If it is missing, the line number is
+    /// the id.
     id: Option<u64>,
     /// Number of the client.
     #[serde(default)]
@@ -139,10 +140,11 @@ pub struct OperationLine<'a> {
     /// For the outcomes `failed` and `unknown`: the error, as text.
     #[serde(default, borrow, skip_serializing_if = "str::is_empty")]
     reason: Cow<'a, str>,
-    /// Why `chaos/check` sent the request: `load`, `audit` or `probe`. Not judged.
+    /// Why `chaos/check` sent the request: `load`, `audit` or `probe`. The checker ignores this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     purpose: Option<Purpose>,
-    /// In histories of `chaos/check`: 1 for the first attempt of a request, 2 for the first retry. Not judged.
+    /// In histories of `chaos/check`: 1 for the first attempt of a request, 2 for the first retry. The checker ignores
+    /// this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     attempt: Option<u32>,
 }

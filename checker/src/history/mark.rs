@@ -85,8 +85,9 @@ pub enum Event {
     /// The program that recorded the history saw a violation that the other lines do not show.
     Broken {
         invariant: Invariant,
-        /// If the violation is that a write or flush had no effect, the time at which this write or flush started. The
-        /// violation is excused if too many owners have lost their memory since then. Otherwise `None`.
+        /// If the violation is that a write or flush had no effect, the time at which this write or flush started.
+        /// `None` for other violations. The checker ignores the violation if too many owners have lost their memory
+        /// since this time.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         written_ns: Option<u64>,
         /// Description of the violation.
@@ -140,8 +141,8 @@ impl Resource {
     }
 }
 
-/// What an owner holds of a key at the end, read from its store. The history contains such a copy of a key either from
-/// every owner that is up, even if it holds nothing, or from none.
+/// What an owner holds of a key at the end, read from its store. If the history contains a copy of a key from one
+/// owner, it contains one from every owner that is up, including owners that hold nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OwnerCopy {

@@ -66,7 +66,7 @@ use serde_json::{Value, json};
 pub struct History {
     pub header: Header,
     pub operations: Vec<Operation>,
-    /// Faults, lives of nodes, and samples.
+    /// Faults, starts and stops of nodes, and samples of their state.
     pub marks: Vec<Mark>,
     /// What each owner held at the end.
     pub copies: Vec<OwnerCopy>,

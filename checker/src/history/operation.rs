@@ -16,7 +16,7 @@ pub struct Operation {
     pub node: u32,
     pub key: String,
     pub request: Request,
-    /// The effective consistency level. If the request used the cluster's default, this is the default.
+    /// The effective consistency level. If the request named no level, this is the cluster's default level.
     pub consistency: Consistency,
     /// Whether the request or the cluster's configuration accepts degraded service.
     pub degrade: Degrade,
@@ -249,7 +249,8 @@ impl Operation {
         }
     }
 
-    /// Whether G1 to G5 cover the operation: it succeeded with a full quorum or with all owners.
+    /// Whether the guarantees G1 to G5 of `docs/consistency.md` apply to the operation: it succeeded at the level
+    /// `Quorum` or `All`, and was not degraded.
     pub fn is_covered(&self) -> bool {
         let by_quorum = match self.consistency {
             Consistency::One => false,

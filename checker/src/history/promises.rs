@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub enum Guarantee {
     /// An acknowledged write survives the loss of any one node.
     G1,
-    /// After a heal, all owners of a key converge.
+    /// After all faults have ended, all owners of a key converge.
     G2,
     /// An acknowledged delete is never undone.
     G3,
@@ -169,19 +169,19 @@ pub struct Promises {
     pub invariants: BTreeSet<Invariant>,
     /// How long after its expiry a value may still be served.
     pub expiry_margin_ns: u64,
-    /// Time limit after a heal for all owners of a key to converge.
+    /// Time limit for all owners of a key to converge, from the end of all faults.
     pub data_agrees_within_ns: u64,
-    /// Time limit after a heal for all nodes to see the same members.
+    /// Time limit for all nodes to see the same members, from the end of all faults.
     pub members_agree_within_ns: u64,
-    /// Time limit after a heal for all nodes to have the same ring.
+    /// Time limit for all nodes to have the same ring, from the end of all faults.
     pub ring_agrees_within_ns: u64,
     /// Whether nodes still reject older versions after a value was evicted or has expired. If not, G3, G4 and G5 do not
-    /// cover a key after a possible eviction or expiry.
+    /// apply to a key after a possible eviction or expiry.
     pub gone_leaves_a_trace: bool,
     /// Whether a slot that lost too many owners starts empty. If not, reads may return its older values again.
     pub lost_slot_starts_afresh: bool,
-    /// Whether acknowledged writes survive a change of owners. If not, G1, G3, G4 and G5 do not cover writes from
-    /// before the change has settled.
+    /// Whether acknowledged writes survive a change of owners. If not, G1, G3, G4 and G5 do not apply to writes that
+    /// were made before the new owners had copied the data.
     pub owners_change_safely: bool,
     /// Whether a value keeps the version with which its set was acknowledged. If not, it may be stored again with a
     /// higher version, for example when a coordinator completes an unfinished update of the key.

@@ -1,4 +1,4 @@
-//! Histories as text.
+//! Tests reading and writing of history files.
 
 use super::*;
 use crate::history::write;

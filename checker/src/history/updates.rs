@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The only part of a note that is judged. The rest is for the recorder's own use.
+/// The field `updates` of a `note` line in a history. The checker ignores the other fields of notes.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Updates {
     pub counters: Vec<Counter>,

@@ -49,8 +49,8 @@ impl Entry {
         Ok(removed?.is_some())
     }
 
-    /// Timeout of one update of the entry, and time from a failed renewal to the next one. Allows several renewals
-    /// before the lock expires.
+    /// Timeout of one update of the entry, and time from a failed renewal to the next one. A ninth of the time to live,
+    /// so that several attempts to renew fit in before the lock expires.
     pub(super) fn patience(&self) -> Duration {
         self.ttl / 9
     }

@@ -2,8 +2,9 @@
 //!
 //! Members that do not know of a departure treat the node as down, and keep it as an owner for
 //! `cluster.ring_down_grace`. Gossip has no acknowledgements. The leaving node therefore requests push-pulls (exchanges
-//! of the full member state) until the states of its peers include its leaving record. It leaves when all present
-//! members that stay have confirmed, or at the deadline.
+//! of the full member state) until the states of its peers include its *leaving record*: its gossiped description with
+//! the phase `Leaving`. Such a state is a confirmation. The node leaves when all members that are present (alive or
+//! suspect) and not leaving have confirmed, or at the deadline.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,5 +1,6 @@
 //! Detects other nodes with the name or address of this node. Gossip is not sufficient evidence, because it may
-//! describe an earlier run of this node. The agent therefore reports an address at which the caller should ask.
+//! describe an earlier run of this node. The agent therefore reports an address, and the caller asks the process at
+//! this address for its identity.
 //!
 //! If two running processes have the same name, the one whose identity outranks the other (`NodeIdentity::outranks`)
 //! keeps it, so exactly one exits. If two nodes advertise the same address, the one that is reached there keeps it.
@@ -26,8 +27,8 @@ impl Agent {
         self.duplicate_check.due.take()
     }
 
-    /// Requests a check if a present member has the name of this node at another address, and its identity outranks
-    /// that of this node.
+    /// Requests a check if an alive or suspect member has the name of this node at another address, and its identity
+    /// outranks that of this node.
     pub(super) fn check_duplicate_name(&mut self, at: Duration) {
         let own = *self.swim.identity();
         let has_own_name = |other: &&NodeIdentity| {

@@ -107,7 +107,8 @@ impl Agent {
         self.incarnation = 0;
     }
 
-    /// Stops the doubling of renewal steps if the bump is far ahead of the clock.
+    /// Each renewal raises the bump by twice as much as the previous one. Resets this step if the bump is far ahead of
+    /// the clock.
     pub(super) fn limit_bump(&mut self, now: Now) {
         let own = *self.swim.identity();
         let ahead = own.bump.saturating_sub(now.wall_millis);

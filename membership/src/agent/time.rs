@@ -72,7 +72,7 @@ impl Agent {
     }
 
     /// Whether a timer belongs to a suspicion that was refuted. foca 2.0 does not declare such a member down, but still
-    /// informs it that it is down. The member would then renew its identity after each refuted suspicion.
+    /// informs it that it is down. The member would then rejoin with a new identity after each refuted suspicion.
     pub(super) fn is_refuted(&self, timer: &Timer<NodeIdentity>) -> bool {
         let Timer::ChangeSuspectToDown {
             member_id,

@@ -1,4 +1,4 @@
-//! Maintains this node's record, its health score and the view.
+//! Maintains this node's record (the description of itself that it gossips), its health score and the view.
 //!
 //! The *bump* of an identity or record is the start time of the process. Records with a higher bump replace those with
 //! a lower one.

@@ -99,7 +99,7 @@ pub fn explore(bug: Option<Bug>, instance: &Instance, depth: usize) -> Explored 
     explored
 }
 
-/// The initial state: the last owners of the list, a write quorum, have acknowledged a write.
+/// The initial state: a write quorum, which consists of the last owners in `ring`, has acknowledged a write.
 fn first(bug: Option<Bug>, nodes: usize, ring: &[NodeId]) -> World {
     let mut world = World::new(bug, nodes, ring);
     world.start(ring[0], 0, Request::Write);
@@ -185,7 +185,8 @@ fn adoptions_and_pulls(
     }
 }
 
-/// Adds a successor for each owner that has not answered the operation yet. In it, this owner executes the operation.
+/// Adds a successor state for each owner that has not answered the operation yet. In that state, this owner executes
+/// the operation.
 fn operate(world: &World, id: OpId, successors: &mut Vec<World>) {
     let operation = world.operation(id);
     for owner in world.ids() {
@@ -204,7 +205,7 @@ fn operate(world: &World, id: OpId, successors: &mut Vec<World>) {
     }
 }
 
-/// Adds a successor for each configuration that a node is in. In it, a read starts in this configuration.
+/// Adds a successor state for each configuration that a node is in. In that state, a read starts in this configuration.
 fn begin_reads(world: &World, successors: &mut Vec<World>) {
     let mut tried = HashSet::new();
     for id in world.ids() {

@@ -16,8 +16,8 @@ use slot_model::{
 
 /// Maximum number of violations to print per mode.
 const SHOWN_MAX: usize = 5;
-/// Number of seeds that the search for a planted bug first tries in each mode. Then it doubles this number again and
-/// again.
+/// Number of seeds that the search for a planted bug first tries in each mode. Each further block of seeds is twice as
+/// large.
 const FIRST_BLOCK: u64 = 500;
 
 /// Explores slot reconfiguration. By default, runs random schedules in each mode.

@@ -11,9 +11,9 @@ use slot_model::{
 
 /// Number of seeds per mode.
 const SEEDS: u64 = 3_000;
-/// Maximum number of steps of the schedules that are all tried.
+/// The exhaustive search tries all schedules of up to this many steps.
 const DEPTH: usize = 4;
-/// Number of steps after which such schedules reveal a planted bug.
+/// Number of steps within which the exhaustive search reveals a planted bug.
 const CATCHING_DEPTH: usize = 5;
 
 /// For each planted bug, the mode and seed of a random schedule that reveals it. `slot-model --mutants` searches for

@@ -89,7 +89,7 @@ fn search(arguments: &MutantsArguments, plant: PlantedBug) -> BTreeMap<u64, Muta
     results.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs the options with a bug, and again without it if the first run has violations.
+/// Runs the options with a bug, and again without it if the first run violates the bug's invariant.
 pub fn try_bug(options: &Options, plant: PlantedBug) -> MutantResult {
     let judged = |plant| {
         let options = Options {

@@ -1,4 +1,4 @@
-//! `scenario FILE` and `replay`: run a scenario file or a seed.
+//! `scenario FILE` and `replay`: run a scenario file or a seed. The *trace* of a run is the hash of all its events.
 
 use std::path::{Path, PathBuf};
 

@@ -76,7 +76,7 @@ struct SweepTotals {
     /// Seeds of the runs with a violation.
     failed: Vec<u64>,
     vacuous: Vec<u64>,
-    /// Seeds that were run twice and had different traces.
+    /// Seeds that were run twice and had different traces (hashes of all events).
     unrepeatable: Vec<u64>,
     operations: u64,
     during_faults: u64,

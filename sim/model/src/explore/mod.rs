@@ -26,7 +26,7 @@ pub struct Mode {
     pub crashes: u32,
     /// Whether a node restarts only when the newest configuration is settled and all nodes know of earlier restarts.
     pub spaced: bool,
-    /// Whether nodes may declare the slot lost (rule 16).
+    /// Whether nodes may declare the slot lost (rule 16 in `docs/internals/slots.md`).
     pub declare: bool,
 }
 

@@ -61,7 +61,7 @@ impl World {
         format!("{present}, predecessors {preds}")
     }
 
-    /// Rule 13: a node without a configuration requests that of another node.
+    /// Rule 13: a node without a configuration requests the configuration of another node.
     pub fn join(&mut self, joiner: NodeId, from: NodeId) -> bool {
         if self.node(joiner).state.is_some() {
             return false;
@@ -217,7 +217,8 @@ impl World {
     }
 
     /// Rule 16: the first owner of a configuration declares the slot lost and starts a new root. `present` nodes,
-    /// including itself, must have answered its pulls, and the memory that it needs must be permanently lost.
+    /// including itself, must have answered its pulls, and the nodes whose data it still needs must have lost their
+    /// memory.
     pub fn declare(&mut self, id: NodeId, present: usize) -> bool {
         let (own, bug) = (self.member(id), self.bug);
         let Some(mut state) = self.node(id).state.clone() else {

@@ -15,7 +15,7 @@ pub(super) struct Bound {
     version: Version,
 }
 
-/// A violated guarantee.
+/// A violated guarantee. `docs/consistency.md` defines the guarantees G1 to G11.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Violation {
     /// G5: the version of an acknowledged write is not higher than one that was acknowledged or read before the write

@@ -9,8 +9,8 @@ use shard_cache::ring::{
 use super::{Data, Node, QUORUMS};
 use crate::bug::Bug;
 
-/// The configuration that a node takes a request to be for. Differs from the requested one only with the bug
-/// `Unnumbered`.
+/// The configuration in which a node handles a request. This is `asked`, except that with the bug `Unnumbered` the node
+/// uses its own configuration if that has the same root and owners.
 pub(super) fn understood(
     bug: Option<Bug>,
     state: &SlotState,
@@ -192,7 +192,7 @@ pub(super) fn keeps_lost(bug: Option<Bug>, node: &Node, own: RingMember) -> bool
     }
 }
 
-/// The vote of an owner in an operation.
+/// How the answer of an owner to an operation counts towards the quorum.
 pub(super) fn vote(
     bug: Option<Bug>,
     state: &mut SlotState,
@@ -200,7 +200,8 @@ pub(super) fn vote(
     own: RingMember,
 ) -> Option<Vote> {
     let vote = state.vote(understood(bug, state, asked), own, QUORUMS)?;
-    // Rule 2: an answer that was given while the node carries another configuration sets `is_seen`.
+    // Rule 2 in `docs/internals/slots.md`: a node records that it has answered while it carried an earlier
+    // configuration.
     if vote.carry.is_some() && bug != Some(Bug::TraceForgotten) {
         state.saw();
     }

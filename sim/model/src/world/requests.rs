@@ -1,4 +1,5 @@
-//! Coordinators send requests, owners execute them, and coordinators evaluate the answers.
+//! Coordinators send requests, owners execute them, and coordinators evaluate the answers. `docs/internals/slots.md`
+//! has the rules that comments refer to by number.
 
 use shard_cache::{
     coordinator::quorum::{OnNewer, ReadOutcome, WriteOutcome},

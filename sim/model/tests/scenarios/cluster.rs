@@ -290,12 +290,12 @@ impl Cluster {
         names::configurations(self.state(node).carried())
     }
 
-    /// The configurations that the node still has to cover.
+    /// The earlier configurations whose writes the node may still lack.
     pub(crate) fn predecessors(&self, node: NodeId) -> String {
         names::configurations(self.state(node).predecessors())
     }
 
-    /// The configurations that the node covered when it became full.
+    /// The earlier configurations whose writes the node had copied when it became full.
     pub(crate) fn covered(&self, node: NodeId) -> String {
         names::configurations(self.state(node).covered())
     }

@@ -1,4 +1,4 @@
-//! Handwritten schedules: examples of reconfiguration, and at least one schedule for each planted bug.
+//! Scripted schedules: examples of reconfiguration, and at least one schedule for each planted bug.
 
 mod cluster;
 mod examples;

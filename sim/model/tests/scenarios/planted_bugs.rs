@@ -1,4 +1,5 @@
-//! Each schedule passes with production code, and fails with each planted bug that it names.
+//! Each schedule passes with production code, and fails with each planted bug that it names. Letters name nodes:
+//! `2 AB1D` is configuration 2 with the owners A, B after one restart, and D.
 
 use crate::cluster::{
     A, B, C, D, E, K1,
@@ -88,7 +89,7 @@ fn a_joiner_has_to_cover_what_full_owners_have_covered() {
         cluster.fill(C, "B");
         cluster.read(C, K1, "CB", Found(written));
 
-        // When the configuration is settled, joining nodes no longer need to cover earlier ones.
+        // When the configuration is settled, joining nodes no longer need to copy the writes of earlier configurations.
         cluster.settle("AB", "2 ABC1");
         assert_eq!(cluster.covered(A), "none");
     });
@@ -408,7 +409,7 @@ fn a_source_answers_pulls_only_in_their_configuration() {
 }
 
 /// C and E restart while they own nothing. Only D adopts a configuration that names their former boot ids, and D
-/// answers no request there. Later, A restarts empty, and D must still count as a source of its data.
+/// answers no request there. Later, A restarts empty, and must still be able to become full by copying from D and B.
 #[test]
 fn a_configuration_without_requests_does_not_have_to_be_covered() {
     expect_caught(&[Bug::UnseenStaysCount], 5, "ABD", |cluster| {
