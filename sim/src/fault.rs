@@ -128,8 +128,9 @@ pub struct Fault {
     /// `setback`. 0 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draws: Option<u64>,
-    /// The hand that causes the fault, see [`crate::plan`]. Faults of the same hand never overlap: each waits until the
-    /// previous one is over. A fault without a hand gets one of its own.
+    /// The *hand* of the fault: the number of a group of faults that run in sequence, see [`crate::plan`]. Faults of
+    /// the same hand never overlap: each waits until the previous one is over. A fault without a hand gets one of its
+    /// own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hand: Option<u8>,
 }

@@ -37,7 +37,7 @@ const JUMP_MILLIS: i64 = 30_000;
 /// The active network faults by name.
 type ActiveFaults = Arc<Mutex<BTreeMap<String, Fault>>>;
 
-/// The injectors of a run, each with its faults. When one ends, all of its faults have ended.
+/// The injectors of a run, each with its faults. An injector finishes only after all of its faults have ended.
 pub fn fault_injectors(cluster: &Cluster) -> Vec<FaultInjector> {
     let breaking = ActiveFaults::default();
     let parts = plan::by_hand(plan::of(cluster.options()));
@@ -185,8 +185,8 @@ impl FaultInjector {
         world.note(|| format!("node-{node} has left: {drained:?}"));
         while !self.settle(UNHEARD_TIMEOUT).await {
             // The node must be started again if the other nodes consider it down instead of departed. This is possible
-            // in three cases: none of them learned of its departure, those that did may have lost their memory since,
-            // or they may not have seen its last restart. Otherwise the ring must continue without the node.
+            // in three cases: no node learned of the departure, the nodes that learned of it have since lost their
+            // memory, or they had not seen the node's last restart. Otherwise the ring must continue without the node.
             let is_heard = was_seen && drained == Some(Drained::Clean);
             if !is_heard || self.cluster.has_lost_memory_since(&lives) {
                 self.add(node);

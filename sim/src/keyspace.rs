@@ -102,8 +102,8 @@ impl ChangeLog {
         changes.find(|entry| matches!(entry.change, Change::Set { id, .. } if id == value))
     }
 
-    /// An acknowledged flush because of which a read that started at `asked` must not return the value: the flush
-    /// started after the value was acknowledged, and ended before `asked`.
+    /// Finds an acknowledged flush that started after the value was acknowledged, and ended before `asked`. If there is
+    /// one, a read that started at `asked` must not return the value.
     fn flush_of(&self, value: u64, asked: Nanos) -> Option<&LogEntry> {
         let set = self
             .set_of(value)
@@ -112,8 +112,8 @@ impl ChangeLog {
         flushes.find(|flush| set.ended < flush.began)
     }
 
-    /// An acknowledged flush because of which a scan that started at `asked` must not list the key: no write can have
-    /// stored the key again since the flush started.
+    /// Finds an acknowledged flush that ended before `asked`, and since whose start no write can have stored the key.
+    /// If there is one, a scan that started at `asked` must not list the key.
     fn flush_of_key(&self, listed: u32, asked: Nanos) -> Option<&LogEntry> {
         let is_set =
             |entry: &&LogEntry| matches!(entry.change, Change::Set { key, .. } if key == listed);
@@ -342,7 +342,7 @@ impl Client {
         };
         let clock = self.cluster.world().clock(HostId(node));
         let deadline = clock.monotonic() + Duration::from_nanos(budget);
-        // Batched sets bypass planted bugs.
+        // Sets are batched only in runs without a planted bug, because batches would bypass the bug.
         let may_join = options.plant.is_none();
         let request =
             async move { execute(&keyspace, &coordinator, (deadline, may_join), asked).await };

@@ -38,7 +38,8 @@ pub struct Options {
     pub has_turnover: bool,
     /// Kinds of faults that may happen.
     pub faults: BTreeSet<FaultKind>,
-    /// Mean time from the end of a fault to the next fault of the same hand, see [`crate::plan`].
+    /// Mean time from the end of a fault to the next fault of the same *hand* (a group of faults that run in sequence),
+    /// see [`crate::plan`].
     pub calm: Duration,
     /// Bug that is planted in all nodes.
     pub plant: Option<PlantedBug>,
@@ -409,7 +410,8 @@ impl Options {
     }
 }
 
-/// Number of nodes that form the first ring in a run of a seed in which the other nodes join later.
+/// Number of nodes that form the first ring, if the run is derived from a seed and has `join` faults. The remaining
+/// nodes join later.
 pub(crate) const fn first_nodes_of_joined(nodes: u16) -> u16 {
     let others = nodes / 3;
     nodes - if others == 0 { 1 } else { others }

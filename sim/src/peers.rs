@@ -2,8 +2,9 @@
 //! transports them.
 //!
 //! The first byte of a connection contains its purpose and the node's secret. A node with another secret is rejected,
-//! as it would be with TLS. A link then carries batches of operations in one direction, and batches of replies in the
-//! other. A call carries one request and one response, which starts with its status code.
+//! as it would be with TLS. A *link*, the long-lived connection for reads and writes, then carries batches of
+//! operations in one direction, and batches of replies in the other. A call carries one request and one response, which
+//! starts with its status code.
 
 use std::{
     collections::VecDeque,
@@ -66,7 +67,7 @@ impl SimDialer {
         let (dialer, connecting) = (self.clone(), self.world.connect(self.host, address));
         Box::pin(async move {
             // A refused connection proves that the process of the peer has ended only if the peer runs on the same
-            // machine. Each simulated host is a separate machine, so the error does not claim it.
+            // machine. Each simulated host is a separate machine, so the error only says that the peer is unreachable.
             let refused = || CallError::Unreachable {
                 reason: "connection refused".to_owned(),
             };

@@ -1,9 +1,9 @@
 //! The faults of a run, as a list that is complete before the run starts. A run can therefore be repeated with only
 //! some of its faults.
 //!
-//! The list consists of the faults of several *hands*. The faults of one hand never overlap. One or two hands cause
-//! losses of memory, one breaks the network, one pauses processes and changes clocks, and an optional one lets nodes
-//! join and leave. Up to five faults therefore overlap.
+//! The faults are divided into groups, called *hands*. The faults of one hand run in sequence and never overlap. One or
+//! two hands cause losses of memory, one breaks the network, one pauses processes and changes clocks, and an optional
+//! one lets nodes join and leave. Up to five faults therefore overlap.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -156,7 +156,7 @@ impl PlanBuilder<'_> {
     }
 
     /// Whether the fault lasts longer than usual, so that tombstones may be purged before it ends. Uses a separate
-    /// random generator, so that this option does not change short runs.
+    /// random generator, so that this choice does not change the other random draws.
     fn is_long(&self, fault: &Fault) -> bool {
         let cuts_off = matches!(
             fault.kind,

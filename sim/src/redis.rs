@@ -1,6 +1,6 @@
-//! Clients that change keys with Redis commands. The module `updates` has clients that send atomic updates over
-//! gRPC. The clients here send a share of these updates instead, on the same keys, and the checker judges all updates of
-//! a key together.
+//! Clients that change keys with Redis commands. The module `updates` has clients that send atomic updates over gRPC.
+//! The clients here send a share of these updates instead, on the same keys, and the checker judges all updates of a
+//! key together.
 //!
 //! A request is either a single command or a transaction. A transaction sends WATCH for one or two keys, reads and
 //! changes them, and ends with EXEC. It is recorded as one update of each key:
@@ -26,7 +26,7 @@ use crate::{
 };
 
 const LINE_END: &[u8] = b"\r\n";
-/// Part of every error after which a command may still take effect.
+/// If an error contains this text, the command may still take effect.
 const MAY_BE_APPLIED: &str = "may be applied";
 
 /// A command or a transaction.
@@ -214,8 +214,9 @@ impl KeyChange {
         }
     }
 
-    /// The outcome of the change. `read` contains the ids that a transaction has read. If there were none, the reply shows the
-    /// value before the change: a read can miss a value that some owners have evicted and another one still has.
+    /// The outcome of the change. `read` contains the ids that a transaction has read. If it has read none, the value
+    /// before the change is derived from the reply instead, because a read can miss a value that only some owners have
+    /// evicted.
     fn outcome(self, reply: Option<Reply>, read: Option<Vec<ValueId>>) -> Outcome {
         match reply {
             Some(Reply::Integer(result)) => {

@@ -40,14 +40,15 @@ const INJECTORS_TIMEOUT: Duration = Duration::from_secs(600);
 const TASKS_MAX: usize = 18;
 /// Maximum number of tasks per peer: a link, its writer, the server side of the peer's link, and a call from the peer.
 const TASKS_PER_PEER_MAX: usize = 4;
-/// Times after the last fault at which the nodes' views are recorded: the time limits for equal members and for equal
-/// rings.
+/// Times after the last fault at which the nodes' views are recorded: just after the time limits by which all nodes
+/// must agree on the members (6 s) and on the ring (10 s).
 const AGREE_TIMES: [Duration; 2] = [Duration::from_millis(6_050), Duration::from_millis(10_050)];
 /// Number of the first client that reads after the faults.
 const OBSERVER: u32 = 1 << 30;
 /// Interval at which resource usage is recorded.
 const USAGE_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum clock error of a node, including faults: steps that nodes follow, and slewing during a fault.
+/// Maximum clock error of a node that the checker assumes. It includes the effects of faults: small steps of the wall
+/// clock, which nodes adopt, and gradual corrections (slewing) during a fault.
 const CLOCK_BOUND: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Debug)]
@@ -284,7 +285,7 @@ fn header(options: &Options) -> Header {
             uncertainty_ns: 0,
             bound_ns: nanos(CLOCK_BOUND),
             epoch_millis: Some(EPOCH_MILLIS),
-            // A paused node assigns versions to waiting requests when it resumes.
+            // There is no time limit, because a paused node assigns versions to waiting requests only when it resumes.
             stamps_within_ns: None,
         },
         tombstone_life_ns: Some(nanos(options.topology.tombstone_life.0)),

@@ -30,7 +30,8 @@ use crate::{
 const SEEDS: u64 = 6;
 /// Number of the client that sends the requests. Higher than those of the usual clients.
 const CLIENT: u32 = 1 << 17;
-/// Number of keys with atomic updates. The number is high, so that a key gets only a few other operations between two turns.
+/// Number of keys with atomic updates. The number is high, so that a key gets only a few other operations between two
+/// turns.
 const KEYS: u32 = 120;
 /// Client timeout. Longer than a complete turn.
 const PATIENCE: Duration = Duration::from_secs(12);
@@ -157,7 +158,7 @@ impl TurnoverClient {
     fn roles(&mut self) -> Option<Roles> {
         let (cluster, rng) = (&self.cluster, &mut self.rng);
         let keys = cluster.options().load.updated_keys();
-        // Use a key whose value is a list of ids, because it shows which operations an update knew.
+        // Use a key whose value is a list of ids, because the list shows which earlier operations an update has seen.
         let key = rng.random_range(keys);
         let key = if Content::of(key) == Content::Ids {
             key
@@ -215,7 +216,8 @@ impl TurnoverClient {
         world.spawn(self.cluster.outside(), written);
         world.sleep(self.drawn(2..=20)).await;
         pause(roles.writer, STILL);
-        // The other two owners promise the update to reject older versions. Its result then reaches only one of them.
+        // In the first round of the update, the other two owners promise to reject older versions. The result of the
+        // update then reaches only one of them.
         set(roles.updater, roles.third, cut);
         set(roles.updater, roles.second, late);
         let change = Change::Append(ValueId(self.client.next_id()));
@@ -234,8 +236,8 @@ impl TurnoverClient {
             world.sleep(Duration::from_millis(1)).await;
         }
         let read_until = resumes.min(world.now() + nanos(self.drawn(READ_MILLIS)));
-        // The second owner has given a promise to the update. Delay the exchange between it and the readers, so that its
-        // reply arrives after the read has ended, or tells what it held before the promise.
+        // The second owner has given a promise to the update. Delay the messages between this owner and the readers.
+        // Its reply then either arrives after the read has ended, or reports what it held before the promise.
         let absent = [roles.first, roles.second, roles.writer, roles.updater];
         let readers = self.cluster.running().into_iter();
         let readers: Vec<u16> = readers.filter(|node| !absent.contains(node)).collect();

@@ -1,7 +1,7 @@
 //! Clients of atomic updates. Usually several of them update the same key at the same time.
 //!
-//! Each operation sets or appends its own id, so that a value shows the order of the operations. In some runs, a share of
-//! them are Redis commands, see `redis`.
+//! Each operation sets or appends its own id, so that a value shows the order of the operations. In some runs, a share
+//! of them are Redis commands, see `redis`.
 
 use std::{
     collections::BTreeMap,

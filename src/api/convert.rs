@@ -291,8 +291,8 @@ pub(super) const fn wire_version(version: Version) -> pb::Version {
     }
 }
 
-/// Converts the explanation of a request, which the client requested with `explain`. This call ends the last stage,
-/// `answer`. `node` is the name of this node.
+/// Converts the explanation of a request, which the client requested with `explain`. It includes the duration of each
+/// stage of the request. The last stage, `answer`, is measured up to this call. `node` is the name of this node.
 pub(super) fn wire_explain(explanation: Explanation, node: &str, clock: &dyn Clock) -> pb::Explain {
     let needed = explanation.needed.into();
     let owners = explanation.owners.iter().map(wire_owner).collect();

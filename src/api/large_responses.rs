@@ -2,7 +2,7 @@
 //! until the client has received them. See [`super::transit`].
 //!
 //! The size of a response is known only after the request was executed. If there is no room, the response is dropped,
-//! because keeping it would use the memory that the request waits for. The request is executed again when there is
+//! because keeping it while waiting would use memory outside the budget. The request is executed again when there is
 //! room. If a client stops reading its response while other requests wait for room, its call is aborted.
 
 use std::{
@@ -55,7 +55,8 @@ where
     loop {
         let answer = answer(message).await?;
         let bytes = bytes(&answer);
-        // The response may have grown in the meantime. In that case the reservation is released first.
+        // The response may have outgrown the reservation from the previous attempt. In that case, the old reservation
+        // is released before a larger one is requested.
         let enough = kept.take().filter(|(reserved, _)| *reserved >= bytes);
         let room = enough.map(|(_, room)| room);
         if let Some(room) = room.or_else(|| caller.transit.try_reserve(bytes)) {

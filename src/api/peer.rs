@@ -54,15 +54,14 @@ const PAGE_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 4;
 /// Interval of keepalive pings. A connection that does not answer one within the same time is closed.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// Requests of peers that do not only read or write records, such as queries about membership. The node implements
-/// them.
+/// Peer requests that need more than the stored records, such as queries about membership. The node implements them.
 pub trait PeerQueries: Send + Sync + 'static {
     /// Merges the member state that a peer has sent, and returns this node's own member state.
     fn push_pull(&self, offer: PushPull) -> BoxFuture<Result<PushPull, String>>;
 
-    /// Learns from which sequence number on a peer's encrypted gossip datagrams are valid, and returns the
-    /// corresponding number for this node's datagrams. Nodes reject datagrams with lower numbers, which protects
-    /// against replay attacks.
+    /// Records the lowest valid sequence number of a peer's encrypted gossip datagrams, and returns the corresponding
+    /// number for this node's datagrams. Nodes reject datagrams with lower numbers, which protects against replay
+    /// attacks.
     fn introduce(&self, theirs: Introduction) -> BoxFuture<Result<Introduction, String>>;
 
     /// Status report of this node, as an encoded `shardcache.v1.NodeReport`.

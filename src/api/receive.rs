@@ -4,8 +4,8 @@
 //! rejected when its prefix arrives.
 //!
 //! Most calls have a single message that arrives in one piece. It is neither copied nor buffered. Other messages
-//! reserve room in the transit budget, which limits the memory for large requests and responses, before they are
-//! buffered, and keep it until the call ends. See [`super::transit`].
+//! reserve room in the transit budget before they are buffered, and keep the room until the call ends. This budget
+//! limits the memory for large requests and responses. See [`super::transit`].
 
 use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
@@ -27,7 +27,8 @@ use crate::clock::Clock;
 /// transit budget at that time, the message is rejected.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of checks without progress after which a message is also rejected if only requests of its own connection wait
-/// for room. The message may make no progress only because its client has a slow uplink and is sending another message.
+/// for room. The node waits longer in this case, because the client may just be sending another message over a slow
+/// uplink.
 const CONNECTION_CHECKS: u32 = 10;
 
 /// Length of a message's prefix: one byte for the compression flag, and four for the length.

@@ -1,7 +1,7 @@
 //! Responses to shed requests, encoded once.
 //!
-//! An overloaded node sheds many requests. Building the details and headers of each response would take CPU time from the
-//! requests that it serves.
+//! An overloaded node sheds many requests. Building the details and headers of each response would take CPU time from
+//! the requests that it serves.
 
 use std::{cell::RefCell, collections::HashMap, error::Error, fmt, sync::Arc};
 

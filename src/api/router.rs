@@ -118,8 +118,8 @@ impl Router {
         })
     }
 
-    /// Responds to a call while the node sheds many. Sheds requests on one key before it reads their messages and allocates
-    /// their futures, which leaves more CPU time for the admitted requests.
+    /// Responds to a call while the node is so overloaded that it delays rejections. Sheds single-key requests before
+    /// it reads their messages and allocates their futures, which leaves more CPU time for the admitted requests.
     async fn dispatch_overloaded(
         self: Arc<Self>,
         uri: http::Uri,

@@ -13,8 +13,9 @@
 //! | deadline exceeded | `DEADLINE_EXCEEDED` | 504 | unknown for writes |
 //!
 //! If the outcome is unknown, the HTTP status is 502, because clients may retry after 503 and 429 without further
-//! checks, but not after this error. A miss is not an error: `OK` in gRPC, and 404 in HTTP. The same applies to an
-//! update whose condition is not met: `OK`, and 412 or 409.
+//! checks, and a retry could apply the write twice. A miss is not an error: `OK` in gRPC, and 404 in HTTP. Neither is
+//! an update that does not apply: `OK` in gRPC, and in HTTP 412 if its condition is not met, or 409 if the change is
+//! impossible for the value.
 
 use std::{collections::HashMap, time::Duration};
 

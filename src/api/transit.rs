@@ -5,8 +5,8 @@
 //! finish. If there is no room, it waits for a limited time and is then rejected, with nothing done.
 //!
 //! The memory guard ([`crate::overload::memory`]) evicts entries if the process uses too much memory. It ignores
-//! reserved bytes, because this budget limits them. Messages that wait for a reservation have received some bytes
-//! already. Of these bytes, the memory guard ignores up to [`WAITING_EXEMPT_MAX`].
+//! reserved bytes, because this budget limits them. While a request message waits for a reservation, the node already
+//! buffers its first bytes. The memory guard ignores up to [`WAITING_EXEMPT_MAX`] of these bytes in total.
 
 use std::{
     sync::{
@@ -170,8 +170,8 @@ impl Transit {
     /// received. Cancel-safe.
     ///
     /// # Errors
-    /// [`Overloaded::Transit`] after [`MESSAGE_WAIT`] without room, or at once if waiting messages have received too
-    /// many bytes.
+    /// [`Overloaded::Transit`] after [`MESSAGE_WAIT`] without room in the share of requests or of the connection, after
+    /// `ROOM_WAIT` without room in the whole budget, or at once if waiting messages have received too many bytes.
     pub async fn admit(
         &self,
         bytes: usize,

@@ -7,8 +7,8 @@
 //!
 //! All background work of a node shares one [`Budget`].
 //!
-//! Copies start at their maximum rate, because a node waits for the data. Hint delivery starts slowly, because its
-//! target has just returned ([`Ramp`]).
+//! Copies start at their maximum rate, because a node waits for the data. Hint delivery starts slowly, because the
+//! receiving node has just come back online ([`Ramp`]).
 
 use std::{sync::Arc, time::Duration};
 
@@ -58,8 +58,8 @@ impl Budget {
         }
     }
 
-    /// Charges a transfer of `bytes` that took `took`. By its own rate, the caller may start the next transfer at
-    /// `due`. Returns when it may start within the budget.
+    /// Charges a transfer of `bytes` that took `took`. `due` is the earliest start of the next transfer that the
+    /// caller's own rate limit allows. Returns the earliest start that the shared budget allows as well.
     fn charge(&self, bytes: usize, took: Duration, due: Monotonic, now: Monotonic) -> Monotonic {
         let mut shared = lock(&self.due);
         *shared = next_due(*shared, bytes, self.rate, took, now);

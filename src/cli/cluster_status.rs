@@ -307,7 +307,7 @@ fn row(node: &NodeStatus) -> Vec<String> {
     ]
 }
 
-/// Liveness and phase of a member as two letters. `?` stands for values of later versions.
+/// Liveness and phase of a member as two letters. `?` stands for an unknown value, for example from a newer release.
 pub(super) fn state(member: &Member) -> String {
     let liveness = match member.liveness.as_str() {
         "alive" => 'U',

@@ -20,7 +20,7 @@ pub(super) enum Exit {
     Absent = 3,
     /// No node could be reached or serve the request, or the deadline passed.
     Unreachable = 4,
-    /// Too few owners could be reached, or confirmed a write.
+    /// Too few owners were reachable, or too few confirmed a write.
     NoQuorum = 5,
     /// The cluster is degraded.
     Degraded = 6,

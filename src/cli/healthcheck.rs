@@ -146,8 +146,9 @@ fn resolve(host: &str, timeout: Duration) -> Result<Vec<SocketAddr>, Failure> {
     block_on(async { lookup.await.map_err(to_failure) })
 }
 
-/// Loads the configuration, which has the address of the node. If the configuration is invalid, a running node still
-/// uses the previous one, and the valid part of the new one probably has the same address.
+/// Loads the configuration, which has the address of the node. If the configuration is invalid, only the address
+/// settings are read from it. A running node still uses its previous configuration, which probably has the same
+/// address.
 fn load_config() -> Config {
     match config::load_system(None, Vec::new()) {
         Ok(loaded) => loaded.config,

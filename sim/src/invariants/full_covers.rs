@@ -26,8 +26,8 @@ use crate::{
     world::{Nanos, clock::EPOCH_MILLIS, nanos},
 };
 
-/// Time from a suspicion to its report. Until then, all operations that were pending have ended, and the history shows
-/// whether one of them may have replaced the missing version.
+/// How long the check waits before it reports that a full owner lacks a write. By then, all operations that were
+/// pending have ended, and the history shows whether one of them may have replaced the missing version.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 /// Every Nth sample checks all full owners, not only those that have just become full.
 const THOROUGH_EVERY: u64 = 30;
@@ -55,12 +55,13 @@ pub(super) struct FullCovers {
     is_over: bool,
 }
 
-/// The highest configurations of a slot, in rising order.
+/// Every configuration that has been the highest one of a slot, in rising order.
 #[derive(Default)]
 struct Timeline {
     /// Each configuration with the time of the last sample in which no node was in it or in a higher one.
     highest: Vec<(Configuration, Nanos)>,
-    /// Time of the last sample until which a node may have been in a lower root than the highest one.
+    /// Time of the last sample at which a node may still have been in an older root of the slot. Writes that started
+    /// until then are not checked.
     lower_root_until: Option<Nanos>,
 }
 
@@ -217,7 +218,8 @@ impl FullCovers {
         }
     }
 
-    /// Returns the due suspicions whose missing write cannot have been replaced by one that may expire or be purged.
+    /// Returns the suspicions that are due, as violations. Drops a suspicion if the missing write may have been
+    /// replaced by a record that can expire or be purged.
     fn confirm(&mut self, now: Nanos) -> Vec<String> {
         if self.is_over {
             self.suspicions.clear();

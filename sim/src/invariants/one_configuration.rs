@@ -1,4 +1,5 @@
-//! At most one configuration of a slot and root can acknowledge writes. While it can, no other one can serve reads.
+//! Among the configurations of a slot that have the same root, at most one can acknowledge writes. While it can, no
+//! other one can serve reads.
 //!
 //! **Violation**: in one sample, a write quorum of the owners of one configuration would accept operations in it, and
 //! so would a read or write quorum of another configuration. As in production, each quorum must include a full owner,

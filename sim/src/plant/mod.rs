@@ -75,7 +75,7 @@ pub enum PlantedBug {
     SettledEarly,
     /// A restarted node keeps its boot id, although its memory is empty.
     BootKept,
-    /// An owner promises an update to reject older versions, but still stores them.
+    /// During an atomic update, an owner promises to reject older versions, but still stores them.
     PromiseForgotten,
     /// An owner gives promises to updates before it is full.
     PromisedByAnyone,
@@ -134,7 +134,8 @@ impl PlantedBug {
         }
     }
 
-    /// The number of starts from which the boot id of a node is derived. `life` is the real number.
+    /// The start count from which the simulator derives a node's boot id. It is the real count, `life`, unless the bug
+    /// keeps the boot id of the first start.
     pub(crate) fn boots_as(self, life: u32) -> u32 {
         if self == Self::BootKept { 1 } else { life }
     }

@@ -283,7 +283,8 @@ impl Tamper for peer::DeliverRequest {
 
 impl Tamper for peer::CompareSlotsRequest {
     fn tamper(&mut self, plant: PlantedBug) {
-        // Treats offline members as if they had compared their slots.
+        // Claims that the sender has all records of this node, including future ones. This node then purges tombstones
+        // that the sender may lack.
         if plant == PlantedBug::TombstonePurgedEarly && self.agreed_millis > 0 {
             self.agreed_millis = u64::MAX;
         }

@@ -1,5 +1,5 @@
-//! Membership at scale: many production agents in virtual time, compared with plain foca in two of its default
-//! configurations.
+//! Membership at scale: many production agents (the gossip state machines of nodes) in virtual time. They are compared
+//! with plain foca, the SWIM library that they build on, in two of its default configurations.
 //!
 //! - [`peer`]: the interface of the state machines; [`agents`]: production agents; [`plain`]: plain foca
 //! - [`network`]: the simulated network, and its counters
@@ -75,7 +75,8 @@ pub enum PhaseTime {
 }
 
 impl PhaseTime {
-    /// Runs until `wrong` returns 0, the number of wrong views. `all` is the number of all views.
+    /// Runs until no view is wrong, for at most `limit`. `wrong` counts the wrong views, and `all` is the number of all
+    /// views.
     fn until_none<P: Peer>(
         network: &mut Network<P>,
         limit: Duration,

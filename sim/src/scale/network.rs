@@ -24,7 +24,8 @@ pub struct Traffic {
     pub bytes: u64,
     /// Size of full state exchanges, in bytes.
     pub state_bytes: u64,
-    /// Number of false positives: another node marked a live, reachable node as down.
+    /// Number of false positives: another node marked a live, reachable node as down. Counted only if no node
+    /// considered it down already.
     pub false_downs: u64,
 }
 

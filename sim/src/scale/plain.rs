@@ -24,7 +24,7 @@ use super::{
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The identity of a node, as in the examples of foca: its number as address, and how often it has renewed its
-/// identity.
+/// identity. A node renews its identity to rejoin after it was marked as down.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct PlainIdentity {
     node: u16,

@@ -1,7 +1,7 @@
 //! Paths between hosts: latency and loss of packets.
 //!
-//! - A cut drops all packets. Datagrams are lost. Data on connections is retransmitted by the kernels: it arrives some time
-//!   after the cut has ended, unless keep-alive has closed the connection.
+//! - A cut drops all packets. Datagrams are lost. Data on connections is retransmitted by the kernels: it arrives some
+//!   time after the cut has ended, unless keep-alive has closed the connection.
 //! - Random loss drops single packets. A datagram is then lost. Data on a connection arrives later, by one or more
 //!   retransmission timeouts.
 
@@ -11,7 +11,7 @@ use rand::{RngExt as _, rngs::SmallRng};
 
 use super::{HostId, Nanos, nanos};
 
-/// Delay by the first retransmission.
+/// Delay that the first retransmission adds to a lost segment. It doubles with each further loss.
 const RETRANSMISSION: Nanos = 200_000_000;
 /// Maximum delay of a reordered datagram.
 const REORDER_MAX: Nanos = 30_000_000;
@@ -65,7 +65,7 @@ impl Path {
         passing
     }
 
-    /// Arrival times of a datagram and its duplicate.
+    /// Delays until a datagram and its duplicate arrive. `None` for a lost datagram, or if there is no duplicate.
     pub(crate) fn datagram(&self, rng: &mut SmallRng) -> [Option<Nanos>; 2] {
         if self.cut || happens(rng, self.loss_ppm) {
             return [None, None];

@@ -29,7 +29,7 @@ fn the_older_of_two_nodes_with_one_name_checks_the_newer_one() {
         assert_eq!(network.duplicates_of(2), []);
         let duplicates = network.duplicates_of(1);
         assert!(duplicates.iter().all(|duplicate| *duplicate == addr(2)));
-        // The node is told to check at once, and again after five seconds.
+        // The agent asks its node to check the duplicate at once, and then every five seconds.
         assert!((2..=3).contains(&duplicates.len()), "{duplicates:?}");
     }
 }

@@ -67,7 +67,8 @@ fn an_isolated_node_leaves_unconfirmed_after_its_time_limit() {
     for before in [0, 20] {
         let mut network = joined(1, 5, &config()).0;
         network.set_group(4, 1);
-        // After 0 s the other members still consider it present, and after 20 s they have marked it as down.
+        // If node 4 leaves at once, the other members still consider it present. After 20 s, they have marked it as
+        // down.
         network.run_for(seconds(before));
         leave(&mut network, 4);
         let (outcome, took) = parted(&mut network, 4);

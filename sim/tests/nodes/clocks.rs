@@ -23,8 +23,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MILLIS: i64 = 3_600_000;
 /// Steps of the wall clocks, in milliseconds.
 const STEPS: [i64; 6] = [-HOUR_MILLIS, -600_000, -700, 700, 600_000, HOUR_MILLIS];
-/// Time until nodes have noticed a step of a clock. A link is idle for up to 2 s, and a node takes 5 s to judge its
-/// clock.
+/// Time until nodes have noticed a step of a clock. A node compares clocks with an idle peer every 2 s, and rejects
+/// clients only after its clock has been wrong for 5 s.
 const NOTICED: Duration = Duration::from_secs(8);
 
 /// Three or four nodes on separate hosts. In one test, the clock of the last host runs too fast.
@@ -159,7 +159,7 @@ fn a_node_that_joins_or_restarts_takes_the_time_of_the_cluster() {
 #[test]
 fn a_node_whose_clock_drifts_too_fast_stops_coordinating() {
     let mut cluster = Cluster::start(0);
-    // 50 ms per second, which is more than any correction.
+    // The clock gains 50 ms per second, which is faster than the node can correct it.
     cluster.world.set_drift(HostId(NODES), 50_000);
     cluster.add(NODES);
     cluster.run_for(40 * SECOND);

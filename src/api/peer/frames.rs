@@ -1,4 +1,5 @@
-//! The accepting end of a framed link. Batches are executed as they arrive, and their replies share one write. See
+//! The accepting end of a framed link: a connection on which a peer sends batches of operations as length-prefixed
+//! frames, without HTTP/2. Batches are executed as they arrive, and their replies share one write. See
 //! [`crate::transport`].
 
 use std::{

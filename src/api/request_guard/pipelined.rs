@@ -65,8 +65,8 @@ impl RequestGuard {
         })
     }
 
-    /// Whether Sets that arrived at `arrived` may be executed as a batch. Not if the log level is debug, because then
-    /// each request is logged.
+    /// Whether Sets that arrived at `arrived` may be executed as a batch. False while the coordinator has paused
+    /// batching, and at log level debug, where each request is logged.
     pub(crate) fn may_batch(&self, arrived: Monotonic) -> bool {
         !tracing::enabled!(tracing::Level::DEBUG) && self.coordinator.may_batch(arrived)
     }
@@ -132,7 +132,7 @@ impl InlineRequests<'_> {
         self.run(command.op(), value, |owner| owner.execute(key, command))
     }
 
-    /// Executes a function of a key's value.
+    /// Executes an atomic update of a key. `compute` derives the change from the key's current value.
     ///
     /// # Errors
     /// As [`Self::execute`].
@@ -157,8 +157,8 @@ impl InlineRequests<'_> {
         Ok(done)
     }
 
-    /// Whether the requests have taken so long that other connections must have a turn. The next request then takes the full
-    /// path.
+    /// Whether the requests have taken longer than `INLINE_MAX`. The next script then takes the full path, so that the
+    /// thread can serve other connections.
     pub(crate) fn is_slow(&self) -> bool {
         self.single_owner.taken() > INLINE_MAX
     }

@@ -1,7 +1,7 @@
 //! Pacing of rejections under overload.
 //!
-//! Rejecting a request costs almost as much as serving it, and clients retry. If rejections were immediate, clients
-//! that send much more than the node can serve would receive only rejections.
+//! Rejecting a request costs almost as much as serving it, and clients retry. If rejections were immediate, a heavily
+//! overloaded node would spend all its CPU time on rejecting retries, and serve no requests.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
@@ -25,7 +25,7 @@ pub struct Refusals {
     delayed: AtomicUsize,
 }
 
-/// Counts a delayed rejection until it is dropped.
+/// Counts a rejection as delayed until this guard is dropped.
 struct Delayed<'a>(&'a AtomicUsize);
 
 impl Drop for Delayed<'_> {
@@ -35,7 +35,7 @@ impl Drop for Delayed<'_> {
 }
 
 impl Refusals {
-    /// Whether the node rejects more requests than it answers without delay.
+    /// Whether at least one rejection is being delayed right now.
     pub(crate) fn is_delaying(&self) -> bool {
         self.delayed.load(Ordering::Relaxed) > 0
     }
@@ -99,7 +99,8 @@ mod tests {
         }
         let waits = clock.0.into_inner().unwrap();
         let at_once = 4000 - waits.len();
-        // Includes the unused rate of the previous 100 ms.
+        // The pacer allows a burst of 100 rejections (100 ms at its rate). Up to 50 more are not delayed, because
+        // delays are rounded down to `INTERVAL`.
         assert!((100..=150).contains(&at_once), "{at_once}");
         let within = |time| at_once + waits.iter().filter(|wait| **wait < time).count();
         assert!(within(Duration::from_secs(1)) <= 1100);
