@@ -1,5 +1,5 @@
 //! A survey is a query about many slots of one node, and returns one result for all of them. Scans, key counts and
-//! flushes use surveys. Plain values, shared by `keyspace`, the transport and the replica.
+//! flushes use surveys. This module has only the data types, which `keyspace`, the transport and the replica share.
 
 use crate::{
     key::{Database, Slot},

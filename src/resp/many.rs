@@ -41,8 +41,8 @@ impl Requests {
     }
 
     /// Returns the values. If one request fails, returns only its error, because clients would take an error in the
-    /// array for a value. If the values have more than `server.limits.max_batch_bytes`, returns only the first of them.
-    /// The connection then reads the others while it sends these.
+    /// array for a value. If the values have more than `server.limits.max_batch_bytes`, returns only a first part. The
+    /// connection then reads the remaining values while it sends this part.
     async fn get_many(&self, database: Database, names: Vec<Bytes>) -> Reply {
         let count = names.len();
         let rest = RestOfValues {
@@ -56,7 +56,8 @@ impl Requests {
         }
     }
 
-    /// Reads values until they have more than `server.limits.max_batch_bytes`. Returns them, and the names of the others.
+    /// Reads values until they have more than `server.limits.max_batch_bytes`. Returns these values, and the keys that
+    /// have not been read yet.
     pub(super) async fn get_some(
         &self,
         mut rest: RestOfValues,
@@ -138,7 +139,8 @@ impl Requests {
     }
 }
 
-/// Removes duplicate names. Each name keeps the position of its first value, and gets the last one.
+/// Removes duplicate names. Each name keeps the position of its first occurrence, and gets the value of its last
+/// occurrence.
 fn deduplicate<T>(given: impl Iterator<Item = (Bytes, T)>) -> Vec<(Bytes, T)> {
     let mut indexes = HashMap::new();
     let mut all: Vec<(Bytes, T)> = Vec::new();

@@ -4,8 +4,8 @@
 //! - `table`, `row`: the commands. Each family has a file with their parsers, functions and replies: `strings`, `bits`,
 //!   `keys`, `expiry_commands`, `objects`, `hashes`, `lists`, `sets`, `sorted_sets`, `sort`, `server`, and `commands` in
 //!   `transactions` and `scripts`.
-//! - `call`, `entry`: commands as functions of the values of their keys. `remote`: such functions from other nodes.
-//!   `command`: all other commands.
+//! - `call`, `entry`: commands as functions that compute a reply and new values from the current values of their keys.
+//!   `remote`: decodes such functions when another node forwards them. `command`: all other commands.
 //! - `numbers`, `expiry`, `scanning`, `pattern`, `subcommand`: parse arguments that several commands share. `fault`: errors
 //!   of commands.
 //! - `members`: what hashes, lists and sets have in common.
@@ -15,7 +15,7 @@
 //! - `step`: a command that is ready to be executed. `requests`, `many`, `cluster`: execute it. `about`: describes the
 //!   node.
 //! - `transactions`: commands that are executed together. `workspace`: the values that they use. `key_locks`: locks for
-//!   those that change several keys.
+//!   transactions that change several keys.
 //! - `scripts`: finds and executes scripts. `lua`: the interpreter. `pending_keys`: the keys that a script has created or
 //!   deleted.
 //! - `in_process`: a client without a network connection, for the simulator.
@@ -88,7 +88,8 @@ use crate::{
     workers::IoThreads,
 };
 
-/// Seeds of a batch of commands, more than there are commands.
+/// Number of random seeds reserved for one batch of commands. Each command uses one seed, and a batch has fewer
+/// commands than this.
 const SEEDS: u64 = 1 << 10;
 
 /// State that all Redis connections share.
@@ -101,7 +102,7 @@ pub struct Port {
     scripts: Arc<Scripts>,
     /// `server.resp.script_timeout`, in milliseconds.
     script_timeout_millis: u32,
-    /// The first seed for the next batch of commands. Commands that choose random members need one.
+    /// The first seed for the next batch of commands. Commands that choose random members, such as SPOP, need a seed.
     seed: AtomicU64,
     /// Memory for clients that do not read their replies.
     unread: Arc<UnreadBudget>,

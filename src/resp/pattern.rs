@@ -8,8 +8,8 @@ use super::fault::Fault;
 pub(super) struct Pattern(pub(super) Bytes);
 
 impl Pattern {
-    /// Checks a pattern to compare with many names or large members. With `*`, the time for one of them grows with the product
-    /// of both lengths.
+    /// Accepts a pattern that will be matched against many names or large members. A pattern with `*` may have at most
+    /// 256 bytes, because each match takes time proportional to the pattern length times the name length.
     pub(super) fn parse(given: Bytes) -> Result<Self, Fault> {
         const WITH_STAR_BYTES_MAX: usize = 256;
         if given.len() > WITH_STAR_BYTES_MAX && given.contains(&b'*') {

@@ -1,5 +1,5 @@
-//! Replies to questions about all keys, for scripts that have changed some of them. The changes of a script are stored when it
-//! ends, so the nodes do not know them yet.
+//! Adds a script's pending changes to the replies of DBSIZE, KEYS, SCAN and RANDOMKEY (a `Question` in the code). The
+//! changes of a script are stored only when it ends, so the replies of the owners do not include them.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,8 @@ fn is_scanned(options: &ScanOptions, key: &ChangedKey<'_>) -> bool {
     options.matches(&key.name) && kind.is_none_or(has_kind)
 }
 
-/// Removes names of keys that no longer belong to the reply. If it is the last page, adds those that belong to it now.
+/// Removes the keys that the script has deleted, or that no longer match. On the last page, also adds the changed keys
+/// that match and are missing from the page.
 fn adapt_names<'a>(
     mut names: Vec<Reply>,
     changes: impl Iterator<Item = ChangedKey<'a>>,

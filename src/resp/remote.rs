@@ -20,7 +20,7 @@ use crate::{
     version::{Stamp, Version},
 };
 
-/// Decodes a function for the coordinator.
+/// Decodes a forwarded function, which consists of commands on one key, so that the coordinator can execute it.
 pub fn decode_function(encoded: &Bytes) -> Option<Arc<dyn Function>> {
     decode(encoded).map(|function| Arc::new(function) as Arc<dyn Function>)
 }
@@ -56,7 +56,8 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
                 Protocol::Resp2
             },
             system_offset: function.system_offset,
-            // Functions are only forwarded if all members know them.
+            // Nodes forward functions only if all members support functions, and these members also support
+            // collections.
             has_collections: true,
             seed: function.seed,
             script_timeout_millis: function.script_timeout_millis,

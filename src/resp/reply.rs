@@ -47,8 +47,8 @@ pub(super) enum Reply {
     /// A large value for which no memory was available. It is read again after all earlier replies are written.
     /// Contains the key and the last known size in bytes.
     Deferred(Box<(Key, usize)>),
-    /// The first values of a large MGET, the number of all its values, and the keys of the others. They are read while
-    /// the first ones are sent.
+    /// The first part of a large MGET reply: the total number of values, the values read so far, and the remaining
+    /// keys. The connection reads the remaining keys while it sends the first values.
     Begun(Box<(usize, Vec<Self>, RestOfValues)>),
 }
 

@@ -40,7 +40,8 @@ pub(super) fn key_of(limits: &Limits, database: Database, name: Bytes) -> Result
     Ok(Key::new(database.stored(name)))
 }
 
-/// The request of a plain command, and the form of its reply.
+/// Converts a plain command (GET, EXISTS, DEL or an unconditional SET of one key) to a request. Also returns the form
+/// of its reply.
 pub(super) fn request_of(plain: Plain, system_millis: impl FnOnce() -> u64) -> (Command, Form) {
     match plain {
         Plain::Get => (Command::Get, Form::Value),
@@ -50,7 +51,7 @@ pub(super) fn request_of(plain: Plain, system_millis: impl FnOnce() -> u64) -> (
             let value = super::entry::value_of(value);
             let command = match life.ttl(system_millis) {
                 Some(ttl) => Command::Set { value, ttl },
-                // It would have expired at once.
+                // The expiry time has already passed, so the key is deleted.
                 None => Command::Delete,
             };
             (command, Form::Ok)
@@ -90,7 +91,8 @@ pub(super) struct Route {
 }
 
 impl Route {
-    /// Reserves memory for a large value in a reply. If there is none, the value is read again when its turn comes.
+    /// Reserves memory for a large value in a reply. If no memory is available, drops the value. The connection reads
+    /// it again after it has written all earlier replies.
     pub(super) fn reserve(&self, reply: Reply, key: &Key) -> Reply {
         match reply {
             Reply::Bytes(value) if value.len() > SMALL_BYTES => {
@@ -127,7 +129,7 @@ impl Route {
     }
 }
 
-/// Executes requests whose turn came at `arrived`. Their deadline counts from there.
+/// Executes requests whose deadlines count from `arrived`, the time at which the node began to execute their command.
 #[derive(Clone)]
 pub(super) struct Requests {
     pub(super) route: Arc<Route>,
@@ -135,7 +137,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// For the next part of a command that has many parts: its turn comes now.
+    /// Returns a copy whose deadlines count from now, so that each part of a long command has its own timeout.
     pub(super) fn next_turn(&self) -> Self {
         Self {
             route: Arc::clone(&self.route),
@@ -143,8 +145,8 @@ impl Requests {
         }
     }
 
-    /// Executes one request. If the node sheds it, retries after the delay that clients are told to wait, because few Redis
-    /// clients would.
+    /// Executes one request. If the node sheds it, retries after the delay that clients are told to wait, because few
+    /// Redis clients would retry by themselves.
     pub(super) async fn ask(&self, key: Key, command: Command) -> Result<CommandResult, ApiError> {
         let span = self.route.guard.begin_command_span(command.op());
         self.ask_traced(key, command, span).await
@@ -229,7 +231,7 @@ impl Requests {
 
     async fn set_each(&self, sets: Vec<Set>) -> Vec<Result<CommandResult, ApiError>> {
         let asked = sets.into_iter().map(|Set { key, value, ttl }| {
-            // Whether it is sampled was decided before.
+            // The caller has already decided that these requests are not traced.
             self.ask_traced(key, Command::Set { value, ttl }, None)
         });
         join_all(asked).await
@@ -245,11 +247,12 @@ impl Requests {
                 found: unmet(&done).is_none(),
                 ..CommandResult::default()
             }),
-            // Keys can be deleted while nodes are being upgraded.
+            // During an upgrade, an older member may not support atomic updates. A plain Delete still works.
             Err(ApiError::Request(RequestError::Unavailable(Unavailable::Update(
                 NotUpdated::OldMember,
             )))) => self.ask(key, Command::Delete).await,
-            // Another update came between the rounds. A plain Delete may take effect twice, and there was a value.
+            // A concurrent update interrupted this one, so its outcome is unknown. A plain Delete is safe even if the
+            // update has taken effect. The update had found a value, so the result is `found`.
             Err(ApiError::Request(RequestError::Unknown { .. })) => {
                 let deleted = self.next_turn().ask(key, Command::Delete).await;
                 deleted.map(|done| CommandResult {
@@ -275,7 +278,8 @@ impl Requests {
         }
     }
 
-    /// Executes commands on one key that only read it. If the value is large and on other nodes, one of them does that.
+    /// Executes commands on one key that only read it. If the value is large and stored on other nodes, one of these
+    /// nodes executes the commands.
     pub(super) async fn read(&self, key: Key, function: KeyFunction) -> Reply {
         let function = Arc::new(function);
         let hit = match self

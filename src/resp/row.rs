@@ -15,7 +15,8 @@ pub(super) struct Row {
     pub(super) name: &'static str,
     /// Number of arguments, the name among them. If negative, the minimum.
     pub(super) arity: i8,
-    /// Places of the first and the last key, counted from the end if negative, and their distance. 0 without keys.
+    /// Argument positions of the first and the last key, and the step from one key to the next. Negative positions
+    /// count from the end. All three are 0 if the command has no keys at fixed positions.
     pub(super) keys: (i8, i8, i8),
     pub(super) is_write: bool,
     /// Optional arguments in upper case, separated by spaces.

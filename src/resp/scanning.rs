@@ -104,14 +104,15 @@ pub(super) fn random_count(given: &[u8]) -> Result<i64, Fault> {
     }
 }
 
-/// Random places below `len` for commands such as SRANDMEMBER. A positive `count` is the maximum number of different
-/// places, a negative one the exact number of places that may repeat.
+/// Random indexes below `len` for commands such as SRANDMEMBER. If `count` is positive, returns up to `count` distinct
+/// indexes. If it is negative, returns exactly `-count` indexes, which may repeat.
 pub(super) fn random_places(
     entry: &mut Entry,
     len: usize,
     count: i64,
 ) -> Result<Vec<usize>, Fault> {
-    /// Maximum number of members that may repeat. It bounds the memory for a short command on a small value.
+    /// Maximum number of members for a negative count. Without it, a short command on a small value could request an
+    /// arbitrarily large reply.
     const REPEATED_MAX: u64 = 1 << 14;
     if len == 0 {
         return Ok(Vec::new());

@@ -1,8 +1,8 @@
 //! Lua scripts: EVAL, EVALSHA and SCRIPT.
 //!
-//! A script is a function of the values that it reads. Its writes are buffered until it ends, so it can be executed again. If it
-//! names a single key and uses no other, it is executed like any command on one key. Otherwise it is a transaction: the first
-//! runs find out which keys it uses, and the last one has all their values.
+//! A script is a function of the values that it reads. Its writes are buffered until it ends, so it can be executed
+//! again. If it names a single key and uses no other, it is executed like any command on one key. Otherwise it is a
+//! transaction: whenever a run accesses keys that have not been read, the node reads them and runs the script again.
 
 pub(super) mod cache;
 pub(super) mod commands;
@@ -137,7 +137,7 @@ impl ScriptStep {
         }
     }
 
-    /// As [`Self::call`], if this node knows the script.
+    /// Like [`Self::call`], but first looks up the script on this node. `None` if this node does not have it.
     pub(super) fn known_call(&self) -> Option<(&Key, Call)> {
         if self.keys.len() != 1 {
             return None;
@@ -249,7 +249,8 @@ impl Requests {
         Ok(())
     }
 
-    /// Loads a script at all nodes, and returns its digest.
+    /// Caches a script on this node, and returns its digest. If all members support scripts, also stores its text under
+    /// an internal key, from which other nodes read it.
     pub(super) async fn load_script(&self, scripts: &Scripts, text: Bytes) -> Reply {
         let script = match scripts.load(&text) {
             Ok(script) => script,
@@ -280,7 +281,8 @@ impl Requests {
         Reply::Array(replies)
     }
 
-    /// Forgets the scripts that this node knows, at all nodes that read them from the cluster.
+    /// Removes all scripts from this node's cache, and deletes the internal keys that store their texts. Other nodes
+    /// keep the copies that they have cached.
     pub(super) async fn flush_scripts(&self, scripts: &Scripts) -> Reply {
         for digest in scripts.flush() {
             if let Err(refusal) = self.ask(key_of_script(&digest), Command::Delete).await {

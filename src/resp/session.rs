@@ -57,9 +57,10 @@ pub(super) struct Session {
     queue: Option<Queue>,
     /// By the stored key.
     watched: BTreeMap<Bytes, Watched>,
-    /// Commands of a transaction that are executed like a pipeline. They come before all that arrives.
+    /// Commands of a transaction that are executed like a pipeline. They start before any further command from the
+    /// client.
     pipeline: VecDeque<(Arguments, ParsedCommand)>,
-    /// What the functions of the present batch know of this client. `None` until the first one.
+    /// Settings of this client and node that the commands of the current batch use. `None` until a command needs them.
     caller: Option<Caller>,
     /// The client has sent QUIT.
     pub(super) is_over: bool,
@@ -88,7 +89,7 @@ impl Session {
         self.caller = None;
     }
 
-    /// The next command that comes before those that arrive.
+    /// The next command of a transaction that is executed like a pipeline. Call this before parsing further input.
     pub(super) fn next_queued(&mut self) -> Option<Step> {
         let (command, parsed) = self.pipeline.pop_front()?;
         Some(self.step(plain(&command).unwrap_or(parsed)))
@@ -103,7 +104,7 @@ impl Session {
         self.take_parsed(parsed, command)
     }
 
-    /// Takes a command that could not be received.
+    /// Handles a command that the parser has skipped, for example because it is too large.
     pub(super) fn refuse(&mut self, fault: Fault) -> Step {
         self.take_parsed(ParsedCommand::Fault(fault), &Arguments::default())
     }
@@ -172,7 +173,8 @@ impl Session {
                     .map_or_else(answer, |script| Step::Script(Box::new(script), caller))
             }
             ParsedCommand::Fault(fault) => {
-                // It ends a transaction, and stops watching even without one.
+                // EXEC with a wrong number of arguments discards the transaction. It unwatches all keys even outside a
+                // transaction.
                 if matches!(fault, Fault::ExecCount) {
                     (self.queue, self.watched) = (None, BTreeMap::new());
                 }
@@ -217,7 +219,7 @@ impl Session {
         Ok(Step::Transaction(Box::new(transaction)))
     }
 
-    /// What the next function knows of this client.
+    /// Settings of this client and node for the next command, with a new random seed.
     fn next_caller(&mut self) -> Caller {
         let port = &self.port;
         let caller = self.caller.get_or_insert_with(|| Caller {
@@ -396,12 +398,13 @@ impl Session {
         }
     }
 
-    /// Whether a transaction is being executed that changes what the next command means.
+    /// Whether a transaction that changes the protocol or the database is in progress. The next command cannot be
+    /// parsed until the outcome is known.
     pub(super) const fn is_undecided(&self) -> bool {
         self.before.is_some()
     }
 
-    /// That transaction has ended.
+    /// Ends a transaction that changes the protocol or the database. Restores both if the transaction was not executed.
     pub(super) fn decide(&mut self, is_executed: bool) {
         if let Some(before) = self.before.take().filter(|_| !is_executed) {
             (self.protocol, self.database) = before;
@@ -409,9 +412,9 @@ impl Session {
     }
 }
 
-/// Whether the commands of a transaction without watched keys can be executed like a pipeline, which is faster. They can if
-/// no two commands share a key, so that no other client can come between these. Transactions with commands on all keys are
-/// not isolated in any case.
+/// Whether the commands of a transaction without watched keys can be executed like a pipeline, which is faster. They
+/// can if no two commands share a key, because a transaction is atomic only for each single key. They also can if one
+/// of them is a command on all keys, such as KEYS, because such a transaction is never isolated.
 fn is_pipeline(commands: &VecDeque<(Arguments, ParsedCommand)>) -> bool {
     let mut seen = HashSet::new();
     let has_question =

@@ -253,7 +253,8 @@ fn difference(sets: &[Set]) -> Vec<Bytes> {
         .collect()
 }
 
-/// Sorts the names behind the first one, and removes repeated ones, which would only take time.
+/// Keeps the first name in place. Sorts the remaining names and removes their duplicates, which cannot change the
+/// result.
 fn distinct(mut names: Vec<Bytes>) -> Vec<Bytes> {
     let mut others = names.split_off(names.len().min(1));
     others.sort_unstable();

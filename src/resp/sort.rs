@@ -24,7 +24,7 @@ pub(super) const GROUPS: &[Group] = &[Group {
     differences: "A command can have at most 4 `GET` options. `ALPHA` compares bytes, regardless of the locale. In scripts, `BY` and `GET` reject patterns with `*`.",
 }];
 
-/// GET options of a command. Each returns all elements, so they multiply the size of the reply.
+/// Maximum number of GET options in a command. Each option adds one value per element to the reply.
 const GETS_MAX: usize = 4;
 
 /// Executes the command if a pattern names other keys.
@@ -46,7 +46,8 @@ struct Options {
     /// The number of elements to skip.
     offset: usize,
     count: usize,
-    /// Names the keys whose values determine the order, with '*' for the element. Empty if the elements do.
+    /// Names the keys whose values determine the order, with '*' for the element. Empty if the elements themselves are
+    /// compared.
     by: Bytes,
     /// The patterns of the GET options. `#` stands for the element itself.
     gets: Vec<Bytes>,
@@ -129,7 +130,7 @@ impl Options {
             if next.contains(&b'*') {
                 self.by = command.bytes(place + 1);
             } else {
-                // As in Redis, other patterns are ignored then.
+                // As in Redis, a BY pattern without `*` disables sorting, even if another BY pattern has a `*`.
                 self.order = Order::Unchanged;
             }
         } else if is(b"get") {
@@ -235,7 +236,7 @@ fn number(element: &[u8]) -> Result<f64, Fault> {
         return Ok(0.0);
     }
     let number = float(text.trim_ascii_start()).map_err(|_| NO_SCORE)?;
-    // Digits that mean infinity are out of range.
+    // A number that overflows to infinity, such as 1e400, is an error. The word `inf` is valid.
     if number.is_infinite() && text.iter().any(u8::is_ascii_digit) {
         return Err(NO_SCORE);
     }

@@ -23,15 +23,15 @@ use crate::{
 pub(super) enum Step {
     /// The reply is known.
     Answer(Reply),
-    /// A request on one key that needs no function of its value.
+    /// A request on one key that the coordinator supports directly, such as GET or an unconditional SET.
     Plain(Key, Command, Form),
     /// Deletes a key, and returns whether it had a value.
     Delete(Key),
-    /// A function of the value of one key.
+    /// A command that computes its reply, and possibly a new value, from the current value of one key.
     Call(Key, Call, Caller),
     /// Requests on several keys.
     Each(Database, Keys),
-    /// A question about all keys.
+    /// A command on the whole cluster, such as KEYS, FLUSHDB or SCRIPT LOAD.
     Ask(Database, Question),
     Watch(Vec<Watched>),
     /// Commands on several keys that are executed together.
@@ -78,7 +78,7 @@ impl Step {
         matches!(self, Self::Plain(_, Command::Set { .. }, _))
     }
 
-    /// The Set of one key, if it is one.
+    /// The key, value and time to live if this step is an unconditional SET.
     pub(super) fn set(&self) -> Option<Set> {
         match self {
             Self::Plain(key, Command::Set { value, ttl }, _) => Some(Set {
@@ -90,7 +90,8 @@ impl Step {
         }
     }
 
-    /// The single command that may change its key, if it is one. Consecutive ones on a key are executed together.
+    /// Returns the parts of this step if it is a `Call` that may change its key. Consecutive such steps on the same key
+    /// are executed together.
     pub(super) const fn change(&self) -> Option<(&Key, &Call, Caller)> {
         match self {
             Self::Call(key, call, caller) if call.is_write => Some((key, call, *caller)),
@@ -157,7 +158,8 @@ impl Requests {
         self.next_turn().transact(transaction).await
     }
 
-    /// Executes one request. A large value needs memory from here on. Without any, it is read again when its turn comes.
+    /// Executes one request. Reserves memory for a large value in the reply. If no memory is available, the connection
+    /// reads the value again after it has written all earlier replies.
     async fn plain(
         &self,
         (key, command): (Key, Command),
@@ -190,8 +192,8 @@ impl Requests {
         }
     }
 
-    /// Executes consecutive commands of a pipeline on one key together. If the replies are too large for one function, another
-    /// one executes the last commands.
+    /// Executes consecutive commands of a pipeline on one key together. If their replies are too large for one request,
+    /// further requests execute the remaining commands.
     pub(super) async fn change_pipeline(mut self, key: Key, function: KeyFunction) -> Reply {
         let (mut function, mut replies) = (Arc::new(function), Vec::new());
         loop {
@@ -213,10 +215,10 @@ impl Requests {
         }
     }
 
-    /// Reads a value of about `bytes` again, for which there was no memory before its turn.
+    /// Reads a value again that was dropped because no memory was available for it. `bytes` is its last known size.
     pub(super) async fn read_deferred(&self, key: Key, mut bytes: usize) -> Reply {
         loop {
-            // Not from the connection's own share, which later commands may need.
+            // Reserves from the node's budget. Later commands may need the connection's own share.
             let room = match self.route.guard.transit.reserve(bytes).await {
                 Ok(room) => room,
                 Err(overloaded) => return refused(&overloaded.into()),

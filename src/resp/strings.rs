@@ -165,7 +165,8 @@ pub(super) fn clamped(start: i64, end: i64, len: usize) -> Range<usize> {
     start..end.max(start)
 }
 
-/// As [`clamped`], but a negative `start` behind a negative `end` always gives an empty range, as in GETRANGE and BITCOUNT.
+/// As [`clamped`], but the range is always empty if both numbers are negative and `start` is greater than `end`, as in
+/// GETRANGE and BITCOUNT.
 pub(super) fn ordered(start: i64, end: i64, len: usize) -> Range<usize> {
     if start < 0 && end < start {
         return 0..0;
@@ -233,7 +234,7 @@ fn increment_float(command: &Arguments) -> ParseResult {
     })
 }
 
-/// Keys without a value and collections are null.
+/// MGET. Returns null for keys that have no value or hold a collection.
 fn get_many(command: &Arguments) -> ParseResult {
     let names = command.bytes_from(1);
     Ok(Call::on_keys(command, names, |entries| {

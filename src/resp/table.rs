@@ -1,4 +1,5 @@
-//! The commands. Each family has a file, in which the parser, the function and the reply of a command stand together.
+//! The table of all commands. Each family of commands, such as strings or sets, has a file that parses and executes
+//! them.
 
 use std::{collections::HashMap, sync::LazyLock};
 

@@ -1,9 +1,10 @@
 //! MULTI, EXEC and WATCH, and commands on several keys, which are executed in the same way.
 //!
-//! A transaction reads all its keys, executes its commands on these values, and stores the changes. Each change depends on the
-//! version that was read. If another client has changed a key meanwhile, and nothing has been stored yet, the transaction
-//! starts again. If something has been stored, the reply says that the outcome is unknown. To make that rare, a transaction that
-//! changes several keys locks them ([`super::key_locks`]) and starts again before it stores anything.
+//! A transaction reads all its keys, executes its commands on these values, and stores the changes. Each change depends
+//! on the version that was read. If another client has changed a key meanwhile, and nothing has been stored yet, the
+//! transaction starts again. If something has been stored, the reply says that the outcome is unknown. To make that
+//! rare, a transaction that changes several keys locks them ([`super::key_locks`]) and reads them again before it
+//! stores anything.
 
 pub(super) mod commands;
 
@@ -33,7 +34,7 @@ use crate::{
     update::{Change, NotUpdated, UnchangedReason},
 };
 
-/// How long a transaction starts again because other clients have changed its keys.
+/// How long a node retries a transaction whose keys other clients keep changing. After that, the transaction fails.
 const RETRY_TIME: Duration = Duration::from_secs(10);
 /// Bounds of the random pause before the next try, in microseconds. It grows with each try.
 const PAUSE_MICROS_MIN: u64 = 100;
@@ -71,7 +72,7 @@ pub(super) enum Item {
     Answer(Reply),
     /// A command on these keys.
     Call(Vec<Key>, Call),
-    /// A question about all keys, which is not isolated from other clients.
+    /// A question: a command on the whole cluster, such as KEYS or FLUSHDB. It is not isolated from other clients.
     Ask(Database, Question),
     /// A script. It runs on the values that the transaction has read.
     Script(Box<ScriptStep>),
@@ -145,7 +146,7 @@ enum Unfinished {
     Failed(Reply),
 }
 
-/// The commands at some places as a function.
+/// Combines the commands at these indexes, which all use the same key, into one function of its value.
 fn function_of(transaction: &Transaction, places: &[usize]) -> KeyFunction {
     let calls = places
         .iter()
@@ -161,7 +162,7 @@ fn function_of(transaction: &Transaction, places: &[usize]) -> KeyFunction {
 }
 
 impl Requests {
-    /// Remembers what is known of keys.
+    /// Executes WATCH: records the newest version of each key, and whether the key has a value.
     pub(super) async fn watch(&self, watched: &[Watched]) -> Reply {
         for some in watched.chunks(CONCURRENT_REQUESTS) {
             let turn = &self.next_turn();
@@ -221,7 +222,8 @@ impl Requests {
         refused(&Unavailable::Update(contended).into())
     }
 
-    /// Executes a transaction with questions about all keys. The commands between two questions are isolated together.
+    /// Executes a transaction that contains questions (commands such as KEYS). The commands between two questions run
+    /// as a transaction of their own.
     async fn transact_in_parts(&self, transaction: Transaction) -> Reply {
         let (mut replies, mut watched) = (Vec::new(), transaction.watched);
         let mut items = transaction.items.into_iter().peekable();
@@ -256,7 +258,7 @@ impl Requests {
         transaction: &Transaction,
         groups: Vec<(&Key, Vec<usize>)>,
     ) -> Reply {
-        // Without a state, WATCH has failed.
+        // If WATCH could not read a key, the transaction is aborted.
         if transaction.watched.iter().any(|it| it.state().is_none()) {
             return Reply::NullArray;
         }
@@ -412,7 +414,8 @@ impl Requests {
         Ok(())
     }
 
-    /// Stores changes one by one until the first one that changes a value is stored, and then the others together.
+    /// Stores changes one at a time until one of them has changed a value. Up to then, a conflict can restart the
+    /// transaction. Then stores the remaining changes concurrently.
     async fn store_all(&self, mut changes: Vec<PendingChange>) -> Result<(), Unfinished> {
         // Watched keys that stay as they are come first: if one of them has changed, nothing is stored.
         changes.sort_by_key(|pending| !matches!(pending.change, Change::Keep));

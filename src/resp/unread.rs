@@ -103,8 +103,8 @@ impl ConnectionBudget {
         self.node.gauge.dec_by(gauge_value(bytes));
     }
 
-    /// Returns the limit per node if another connection waits for memory and this one has reserved some. A connection
-    /// without progress must then close.
+    /// Returns the limit per node if another connection waits for memory and this one has reserved some. This
+    /// connection must then close if its client is not reading any replies.
     pub(super) fn contended_limit(&self) -> Option<LimitReached> {
         let is_contended = self.node.waiting.load(Ordering::Relaxed) > 0;
         let max = self.node.node_bytes_max;

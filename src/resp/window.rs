@@ -229,7 +229,8 @@ impl Command {
         !matches!(self.state, State::Done(_))
     }
 
-    /// Whether the command may still access its key. Its value is read again for a [`Reply::Deferred`].
+    /// Whether the command may still access its key. A finished command does if its reply is [`Reply::Deferred`],
+    /// because the value is read again.
     const fn may_access_key(&self) -> bool {
         matches!(self.state, State::Done(Reply::Deferred(_))) || self.is_running()
     }

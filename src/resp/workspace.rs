@@ -105,7 +105,8 @@ impl Workspace {
         self.entries = self.found.iter().map(|found| found.entry.clone()).collect();
     }
 
-    /// The changes, and a change that keeps the value for each key in `kept` that has not changed. Empty if no key has changed.
+    /// Returns the changes to store. Adds a `Change::Keep` for each unchanged key that `kept` selects, to detect
+    /// whether another client has changed that key. Empty if no key has changed.
     pub(super) fn into_changes(self, kept: impl Fn(&Key) -> bool) -> Vec<PendingChange> {
         let changes = self.found.into_iter().zip(self.entries);
         let mut has_changes = false;

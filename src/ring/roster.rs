@@ -2,10 +2,10 @@
 //! node sees them), and returns a ring and the actions that its caller has to take ([`RosterEffect`]).
 //!
 //! A node without a ring adopts the ring that another member announces. If no member has one, the member with the
-//! lowest id forms the first ring. From then on, the roster adds and removes members as the views change. A member that
-//! is down stays in the ring for a grace period. Failures never shrink a ring that has no more members than a slot has
-//! owners. Short outages therefore move no data, and a lost node does not reduce the number of owners that a quorum
-//! needs.
+//! lowest id forms the first ring. From then on, the roster adds and removes members as the views change. A member is
+//! *present* if it is alive or suspect. A member that is down stays in the ring for a grace period. Failures never
+//! shrink a ring that has no more members than a slot has owners. Short outages therefore move no data, and a lost node
+//! does not reduce the number of owners that a quorum needs.
 //!
 //! Invariants:
 //! - The result depends only on the inputs.

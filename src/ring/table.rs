@@ -1,5 +1,5 @@
-//! The slot table: the state of all slots on one node, the configurations that they move to, and the questions to ask
-//! peers.
+//! The slot table: the state of all slots on one node, the configurations that they move to, and the *questions* to
+//! send. A question asks a peer for its state of one slot.
 //!
 //! The table is a pure state machine. `slot_copy::slots` exchanges the messages, copies the data, and publishes the
 //! [`SlotSnapshot`].
@@ -52,7 +52,8 @@ pub struct SlotTable {
     own: RingMember,
     quorums: Quorums,
     ring: Option<Arc<Ring>>,
-    /// The members that are online, if all of them can move slots in small batches (see `moves.rs`).
+    /// The members that are online. `None` unless all of them support gradual moves, which change the owners of a slot
+    /// in several steps (see `moves.rs`).
     present: Option<BTreeSet<RingMember>>,
     cells: Vec<Cell>,
     /// Slots that may have to move to another configuration.
@@ -241,8 +242,8 @@ impl SlotTable {
         }
     }
 
-    /// Records that all owners are full in a configuration (rule 15). This node has counted them, or a peer has
-    /// reported it.
+    /// Records that all owners are full in a configuration (rule 15). Either every owner has reported that it is full,
+    /// or a peer has reported that the slot is settled.
     pub fn note_settled(&mut self, slot: Slot, configuration: &Configuration) {
         if !self.unsettled.contains(slot) {
             return;

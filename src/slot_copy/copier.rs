@@ -112,10 +112,10 @@ impl SlotCopy {
     }
 
     /// Takes over the versions of removed values that the source remembers (ghosts, floors and marks). Call it after
-    /// the last page. Before, these versions would make this node reject records of the same copy. `root_of` returns
-    /// the root of a slot on the source, which identifies the origin of its data. Slots with another root on this node
-    /// are left out. Returns how many versions were skipped because their timestamps are too far ahead of the local
-    /// clock.
+    /// the last page. If it were called earlier, these versions would make this node reject the records of later pages.
+    /// `root_of` returns the root of a slot on the source, which identifies the origin of its data. Slots with another
+    /// root on this node are left out. Returns how many versions were skipped because their timestamps are too far
+    /// ahead of the local clock.
     pub(crate) fn finish(
         self,
         context: &NodeContext,

@@ -1,6 +1,6 @@
-//! Asks peers about the state of unsettled slots, of which an owner may still lack acknowledged writes.
-//! [`rounds`](super::rounds) does this in rounds, and [`SlotPoller::follow_stale`] at once for slots that requests wait
-//! for.
+//! Asks peers about the state of unsettled slots, of which an owner may still lack acknowledged writes. A *question*
+//! asks one peer about one slot. [`rounds`](super::rounds) sends questions in periodic *rounds*.
+//! [`SlotPoller::follow_stale`] sends them at once for slots that requests wait for.
 
 use std::{sync::Arc, time::Duration};
 

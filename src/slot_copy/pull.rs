@@ -1,6 +1,6 @@
 //! The bulk pull of a joining node. Before the node enters the ring, it copies its future slots from their present
-//! owners. When it becomes an owner, slot handoff only has to copy the differences. Consistency does not depend on the
-//! bulk pull, because slot handoff copies everything that it missed.
+//! owners. When it becomes an owner, it copies these slots again (slot handoff), but receives only the differences.
+//! Consistency does not depend on the bulk pull, because slot handoff copies everything that the bulk pull has missed.
 //!
 //! Failed pages are requested again after growing pauses of up to [`RETRY_PAUSE_MAX`]. Records whose timestamps are too
 //! far ahead of the local clock are merged when the clock has caught up.
@@ -147,8 +147,7 @@ impl Pull {
                 }
             }
         }
-        // Versions of removed values that were skipped, because their timestamps are too far ahead, are copied by slot
-        // handoff.
+        // `finish` skips versions of removed values whose timestamps are too far ahead. Slot handoff copies them later.
         let _ahead = copy.finish(&self.context, |_slot| Some(root));
         records
     }

@@ -62,7 +62,7 @@ struct Outcome {
     failures: usize,
     /// Some slots were not copied, because the time was up or a request began to wait for another slot.
     is_cut_short: bool,
-    /// Number of questions that the round asked.
+    /// Number of questions that the round sent. Each asks one peer about one slot.
     questions: u32,
 }
 

@@ -151,8 +151,8 @@ impl Slots {
         lock(&self.table).is_settled()
     }
 
-    /// Records the state of the slots on a peer, and replies to its questions. Also returns this node with the boot id
-    /// under which it replies.
+    /// Records the state of the slots on a peer, and replies to its questions, each of which asks for this node's state
+    /// of one slot. Also returns the node id and boot id under which this node replies.
     pub fn reply_to(&self, peer: RingMember, questions: &[Question]) -> (RingMember, Vec<Reply>) {
         let mut table = lock(&self.table);
         let before = table.changes();
@@ -204,8 +204,8 @@ impl Slots {
                     }
                 }
             }
-            // Resets the record that this node has answered operations as a carrying owner, because it concerns only
-            // the old configuration.
+            // Clears the flag that says that this node has answered operations while it carried a configuration. The
+            // flag applies only to the configuration that the slot leaves.
             for to in &moves {
                 let _stale = self.map.snapshot.take_carried(to.slot);
             }
@@ -322,8 +322,8 @@ impl Slots {
             if !table.is_wanting(reply.slot) {
                 continue;
             }
-            // The digest includes the versions that nodes keep of removed values, without their data. Without them,
-            // this node would accept older records from other owners.
+            // The digest also covers the versions that nodes keep of removed values. If this node lacked these
+            // versions, it would accept older records from other owners.
             let is_equal = reply.summary == self.store.slot_summary(reply.slot);
             #[cfg(feature = "planted-bugs")]
             let is_equal = is_equal || planted::Bug::EmptyIsFull.is_planted();

@@ -62,7 +62,7 @@ fn caller(lua: &Lua, state: &Rc<State>, raises: bool) -> mlua::Result<mlua::Func
             state.spend(lua, COMMAND)?;
             match execute(&state, &arguments) {
                 Reply::Error(message) if raises => Err(Failure::Reply(message.into())),
-                // Most replies. They need no memory.
+                // Most replies are integers, which allocate no memory in the interpreter.
                 Reply::Integer(number) => Ok(Value::Integer(number)),
                 reply => state.unchecked(lua, || {
                     let protocol = state.protocol.get();
@@ -145,7 +145,7 @@ fn status_reply(call: &Call<'_>) -> Result<Table, Failure> {
     reply_table(call, "ok", |text| text)
 }
 
-/// An error without a space has no code.
+/// `redis.error_reply`. A text without a space has no error code as its first word, so it gets the code `ERR`.
 fn error_reply(call: &Call<'_>) -> Result<Table, Failure> {
     reply_table(call, "err", |text| {
         let text = text.strip_prefix('-').unwrap_or(&text);

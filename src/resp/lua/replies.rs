@@ -94,7 +94,7 @@ impl ValueBuilder<'_> {
         Ok(Value::Table(table))
     }
 
-    /// A flat array in RESP2.
+    /// Converts a map reply. In RESP2, the result is a flat array of keys and values.
     fn map(
         self,
         mut parts: impl Iterator<Item = Result<Value, Failure>>,
@@ -110,7 +110,7 @@ impl ValueBuilder<'_> {
         self.field(&self.state.fields.map, Value::Table(table))
     }
 
-    /// An array in RESP2.
+    /// Converts a set reply. In RESP2, the result is an array.
     fn set(self, items: impl Iterator<Item = Result<Value, Failure>>) -> Result<Value, Failure> {
         if self.protocol == Protocol::Resp2 {
             return self.array(items);
@@ -269,7 +269,7 @@ fn line(kind: u8, text: &[u8]) -> Bytes {
     [kind].into_iter().chain(text).chain(*b"\r\n").collect()
 }
 
-/// The format has exactly 3 bytes.
+/// Encodes a RESP3 verbatim string. `format` is truncated or padded with spaces to 3 bytes.
 fn verbatim_string(format: &[u8], text: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(text.len() + 32);
     crate::resp::reply::write_length(b'=', text.len() + 4, &mut out);

@@ -12,10 +12,10 @@ use mlua::{Function, Lua};
 use super::{Host, failure::Failure, fields::Fields};
 use crate::resp::reply::Protocol;
 
-/// Units of work between two checks of the time and memory limits. They take about as long as the instructions between two
-/// checks, some 100 microseconds.
+/// Units of work that Rust functions do between two checks of a script's time and memory limits. This work takes about
+/// 100 microseconds. Lua code is checked at a similar interval.
 const UNITS: u32 = 25_000;
-/// Units of one byte in a search, of one converted value, and of one command.
+/// Cost in units of work of one searched byte, one converted value, and one command.
 pub(super) const BYTE: u32 = 1;
 pub(super) const VALUE: u32 = 25;
 pub(super) const COMMAND: u32 = 250;

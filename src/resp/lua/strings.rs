@@ -203,7 +203,8 @@ fn place(place: usize) -> Value {
     Value::Integer(i64::try_from(place).unwrap_or(i64::MAX))
 }
 
-/// The index of the first byte to search, given its place. Negative places count from the end.
+/// Converts a Lua string position, which counts from 1, to the index of the first byte to search. Negative positions
+/// count from the end.
 fn first_place(place: i64, length: usize) -> usize {
     let offset = usize::try_from(place.unsigned_abs()).unwrap_or(usize::MAX);
     if place < 0 {

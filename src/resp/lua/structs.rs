@@ -36,7 +36,8 @@ enum Item {
     Double,
     /// A string up to its first NUL.
     Terminated,
-    /// A string of this size. The size 0 stands for the whole string, or for the previous value.
+    /// A string of this size. If the size is 0, `pack` writes the whole string, and `unpack` uses the previous value as
+    /// the size.
     Text(usize),
 }
 
@@ -218,7 +219,7 @@ fn write(
     Ok(())
 }
 
-/// An argument of `struct.pack`, where a missing value is nil.
+/// Reads an argument of `struct.pack`. Error messages call a missing argument `nil`.
 fn given<'a, T>(
     call: &Call<'a>,
     number: usize,
@@ -240,7 +241,7 @@ fn unpack(call: &Call<'_>) -> Result<MultiValue, Failure> {
         0 => return Err(Failure::argument(3, "offset must be 1 or greater")),
         place => usize::try_from(place - 1),
     };
-    // A negative place is beyond the end.
+    // A negative offset is treated as beyond the end of the data.
     let mut at = at.unwrap_or(usize::MAX / 2);
     let mut values = MultiValue::new();
     while let Some((_, item)) = format.next_item()? {
@@ -253,7 +254,8 @@ fn unpack(call: &Call<'_>) -> Result<MultiValue, Failure> {
     Ok(values)
 }
 
-/// Reads a value from the start of the data, which has the bytes that the item needs. Returns their number.
+/// Reads a value from the start of `data`, which must have at least `item.bytes()` bytes. Returns the number of bytes
+/// read.
 fn read(
     call: &Call<'_>,
     format: &Format<'_>,

@@ -16,7 +16,7 @@ use crate::resp::{
     reply::{OK, Reply},
 };
 
-/// Remembers commands. Its time is over after some checks.
+/// A host that records commands. After `checks_max` checks, it reports that the script has exceeded its time limit.
 #[derive(Default)]
 struct Recorder {
     commands: Vec<String>,

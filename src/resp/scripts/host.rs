@@ -32,13 +32,15 @@ use crate::{
 #[derive(Default)]
 pub(in crate::resp) struct TransactionState {
     pub(in crate::resp) workspace: Workspace,
-    /// Replies to questions about all keys of a database, by the command that asks.
+    /// Replies to questions, which are commands on all keys such as KEYS and DBSIZE. Indexed by the database and the
+    /// arguments of the command.
     pub(in crate::resp) answers: BTreeMap<(Database, Vec<Bytes>), Reply>,
     /// The work of all scripts, also of those that were executed again.
     pub(in crate::resp) work: ScriptWork,
 }
 
-/// What a script needed and did not have. It then runs again.
+/// Keys and replies that a script needed, but that had not been read yet. The node reads them and runs the script
+/// again.
 #[derive(Default)]
 pub(in crate::resp) struct Missing {
     pub(in crate::resp) keys: Vec<Key>,
@@ -56,8 +58,8 @@ impl Missing {
     }
 }
 
-/// The work of scripts, in bytes that a node could copy meanwhile. Unlike a measured time, it is the same on every node and
-/// however busy the machine is.
+/// An estimate of the run time of scripts. Its unit is the time that copying one byte takes. Unlike a measured time,
+/// the estimate is the same on every node and under any load.
 #[derive(Default)]
 pub(in crate::resp) struct ScriptWork {
     done: Cell<u64>,
@@ -72,7 +74,8 @@ impl ScriptWork {
     const SCRIPTS_PER_TRANSACTION: u64 = 10;
     /// The work between two calls of [`Host::is_over`].
     const CHECK: u64 = 1 << 20;
-    /// Most commands that read a value use its index, and read only a part.
+    /// A read costs the size of its values divided by this number, because most reads use an index and access only a
+    /// part of a value.
     const READ_SHARE: u64 = 16;
 
     pub(in crate::resp) fn new(caller: &Caller) -> Self {
@@ -82,7 +85,7 @@ impl ScriptWork {
         }
     }
 
-    /// The work of one of the scripts of a transaction, before it starts.
+    /// A new counter for the next script of a transaction. It starts at 0 and has the same limit.
     pub(super) const fn of_next_script(&self) -> Self {
         Self {
             done: Cell::new(0),
@@ -147,7 +150,8 @@ pub(super) struct SingleKey {
     pub(super) name: Bytes,
     pub(super) entry: Entry,
     pub(super) is_read_only: bool,
-    /// The script used something else. Its result does not count.
+    /// The script called a command that needs more than its declared key. Its result is discarded, and it runs again as
+    /// a transaction.
     pub(super) needs_more: bool,
     pub(super) work: ScriptWork,
 }
@@ -221,7 +225,7 @@ impl Keyspace {
             Question::Count => Reply::Integer(0),
             _ => return NOT_ALLOWED.into(),
         };
-        // Several keys are needed in case the script has deleted some.
+        // RANDOMKEY reads a whole page of keys, because the script may have deleted some of them.
         let question = match question {
             Question::RandomKey => Question::Scan(ScanOptions::FIRST),
             question => question,
@@ -256,7 +260,7 @@ impl Host for Keyspace {
     }
 }
 
-/// Commands that scripts cannot execute, as in Redis. There, scripts can delete all keys.
+/// Commands that scripts cannot execute. Redis also forbids them, except FLUSHALL and FLUSHDB.
 const NOT_IN_SCRIPTS: [&str; 18] = [
     "auth",
     "client",

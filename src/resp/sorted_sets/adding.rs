@@ -110,8 +110,8 @@ impl Changes {
     }
 }
 
-/// Adds members or changes their scores. Returns the number of added members, with `counts_changed` (CH) that of added and
-/// changed ones.
+/// Adds members or changes their scores. Returns the number of added members. If `counts_changed` is set (option CH),
+/// also counts the members whose score has changed.
 fn add_all(
     command: &Arguments,
     members: Vec<(f64, Bytes)>,
@@ -167,8 +167,8 @@ pub(super) fn increment(command: &Arguments) -> ParseResult {
     increment_if(command, 2, Condition::NONE)
 }
 
-/// Adds the number at `place` to the score of the member behind it. Returns the new score, or null if the condition does not
-/// hold.
+/// Adds the number at `place` to the score of the member that the next argument names. Returns the new score, or null
+/// if the condition does not hold.
 fn increment_if(command: &Arguments, place: usize, condition: Condition) -> ParseResult {
     let (increment, member) = (score(command.get(place))?, command.bytes(place + 1));
     on_key(command, move |entry| {

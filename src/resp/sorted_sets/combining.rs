@@ -164,7 +164,8 @@ fn merged(keys: &[Bytes], mut sources: Vec<WeightedKey>, aggregate: Aggregate) -
     let mut merged = Vec::with_capacity(sources.len());
     for same in sources.chunk_by(|one, other| keys[one.0] == keys[other.0]) {
         if aggregate == Aggregate::Sum {
-            // Weights with different signs stay apart, and so does weight 0: the sum of infinite scores depends on them.
+            // Adds up positive, negative and zero weights separately. A single total would give another result for
+            // infinite scores.
             let sign = |weight: f64| weight.partial_cmp(&0.0);
             let by_sign = same.chunk_by(|one, other| sign(one.1) == sign(other.1));
             merged.extend(by_sign.map(|same| {
@@ -172,7 +173,7 @@ fn merged(keys: &[Bytes], mut sources: Vec<WeightedKey>, aggregate: Aggregate) -
                 (same[0].0, weights.sum::<f64>())
             }));
         } else {
-            // The lowest and the highest score of a member have the lowest and the highest weight.
+            // For MIN and MAX, only the lowest and the highest weight of a key can determine the result.
             merged.extend(same.first());
             merged.extend(same[1..].last());
         }
@@ -271,7 +272,7 @@ impl Combination {
     ) -> impl Fn(&Entries<'_>) -> Result<Vec<(Bytes, f64)>, Fault> + use<> {
         let (operation, aggregate) = (self.operation, self.aggregate);
         let mut sources: Vec<WeightedKey> = self.weights.into_iter().enumerate().collect();
-        // The first source of a difference has a role of its own.
+        // The other sources of a difference are subtracted from the first one, so it is not merged with them.
         let others = sources.split_off(usize::from(operation == Operation::Difference));
         sources.extend(merged(keys, others, aggregate));
         move |entries| {
@@ -288,8 +289,8 @@ impl Combination {
     }
 }
 
-/// A command with invalid options. As in Redis, a wrong type of a source is found first. `destinations` is the number of keys
-/// before the sources.
+/// A command with invalid options. As in Redis, if a source also has the wrong type, the command reports that error
+/// instead. `destinations` is the number of keys before the sources.
 fn invalid(
     command: &Arguments,
     keys: Vec<Bytes>,

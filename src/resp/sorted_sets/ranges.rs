@@ -113,12 +113,12 @@ struct Selection {
     is_reversed: bool,
     /// The number of members to skip.
     offset: usize,
-    /// The maximum number of members after these.
+    /// The maximum number of members to select after the skipped ones.
     count: usize,
 }
 
 impl Selection {
-    /// Parses the limits at `first` and behind it. A reversed range has the upper limit first.
+    /// Parses the two limits in the arguments `first` and `first + 1`. A reversed range has the upper limit first.
     fn parse(command: &Arguments, first: usize, by: By, is_reversed: bool) -> Result<Self, Fault> {
         let (mut lower, mut upper) = (command.bytes(first), command.bytes(first + 1));
         if is_reversed {
@@ -132,7 +132,7 @@ impl Selection {
             if let Point::Rank(rank) = &mut limit.at
                 && is_reversed
             {
-                // The first member from one end is the last one from the other end.
+                // Converts a rank in descending order to a rank in ascending order: 0 becomes -1, and -1 becomes 0.
                 *rank = -1 - *rank;
             }
         }
@@ -240,7 +240,7 @@ impl Options {
         Ok(())
     }
 
-    /// Parses the limits at `first` and behind it.
+    /// Parses the two limits in the arguments `first` and `first + 1`.
     fn selection(&self, command: &Arguments, first: usize) -> Result<Selection, Fault> {
         let mut selection = Selection::parse(command, first, self.by, self.is_reversed)?;
         // Redis ignores the offset of a range of ranks.

@@ -113,7 +113,8 @@ pub(super) fn parse(command: &Arguments) -> ParseResult {
     .into())
 }
 
-/// A common substring that is a part of the longest common subsequence. The fields are its first places and its length.
+/// A common substring that is a part of the longest common subsequence. The fields are its start index in each string,
+/// and its length.
 #[derive(Clone, Copy, Debug)]
 struct Part {
     one: usize,
@@ -149,8 +150,8 @@ fn common_len(one: &[u8], other: &[u8]) -> usize {
     lens.sum()
 }
 
-/// The parts of the longest common subsequence, the last one first. Among several of the same length, it is the one that
-/// Redis returns.
+/// The parts of the longest common subsequence, the last one first. If several subsequences are equally long, chooses
+/// the same one as Redis.
 fn common_parts(one: &[u8], other: &[u8]) -> Vec<Part> {
     let mut carries = vec![false; one.len()];
     let strips = other.chunks(COLUMNS).map(|strip| {

@@ -58,15 +58,16 @@ impl SetOptions {
         })
     }
 
-    /// The time to live, if the command needs no function of the value.
+    /// The time to live, if the command does not depend on the current value: it has none of NX, XX, GET and KEEPTTL.
     pub(in crate::resp) fn plain_life(self) -> Option<Life> {
         let is_plain = self.when == When::Always && !self.returns_previous;
         (is_plain && self.life != Life::Kept).then_some(self.life)
     }
 }
 
-/// Parses an option of SET or GETEX that concerns the expiry: one with a time, or `timeless`. Returns the place of the next
-/// option. `expiry` is the place of the last such option. The same option may be repeated, and the last one counts.
+/// Parses an option of SET or GETEX that concerns the expiry: EX, PX, EXAT, PXAT, or the option without a time that
+/// `timeless` names (KEEPTTL or PERSIST). Returns the place of the next option. `expiry` is the place of the last such
+/// option. The same option may be repeated, and the last one counts.
 fn expiry_option(
     command: &Arguments,
     place: usize,

@@ -275,8 +275,8 @@ impl Following {
             } else {
                 entry.absent_since.get_or_insert(nanos(now));
             }
-            // If the member no longer announces that it is leaving, forgets since when it did, because nodes that adopt
-            // the ring later do not know of it either.
+            // Clears `leaves_since` if the member no longer announces that it is leaving. Nodes that adopt the ring
+            // later do not know this time, and all nodes must choose the same ring.
             if !view.member(node_id).is_some_and(leaves) {
                 entry.leaves_since = None;
             }

@@ -1,4 +1,5 @@
-//! The state that nodes exchange in a push-pull: the bootstrap, and the members with their zones.
+//! The state that two nodes exchange when they synchronise their member lists (push-pull): the bootstrap, which is when
+//! and by which node the first ring was formed, and the members with their zones.
 //!
 //! Decoding checks length, number of members, order and trailing bytes, because the bytes come from the network.
 

@@ -522,7 +522,7 @@ fn a_ring_whose_members_have_all_restarted_is_void_and_another_is_formed() {
     roster
         .adopt(&state, &view(&[]), seconds(2))
         .expect("the same shape");
-    // The other member has not restarted, or is down, so that this is unknown.
+    // The other member has not restarted, or it is down and this node cannot tell whether it has.
     for other in [
         active(2, bootstrap),
         active(2, bootstrap).is(Liveness::Down),
@@ -544,7 +544,7 @@ fn a_ring_whose_members_have_all_restarted_is_void_and_another_is_formed() {
     );
     assert!(roster.is_void(&seen));
     roster.abandon();
-    // The other member still announces the ring, so it may exist.
+    // The other member still announces the old ring, which may still have members. No new ring is formed yet.
     assert_eq!(roster.update(&seen, seconds(4), WALL), None);
     assert_eq!(roster.update(&seen, seconds(6), WALL), None);
     let seen = view(&[

@@ -195,12 +195,13 @@ impl Configuration {
             .any(|owner| owner.node_id == member.node_id && owner.boot_id != member.boot_id)
     }
 
-    /// Whether it is the lowest configuration of its root.
+    /// Whether this is the lowest configuration of its root.
     pub fn is_first_of_root(&self) -> bool {
         self.number() == self.root().first_number
     }
 
-    /// Whether it belongs to the first ring of the cluster. Its owners are full, because there were no earlier writes.
+    /// Whether this is the configuration that the slot received when the cluster was formed. The owners in this
+    /// configuration are full, because there were no earlier writes.
     pub fn is_first_of_cluster(&self) -> bool {
         self.root().generation == 0 && self.is_first_of_root()
     }

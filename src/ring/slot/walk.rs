@@ -22,13 +22,13 @@ pub(super) struct PeerReport<'a> {
 
 /// Whether the answers include all acknowledged writes (rule 11).
 ///
-/// The base is the highest configuration in which one of the answering nodes was full, because the data of this node
+/// The base is the highest configuration in which one of the answering nodes was full, because the data of that node
 /// includes all writes of lower configurations. If none of them was ever full, the base is the first configuration of
 /// the root. Configurations are checked from the highest down to the base, and the result is true if the base passes.
 /// An answer confirms a configuration if all higher configurations among its predecessors have passed. A configuration
-/// passes if the answers that confirm it come from a cover of its owners. Owners can confirm a
-/// configuration that they have not adopted yet. Failed owners therefore do not block the result if the others form a
-/// cover (enough owners to intersect every write quorum).
+/// passes if the answers that confirm it come from a cover of its owners. Owners can confirm a configuration that they
+/// have not adopted yet. Failed owners therefore do not block the result if the others form a cover (enough owners to
+/// intersect every write quorum).
 pub(super) fn covers_everything(reports: &[PeerReport<'_>], quorums: Quorums) -> bool {
     let known = mentioned(reports);
     let base = match tops(reports).max() {

@@ -35,7 +35,7 @@ pub struct Move {
 type Created = HashMap<(SlotConfiguration, u32, u64, bool), Configuration>;
 
 impl SlotTable {
-    /// Whether `present` equals the present members that the table already has.
+    /// Whether `present` equals the set of online members that the table already has.
     pub fn are_present_members(&self, present: Option<&BTreeSet<RingMember>>) -> bool {
         self.present.as_ref() == present
     }

@@ -1,6 +1,7 @@
-//! The questions that nodes ask each other about their slots, and the replies. This module also limits how often a node
-//! asks, and about how many slots. The comment of `ring::table` defines *full*, *settled* and *root*. A *pull* is a
-//! question that also asks for the slot's data.
+//! The questions that nodes ask each other about their slots, and the replies. A *question* asks a peer for its state
+//! of one slot. A node sends questions in periodic *rounds*, and this module limits how often it asks, and about how
+//! many slots. The comment of `ring::table` defines *full*, *settled* and *root*. A *pull* is a question of an owner
+//! that has to copy the slot. Its reply includes a digest of the slot's data, which is copied separately.
 
 use super::SlotTable;
 use crate::{
@@ -12,14 +13,14 @@ use crate::{
     slot_set::SlotSet,
 };
 
-/// Maximum number of slots in one exchange with a peer. Further slots follow in the next exchange.
+/// Maximum number of slots in one request to a peer. Further slots follow in the next request.
 pub const EXCHANGE_SLOTS_MAX: usize = 512;
 /// While nothing changes about a slot, a node asks about it in every second round, then in every fourth, and finally in
 /// every 2^n-th round, where n is this value.
 const INTERVAL_LOG2_MAX: u8 = 3;
 
-/// In every fourth round, a node asks all peers for the data of a slot, and not only those that have owned it. With
-/// this value, [`is_due`] returns true in these rounds.
+/// In every fourth round, a node sends the pulls of a slot to all peers, and not only to its current and former owners.
+/// Passing this value as `idle_rounds` makes [`is_due`] return true in these rounds.
 const ALL_PEERS_IDLE_ROUNDS: u8 = 3;
 
 /// The state of a slot on one node.
@@ -35,7 +36,7 @@ pub struct Question {
     pub slot: Slot,
     /// The slot's state on the asking node; `None` if it has no configuration yet.
     pub status: Option<SlotStatus>,
-    /// Whether the question is a pull, which also asks for the data.
+    /// Whether the question is a pull, which also asks for a digest of the data.
     pub is_pull: bool,
     /// Whether a request waits for the slot. Nodes that still have to copy it then do so first.
     pub is_awaited: bool,

@@ -78,7 +78,8 @@ async fn a_source_that_becomes_full_during_the_copy_is_copied_again() {
     }
     own.slots.set_ring(Arc::clone(&second));
 
-    // `OTHER` is unreachable. `PEER` becomes full between its page and the next question.
+    // `OTHER` is unreachable. `PEER` becomes full after it has sent its page, and before `OWN` asks for its state
+    // again.
     let present = |node| shown(node, Liveness::Alive, Phase::Active);
     peers.show(vec![present(OWN), present(PEER)]);
     peers.after_page(move || {

@@ -1,4 +1,6 @@
-//! Tests how often slots are asked about, and the replies.
+//! Tests how often a node polls its peers for the state of unsettled slots, and what the peers reply. A *question* asks
+//! one peer about one slot. A node sends its questions in periodic *rounds*. In test names, *news* is a change of a
+//! slot's state.
 
 use super::*;
 use crate::ring::{
@@ -22,7 +24,7 @@ fn table(own: u64) -> SlotTable {
     table
 }
 
-/// Questions to a peer in this round.
+/// The questions that the node with this table sends to `peer` in the current round.
 fn questions(table: &SlotTable, peer: u64) -> Vec<Question> {
     table.questions(member(peer), &table.open_slots(Slot(0)))
 }
@@ -113,7 +115,7 @@ fn a_slot_is_awaited_until_it_is_full_or_moves() {
     table.recheck(Slot(3));
     assert!(table.is_awaited(Slot(3)));
     assert_eq!(table.await_count(), 1);
-    // A request on another node waits for another slot.
+    // A peer reports that one of its client requests waits for slot 4. This node then marks slot 4 as awaited too.
     let asked = Question {
         slot: Slot(4),
         status: None,
