@@ -7,9 +7,9 @@
 //! copies      slot_copy (new owners), repair (differences) ─► transport ─► replica ─► store
 //! ```
 //!
-//! [`node`] builds all components, and is the only module that knows them all. A module uses only those that it depends
-//! on: `tests/architecture.rs` has the list. [`coordinator`], [`hints`], [`slot_copy`], [`repair`] and [`keyspace`]
-//! share the components in [`context::NodeContext`].
+//! [`node`] builds all components, and is the only module that knows them all. `tests/architecture.rs` lists the
+//! modules that each module may use. [`coordinator`], [`hints`], [`slot_copy`], [`repair`] and [`keyspace`] share the
+//! components in [`context::NodeContext`].
 //!
 //! These parts have no I/O, no tasks and no clock, so that the simulator and the models can run them: [`version`],
 //! [`clock_skew`], [`key`], [`operation`], [`update`], [`survey`], [`trace`], [`store`], [`ring`],

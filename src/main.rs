@@ -12,7 +12,8 @@ use shard_cache_membership::resolver::HostResolver;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Options of jemalloc. Huge pages speed up key lookups, where the kernel lets programs request them. Unused pages are
-/// returned within a second, and few arenas keep free memory together. Heap profiles sample one allocation in 2 MiB.
+/// returned within a second. There are only two arenas, so that free memory is not spread over many of them. Heap
+/// profiles sample one allocation in 2 MiB.
 #[cfg(feature = "profiling")]
 #[expect(
     unsafe_code,

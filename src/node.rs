@@ -128,7 +128,7 @@ pub struct CoreDependencies {
     pub machine: Machine,
 }
 
-/// Handle of the running membership, and the peers that it selects for push-pulls.
+/// Handle of the running membership, and the peers that it selects for push-pulls (exchanges of the full member state).
 pub type Membership = (Handle, mpsc::Receiver<SocketAddr>);
 
 /// Why a node did not start. All of its tasks have ended.

@@ -55,7 +55,8 @@ pub enum Kind {
         /// Set in the prepare round of an atomic update. A full owner returns the record and promises to store nothing
         /// below this version for the key. Other owners reject the operation.
         ballot: Option<Version>,
-        /// An encoded function that only reads. If the value exceeds the limit of the projection, the owner executes it.
+        /// An encoded read-only function of the value, such as a Redis command. If the value exceeds the limit of the
+        /// projection, the owner executes the function and returns its reply instead of the value.
         function: Option<Box<Bytes>>,
     },
     /// Atomic updates that a coordinator forwards to the coordinator of another node.
@@ -72,7 +73,8 @@ pub enum Origin {
     /// Write-back of the newest version that a read found.
     Read,
     /// The accept round of an atomic update. An owner that is in another configuration than the coordinator does not
-    /// store the record. It stores records of the other origins, although its answer does not count for them either.
+    /// store the record. Such an owner does store client writes and write-backs, but its answer never counts towards a
+    /// quorum.
     Update,
 }
 
@@ -230,8 +232,8 @@ pub enum Failure {
     /// The version in the operation is too far ahead of the owner's clock.
     Drift,
     /// The owner answered with a version that is too far ahead of the coordinator's clock, so the coordinator does not
-    /// use the answer. If the operation is a write, the owner has not stored the record. It gets no hint, because it
-    /// normally holds a newer record.
+    /// use the answer. If the operation is a write, the owner has not stored the record. The coordinator keeps no hint
+    /// for the owner, which normally holds a newer record.
     Ahead,
     /// The owner had no memory for the value that a write would have stored, or has reached its limit of promises. A
     /// write has still removed the older value of the key.

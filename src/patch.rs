@@ -22,9 +22,11 @@ use crate::{
     version::Version,
 };
 
-/// After a difference, this many equal bytes show where the two values continue.
+/// Length of an *anchor*: a piece of the new value that is searched for in the old one, to find where the two match
+/// again after a difference.
 const ANCHOR_BYTES: usize = 16;
-/// Distance behind a difference at which the first anchor is taken. It grows by `REACH_GROWTH` until an anchor is found.
+/// Distance in bytes from a difference to the first anchor. It is multiplied by `REACH_GROWTH` until an anchor is found
+/// in the old value.
 const REACH_BYTES_MIN: usize = 32;
 const REACH_GROWTH: usize = 4;
 /// Maximum number of parts. The last one contains the rest of the value as new bytes.
@@ -90,7 +92,7 @@ impl std::fmt::Debug for Patch {
 /// The encoded parts. `None` if they would have more than half the size of `after`.
 fn difference(before: &[u8], after: &[u8]) -> Option<Vec<u8>> {
     let mut parts = Vec::new();
-    // The positions up to which both values are used.
+    // The parts so far cover `before` up to `read`, and `after` up to `written`.
     let (mut read, mut written) = (0, 0);
     for part in 1..=PARTS_MAX {
         let (old, new) = (&before[read..], &after[written..]);

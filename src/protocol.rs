@@ -23,7 +23,8 @@ pub enum Feature {
     Surveys = 4,
     /// Scan cursors below 2^53, which JavaScript clients can represent. Older members read them as other positions.
     SmallCursors = 5,
-    /// Functions of one value, which execute Redis commands, and the values that they create: lists, sets and sorted sets.
+    /// Redis commands that are sent to other nodes as functions of a key's value. Also adds lists, sets and sorted
+    /// sets.
     Functions = 6,
 }
 

@@ -30,8 +30,9 @@ use crate::{
     version::{DRIFT_MAX_MILLIS, HybridClock, Version},
 };
 
-/// Largest reply of a function that an owner returns to a read, in bytes. For a larger one, the coordinator fetches the value,
-/// within its limit on large reads.
+/// A read can include a *function* of the value, such as a Redis command, for the owner to execute. This is the largest
+/// reply of a function that an owner returns, in bytes. For a larger reply, the coordinator fetches the value, within
+/// its limit on large reads.
 const FUNCTION_REPLY_BYTES_MAX: usize = 64 * 1024;
 
 /// Applies operations to a node's store.
@@ -129,7 +130,7 @@ impl Replica {
             return OperationReply::Failed(Failure::Expired);
         }
         // Blocks changes of the slot's configuration during a round of an atomic update. Otherwise another node could
-        // copy the slot between the vote and the access to the store.
+        // copy the slot between the check of the configuration (`vote`) and the access to the store.
         let _changes_blocked = operation
             .kind
             .is_round()
@@ -229,7 +230,8 @@ impl Replica {
         }
     }
 
-    /// Reads a key. If its value exceeds the limit of the projection, returns the reply of a function with the version.
+    /// Reads a key. If its value exceeds the limit of the projection, returns the version and the reply of `function`
+    /// instead of the value.
     fn evaluate(
         &self,
         key: &Key,
@@ -378,7 +380,7 @@ impl Replica {
             let root = root_of(slot);
             root.is_some() && snapshot.root(slot) == root && !is_ahead(version)
         };
-        // A promise that another owner has given binds this node only while this node is not full.
+        // This node adopts another owner's promises only for slots in which it is not full yet.
         let is_bound = |slot: Slot| !snapshot.is_full(slot);
         self.store.take_remnants(remnants, is_taken, is_bound);
         // The clock must advance to all acknowledged versions, even if only a ghost is left of the value.
@@ -388,7 +390,8 @@ impl Replica {
         remnants.versions().filter(|it| is_ahead(*it)).count()
     }
 
-    /// Whether any of these slots has the same root on this node as on the other node, for which `root_of` returns it.
+    /// Whether any of these slots has the same root on this node as on another node. `root_of` returns that node's root
+    /// of a slot.
     pub fn shares_root(&self, slots: &SlotSet, root_of: impl Fn(Slot) -> Option<u64>) -> bool {
         let snapshot = self.snapshot.load();
         let mut roots = slots
@@ -428,8 +431,8 @@ impl Replica {
         is_comparable.then(|| self.store.fingerprint(slot))
     }
 
-    /// Executes the prepare round of an update. Only a full owner promises. Another one may lack an acknowledged write,
-    /// and the update would be computed without it.
+    /// Executes the prepare round of an update. Only a full owner promises. An owner that is not full may lack an
+    /// acknowledged write, and the update would be computed without that write.
     fn promise(
         &self,
         key: &Key,

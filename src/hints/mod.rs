@@ -160,7 +160,7 @@ impl PendingHints {
         lock(&self.store).refused(target, keys);
     }
 
-    /// Drops hints that are older than the window.
+    /// Drops hints that are older than `hints.window`.
     pub fn expire(&self) {
         let now_millis = self.clock.wall_millis();
         let dropped = lock(&self.store).expire(now_millis);

@@ -132,10 +132,10 @@ impl HintStore {
     }
 
     /// Returns hints of one queue for a target, with at most `bytes_max` bytes of keys and values, but at least one
-    /// hint if there are any. Fresh hints are returned oldest first. Refused hints start after the last one that was
-    /// refused again, so that every one of them is retried. Hints remain pending until [`delivered`](Self::delivered)
-    /// confirms them, and another call returns them again. Hints older than the window are skipped, and expired values
-    /// are returned as ghosts.
+    /// hint if there are any. Fresh hints are returned oldest first. A batch of refused hints starts after the hint
+    /// that was last refused on a retry, so that all of them are retried in rotation. Hints remain pending until
+    /// [`delivered`](Self::delivered) confirms them, and another call returns them again. Hints older than the window
+    /// are skipped, and expired values are returned as ghosts.
     #[must_use]
     pub fn take_batch(
         &self,
@@ -154,7 +154,7 @@ impl HintStore {
             .map(|(_, hint)| (hint.key.clone(), alive_or_ghost(&hint.record, now_millis)))
             .take_while(|(key, record)| {
                 let first = bytes == 0;
-                // An empty record counts as one byte, so that `first` works.
+                // An empty record counts as one byte, so that `first` is true only for the first record.
                 bytes = bytes.saturating_add(payload(key, record).max(1));
                 first || bytes <= bytes_max
             })

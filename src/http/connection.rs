@@ -220,8 +220,8 @@ impl Connection {
         .await;
     }
 
-    /// Authenticates the client, and checks whether it may use this path. Rights to single keys are checked when the
-    /// key is known.
+    /// Authenticates the client, and checks whether it may use this path. Permissions for a key are checked later, when
+    /// the key is known.
     fn access(&self, request: &Parts) -> Result<Access, ApiError> {
         let guard = &self.port.guard;
         let access = guard.access(self.is_certified, &request.headers);

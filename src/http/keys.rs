@@ -86,7 +86,7 @@ pub(super) async fn store(
                 ttl,
             },
         };
-        // The time budget starts after the upload, because its duration depends on the client.
+        // The request's timeout starts after the upload, because the duration of the upload depends on the client.
         let options = parameters.options(&command, guard, guard.clock.monotonic())?;
         let request = Request {
             key,
@@ -133,8 +133,8 @@ pub(super) async fn remove(
     )
 }
 
-/// Reads a key and reserves room for its value until the last byte of the response is written, so that clients that do
-/// not read their responses cannot exhaust the node's memory.
+/// Reads a key and reserves memory (*room*) for its value until the last byte of the response is written, so that
+/// clients that do not read their responses cannot exhaust the node's memory.
 ///
 /// The size is known only after the read. If there is no room, the value is dropped, because keeping it would use the
 /// memory that the request waits for. The key is read again when there is room.
@@ -158,7 +158,7 @@ async fn read_reserved(
         drop(read);
         room = Some(guard.transit.reserve(bytes).await?);
         reserved = bytes;
-        // The second read has the full time budget again, because the wait for room is not part of it.
+        // The second read gets the full timeout again, because the wait for room does not count towards it.
         let options = &mut request.options;
         let budget = options.deadline.saturating_sub(options.arrived);
         options.arrived = guard.clock.monotonic();

@@ -73,7 +73,7 @@ impl Socket {
     }
 
     /// Handles the result of a write. Fails if the client has not read anything for [`CHECK_INTERVAL`] while other
-    /// requests wait for room in the transit budget.
+    /// requests wait for the transit budget, which limits the memory for large requests and responses.
     fn written(
         &self,
         context: &mut Context<'_>,

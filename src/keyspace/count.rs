@@ -39,8 +39,8 @@ impl Keyspace {
         self.check_members()?;
         let count = self.count_at(0, database, deadline).await?;
         if count > NAMES_MAX {
-            // The nearest owners may have missed a flush. If the next ones have less than half as many keys, their
-            // count is returned.
+            // The first owner that was asked for a slot may have missed a flush. If a count on the second owner of each
+            // slot finds less than half as many keys, that count is returned.
             let next = self.count_at(1, database, deadline).await;
             return Ok(next.ok().filter(|next| *next < count / 2).unwrap_or(count));
         }
@@ -75,8 +75,8 @@ impl Keyspace {
         Ok(names.len() as u64)
     }
 
-    /// Counts the keys of each slot on one of its owners. Skips the `skipped` nearest owners, and asks the others one
-    /// after the other, the nearest first, until one answers.
+    /// Counts the keys of each slot on one of its owners. Takes the reachable owners in order of preference, with this
+    /// node first. Skips the first `skipped`, and asks the rest in turn until one answers.
     async fn count_at(
         &self,
         skipped: usize,

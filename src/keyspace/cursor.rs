@@ -5,8 +5,9 @@
 //! and may repeat a key.
 //!
 //! Nodes that support at most version 4 of the protocol between nodes return positions as cursors, without encoding
-//! them. These are 2^53 or more, except in the first 32 slots. To distinguish them there, encoded cursors end in the
-//! bits [`MARK`]. One in 8192 positions also ends in these bits. [`encode_legacy`] does not return such positions.
+//! them. These are 2^53 or more, except in the first 32 slots. To distinguish the two formats in those slots, encoded
+//! cursors end in the bits [`MARK`]. One in 8192 positions also ends in these bits. [`encode_legacy`] does not return
+//! such positions.
 
 const POSITION_BITS: u32 = 40;
 const DROPPED_BITS: u32 = u64::BITS - POSITION_BITS;

@@ -162,7 +162,8 @@ impl Keyspace {
         Version::new(stamp, self.context.boot.load(Ordering::Acquire))
     }
 
-    /// Schedules one slot comparison with each owner that has not answered. The comparison transfers the flush.
+    /// Schedules the repair of one slot for each owner that has not answered. Repair also sends the flush to that
+    /// owner.
     fn schedule_repair(&self, mut informed: BTreeSet<RingMember>) {
         let snapshot = self.context.map.snapshot.load();
         let own = snapshot.slots().filter(|slot| snapshot.is_full(*slot));

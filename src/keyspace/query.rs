@@ -1,4 +1,5 @@
-//! Queries owners about many slots at once.
+//! Queries owners about many slots at once. A *tally* counts their answers for each slot. The *nearest* owner is the
+//! one that this node prefers: itself if it is an owner, and otherwise a reachable peer (see `distance`).
 
 use std::{collections::BTreeMap, time::Duration};
 

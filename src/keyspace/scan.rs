@@ -68,7 +68,7 @@ impl Keyspace {
             let mut part = match self.list(&wanted, slots, request.deadline).await {
                 Ok(part) => part,
                 Err(error) if wanted.cursor == first => return Err(error),
-                // The keys found so far are complete. If the error persists, the next page reports it.
+                // No key is missing before the page's cursor. If the error persists, the next page reports it.
                 Err(_) => return Ok(page),
             };
             let found = page.keys.len() + part.keys.len();
@@ -276,7 +276,7 @@ fn reaches(slot: Slot, cursor: u64) -> bool {
     next.is_none_or(|next| Store::cursor_of(Slot(next)) > cursor)
 }
 
-/// Index in the tally of the slot that contains a position.
+/// Index in `tally.slots` of the slot that contains a position.
 fn slot_index(tally: &Tally, position: u64) -> Option<usize> {
     let after = tally
         .slots

@@ -57,7 +57,7 @@ pub(super) fn small(owners: usize) -> u8 {
     u8::try_from(owners).unwrap_or(u8::MAX)
 }
 
-/// The reply of one owner, with the indices of the queried slots in the tally.
+/// The reply of one owner, with the indices in `Tally::slots` of the slots that it was asked about.
 pub(super) struct OwnerReply {
     pub(super) indices: Vec<usize>,
     pub(super) result: SurveyResult,
@@ -75,7 +75,7 @@ impl OwnerReply {
     }
 }
 
-/// The replies to one round of queries.
+/// Counts the replies to one query of several owners, and determines which slots have a quorum.
 pub(super) struct Tally {
     pub(super) quorum: Quorum,
     pub(super) policy: Policy,

@@ -223,7 +223,7 @@ async fn a_deleted_key_is_not_listed_even_if_an_owner_still_has_it() {
     let world = TestCluster::new();
     world.set(key("a")).await;
     world.set(key("b")).await;
-    // The nearest owner misses the delete.
+    // The peer that the coordinator queries first misses the delete.
     world.peers.set_behaviour(PEER, Behaviour::Unreachable);
     world.execute(key("a"), Command::Delete).await.unwrap();
     world.peers.set_behaviour(PEER, Behaviour::Answers);

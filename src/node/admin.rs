@@ -200,8 +200,8 @@ impl NodeStatus {
         Ok((member, member_message))
     }
 
-    /// Exchanges states with all present members, so that they receive a command. Returns the names of the members that
-    /// confirmed this, including this node, and the names of those that did not.
+    /// Exchanges states with all members that are alive or suspect, so that they receive a command. Returns the names
+    /// of the members that confirmed this, including this node, and the names of those that did not.
     fn sync_members(&self, view: &View) -> BoxFuture<(Vec<String>, Vec<String>)> {
         let peers = view.present().filter(|member| member.node_id != view.own);
         let calls = peers.map(|member| {

@@ -65,9 +65,9 @@ use crate::{
     version::HybridClock,
 };
 
-/// If the first ring needs more than one member, it forms when the set of present members has not changed for this time
-/// plus `server.peer.reconnect_max`. The latter gives members of an existing ring time to reconnect, so that the nodes
-/// join that ring instead.
+/// If the first ring needs more than one member, it forms when the set of present (alive or suspect) members has not
+/// changed for this time plus `server.peer.reconnect_max`. The added time lets members of an existing ring reconnect,
+/// so that new nodes join that ring instead of forming one.
 const FORMATION_WAIT: Duration = Duration::from_millis(500);
 /// Size of the queue of restarted peers. If it is full, the transport reports them again later.
 const RESTARTED_QUEUE_MAX: usize = 16;

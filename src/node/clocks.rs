@@ -18,9 +18,9 @@ use crate::{
 
 /// Interval of the comparisons.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Largest accepted difference between the system clock and the time of the cluster when the node announces its start
-/// time, in milliseconds. Other nodes ignore a node whose start time is more than [`BUMP_AHEAD_MILLIS_MAX`] in the
-/// future.
+/// If the system clock differs from the time of the cluster by more than this many milliseconds, the node corrects the
+/// start time that it announces. Other nodes ignore a node whose start time is more than [`BUMP_AHEAD_MILLIS_MAX`] in
+/// the future.
 const START_DIFFERENCE_MILLIS_MAX: u64 = BUMP_AHEAD_MILLIS_MAX / 7;
 
 /// Correction of the start time that this node announces, in milliseconds. `off` is the difference to the clocks of the

@@ -212,7 +212,7 @@ impl Node {
         self.staying_members(&self.view()).next().is_some()
     }
 
-    /// Logs a warning if this node reaches no other member that stays. Returns whether it did.
+    /// Logs a warning if this node reaches no other member that stays. Returns whether it logged the warning.
     fn warn_if_cut_off(&self) -> bool {
         let view = self.view();
         let staying_members: Vec<_> = self.staying_members(&view).collect();

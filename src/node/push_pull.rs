@@ -115,7 +115,7 @@ impl StateExchange {
             OperatorCommands::decode(&state.commands).map_err(|error| error.to_string())?;
         let mut known = OperatorCommands::clone(&self.known_commands.load());
         if known.merge(&commands) {
-            // If the queue is full, the next exchange repeats them.
+            // If the queue is full, the commands are dropped, and the next push-pull delivers them again.
             drop(self.commands.try_send(CommandEvent::Received(commands)));
         }
         Ok(())

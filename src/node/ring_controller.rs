@@ -45,8 +45,9 @@ use crate::{
 /// Maximum interval between two updates of the roster. Each update publishes how long members have been absent, for
 /// nodes that adopt the ring.
 const TICK: Duration = Duration::from_millis(500);
-/// Interval of push-pulls (exchanges of the full member state) with all present members while the ring includes some
-/// members that are down and excludes others. Nodes may then disagree about which of these members are in the ring.
+/// Interval of push-pulls (exchanges of the full member state) with all present (alive or suspect) members while the
+/// ring includes some members that are down and excludes others. Nodes may then disagree about which of these members
+/// are in the ring.
 const CHOICE_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// How long all members of a ring must have lost their data before the node abandons the ring.
 const VOID_WAIT: Duration = Duration::from_secs(2);
@@ -109,7 +110,7 @@ pub(super) struct RingController {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum PullState {
     NotStarted,
-    /// Running: this attempt, planned from this ring.
+    /// The pull with the number `attempt` is running. It was planned from the ring with `ring_hash`.
     Running {
         attempt: u64,
         ring_hash: u64,
@@ -348,8 +349,9 @@ impl RingController {
         self.announce(self.phase()).await;
     }
 
-    /// Lets a joining node enter the ring when it has copied its slots. If a member is leaving and too few stay, the
-    /// node enters at once, because the leaving member waits until a new owner has copied its slots.
+    /// Lets a joining node enter the ring when it has copied its slots. If a member is leaving and fewer active members
+    /// stay than the replication factor, the node enters at once, because the leaving member waits until a new owner
+    /// has copied its slots.
     async fn enter(&mut self, view: &View, attempt: &mut u64) {
         let Some(ring) = self.roster.ring() else {
             return;
@@ -434,7 +436,8 @@ impl RingController {
         if oldest_announced(&view).is_some_and(|oldest| oldest < state.bootstrap()) {
             return;
         }
-        // The next push-pull brings the ring again.
+        // Postpones the adoption while the clock samples are too inexact to tell whether this node's clock is too far
+        // ahead. The next push-pull delivers the ring again.
         let now = self.context.clock.monotonic();
         if self.roster.ring().is_none() && self.context.clocks.awaits_exact_sample(now) {
             return;

@@ -2,9 +2,9 @@
 //!
 //! An acknowledged write survives the loss of a node if the other owners in each slot configuration in use are still a
 //! *cover*, which is enough owners to intersect every write quorum (see `docs/internals/slots.md`). This is the case if
-//! all nodes use the same ring, all members of the ring are present with the boot ids in the ring, and every node
-//! reports that its slots are *settled*, so that no owner lacks acknowledged writes. Everything else is a reason
-//! against stopping, including a node that does not respond.
+//! all nodes use the same ring, all members of the ring are present (alive or suspect) with the boot ids that the ring
+//! lists, and every node reports that its slots are *settled*, so that no owner lacks acknowledged writes. Everything
+//! else is a reason against stopping, including a node that does not respond.
 
 use shard_cache_proto::cluster as pb;
 

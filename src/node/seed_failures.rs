@@ -65,7 +65,7 @@ impl SeedFailures {
     }
 }
 
-/// Whether a present member, or this node, has an address of the seed.
+/// Whether this node, or a member that is alive or suspect, has an address of the seed.
 pub(super) fn is_at_member(lookup: &SeedLookup, view: &View) -> bool {
     let mut present = view.present();
     present.any(|member| lookup.addresses.contains(&member.gossip_addr))

@@ -1,7 +1,8 @@
 //! Checks whether a node of the cluster answers at each configured seed.
 //!
-//! Gossip does not show this, because lost datagrams cause no error. A seed with the address of a present member needs
-//! no check. This node asks the other seeds over the peer port, because NAT may forward their addresses to a member.
+//! Gossip does not show this, because lost datagrams cause no error. A seed needs no check if a member that is alive or
+//! suspect has its address. This node asks the other seeds over the peer port, because NAT may forward their addresses
+//! to a member.
 
 use std::{
     collections::BTreeMap,

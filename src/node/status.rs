@@ -47,8 +47,8 @@ use crate::{
     transport::PushPull,
 };
 
-/// Largest number of present members that a report lists. In larger clusters it lists none, because the total size of
-/// all reports would grow with the square of the cluster size.
+/// Largest number of present (alive or suspect) members that a report lists. In larger clusters it lists none, because
+/// the total size of all reports would grow with the square of the cluster size.
 const ALIVE_NAMED_MAX: usize = 1024;
 const HOT_KEYS_MAX: usize = 10;
 
@@ -144,8 +144,8 @@ impl NodeStatus {
         }
     }
 
-    /// The configuration (numbered owner list) in which this node has the slot. Its owners can differ from those that
-    /// the ring wants.
+    /// This node's current configuration (numbered owner list) of the slot. Its owners can differ from those that the
+    /// ring assigns to the slot.
     fn slot_configuration(
         &self,
         ring: &Ring,

@@ -8,7 +8,8 @@
 //! An allocator can return a page only when all values on it are gone. In the worst case, it returns nothing until all
 //! old entries are evicted, while new ones still need memory. The allowance therefore falls in proportion to the
 //! excess: it reaches its minimum when resident memory has grown by two thirds of the distance from the watermark to
-//! the bound that the node guarantees ([`BOUND_BYTES`]). The allowance rises slowly, by a part of the available room.
+//! the bound that the node guarantees ([`BOUND_BYTES`]). The allowance rises slowly: each step adds a fraction of the
+//! memory that is left below the watermark.
 
 /// Time between readings of resident memory.
 pub const INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
@@ -20,8 +21,8 @@ const BOUND_SHARE: u64 = 20;
 /// allocated during evictions. Small limits need less of it, so their watermark is higher, by up to 32 MiB.
 const WATERMARK_BYTES: u64 = 16 << 20;
 const WATERMARK_BYTES_SMALL: u64 = 48 << 20;
-/// The watermark of small limits is up to `WATERMARK_BYTES_SMALL` above the limit. This margin shrinks by an eighth of
-/// the limit, down to `WATERMARK_BYTES`.
+/// The watermark of small limits is up to `WATERMARK_BYTES_SMALL` above the limit. An eighth of the limit is subtracted
+/// from this margin, but at least `WATERMARK_BYTES` remain.
 const WATERMARK_DECREASE: u64 = 8;
 const WATERMARK_SHARE: u64 = 2 * BOUND_SHARE;
 /// Largest and smallest decrease of the allowance in one step: the limit divided by these numbers.
@@ -34,7 +35,7 @@ const FALL_FACTOR: u64 = 2;
 /// `RISE_MAX`.
 const RISE: u64 = 128;
 const RISE_MAX: u64 = 1024;
-/// The allowance rises only if resident memory is below the watermark by the limit divided by this number.
+/// The allowance rises only if resident memory is more than `limit / RISE_GAP` below the watermark.
 const RISE_GAP: u64 = 32;
 /// Number of steps after a decrease of the allowance during which only further growth of resident memory counts as
 /// excess. In this time, a second, the allocator returns the freed memory.

@@ -39,8 +39,9 @@ pub const RETRY_PUSHBACK: Duration = Duration::from_millis(100);
 pub const SHED_PUSHBACK_MIN: Duration = Duration::from_millis(50);
 /// Longest time that clients should wait after a request was shed.
 pub const SHED_PUSHBACK_MAX: Duration = Duration::from_millis(150);
-/// Number of different pushbacks, the times that clients should wait before a retry. Each response takes about 450 bytes
-/// in the header table of an HTTP/2 connection, which has 4096. If all of them fit, a rejection is sent as a few bytes.
+/// Number of different pushbacks, the times that clients should wait before a retry. Each response takes about 450
+/// bytes in the header table of an HTTP/2 connection, which has 4096. If the responses for all pushbacks fit in the
+/// table, header compression reduces a rejection to a few bytes.
 const PUSHBACKS: u32 = 6;
 /// The golden ratio as a fraction of 2^32. Its multiples are spread evenly, however many there are (Knuth, The Art of
 /// Computer Programming, volume 3, section 6.4).

@@ -17,7 +17,7 @@ const DURATION_MIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub struct PurgePolicy {
-    /// The lowest value since the last purge of the resident memory beyond the size of all entries.
+    /// Resident memory minus the size of all entries, at its lowest since the last purge.
     baseline: u64,
     /// Start of the current growth.
     since: Option<Duration>,

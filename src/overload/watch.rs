@@ -10,11 +10,13 @@ use super::{
 };
 use crate::clock::{Clock, Monotonic};
 
-/// The kernel pauses a node that has used up its quota, which already delays the requests in flight. Fewer of them then
-/// suffice to keep the node busy.
+/// While a quota of less than one CPU is used up, the limit on requests in flight is multiplied by the quota and by
+/// this factor. The kernel pauses such a node, which delays the requests in flight, so fewer of them suffice to keep it
+/// busy.
 const PAUSED_LIMIT: f64 = 0.5;
-/// Longest time between readings with a quota of less than one CPU: two of the kernel's periods. Requests that the node admits
-/// before it notices that the quota is used up wait for several pauses.
+/// Longest time between readings with a quota of less than one CPU: two of the kernel's quota periods. Readings must be
+/// frequent: until the node notices that the quota is used up, it admits requests that then wait through several
+/// pauses.
 const QUOTA_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// How long the limit stays reduced after the last reading that found the quota used up. Short readings vary a lot.
 const REDUCED_FOR: Duration = Duration::from_secs(2);

@@ -45,8 +45,8 @@ impl Agreements {
         }
     }
 
-    /// All other members have everything that this node had at this time. 0 if a member has not reported yet,
-    /// `u64::MAX` if there are no other members.
+    /// Returns the latest time for which all other members have reported that they have this node's records. 0 if a
+    /// member has not reported yet, `u64::MAX` if there are no other members.
     pub fn oldest_millis(&self) -> u64 {
         let state = lock(&self.state);
         let agreed = |member| state.agreed.get(member).copied().unwrap_or(0);

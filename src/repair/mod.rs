@@ -159,8 +159,8 @@ impl Repair {
     }
 
     /// Reports to a peer that this node has everything that the peer had at `agreed_millis`. The peer purges a
-    /// tombstone only after such a report. Skipped if records were refused, or if slots are unsettled, which means that
-    /// an owner may not be full. Comparisons leave such slots out.
+    /// tombstone only after such a report. Sends no report if this node has refused records of the peer, or if any slot
+    /// is unsettled. An owner of an unsettled slot may not be full, so the comparison may have skipped that slot.
     async fn report_agreement(&self, peer: RingMember, agreed_millis: u64) {
         if self.slots.counts().unsettled > 0 || self.refused.contains_key(&peer) {
             return;

@@ -53,7 +53,7 @@ const fn mask(place: usize) -> u8 {
     0x80 >> (place % 8)
 }
 
-/// Bits behind the end are 0.
+/// Bits past the end of the value count as 0.
 fn has_bit(value: &[u8], place: usize) -> bool {
     value.get(place / 8).is_some_and(|it| it & mask(place) != 0)
 }
@@ -85,7 +85,7 @@ fn set(command: &Arguments) -> ParseResult {
 struct Places {
     start: i64,
     end: Option<i64>,
-    /// Bits per place.
+    /// Bits per unit of `start` and `end`: 8 for BYTE, 1 for BIT.
     unit: usize,
 }
 
@@ -115,7 +115,7 @@ impl Places {
         })
     }
 
-    /// The bits of a value that are meant.
+    /// The range of bits that the options select in a value.
     fn bits(self, value: &[u8], range: fn(i64, i64, usize) -> Range<usize>) -> Range<usize> {
         let count = value.len() * 8 / self.unit;
         let places = range(self.start, self.end.unwrap_or(-1), count);
@@ -170,7 +170,7 @@ fn position(command: &Arguments) -> ParseResult {
         // As in Redis, invalid arguments are only an error if the key has a value.
         let places = places.clone()?;
         let bits = places.bits(value, clamped);
-        // Without an end, zeros follow the string.
+        // If the command gives no `end`, the string counts as padded with zeros.
         let is_endless = !bit && places.end.is_none() && !bits.is_empty();
         let found = find(value, bit, &bits);
         let found = found.or_else(|| is_endless.then_some(value.len() * 8));
@@ -178,7 +178,7 @@ fn position(command: &Arguments) -> ParseResult {
     })
 }
 
-/// The first place with this bit.
+/// The position of the first bit in the range `bits` that equals `bit`.
 fn find(value: &[u8], bit: bool, bits: &Range<usize>) -> Option<usize> {
     let skipped = if bit { 0 } else { 0xff };
     let first = bits.start / 8;
@@ -221,8 +221,8 @@ fn combine(command: &Arguments) -> ParseResult {
     }
     let mut sources = command.bytes_from(3);
     sources.sort_unstable();
-    // AND and OR ignore repeated operands, and XOR cancels pairs of them. So one or two of the same name are enough. This
-    // bounds the time.
+    // AND and OR ignore repeated operands, and XOR cancels pairs of them. A repeated key is therefore kept once if its
+    // count is odd, and twice if it is even. This bounds the run time.
     let sources = sources.chunk_by(|one, other| one == other);
     let sources = sources.flat_map(|same| &same[..2 - same.len() % 2]);
     let keys = std::iter::once(command.bytes(2)).chain(sources.cloned());

@@ -19,7 +19,7 @@ use crate::{
     version::Version,
 };
 
-/// Size of the length of a reply.
+/// Size in bytes of the length prefix of an encoded reply.
 const LENGTH_BYTES: usize = size_of::<u32>();
 
 type Apply = dyn Fn(&mut Entries<'_>) -> Result<Reply, Fault> + Send + Sync;
@@ -53,7 +53,7 @@ impl Call {
         Self::on_key_at(command, 1, apply)
     }
 
-    /// A command on the key at this place.
+    /// A command on the key that is its argument number `place`.
     pub(super) fn on_key_at(
         command: &Arguments,
         place: usize,
@@ -114,7 +114,7 @@ impl Call {
         }
     }
 
-    /// Executes the command if all its keys are the same one.
+    /// Executes the command on one entry. Call this only if all key arguments of the command name the same key.
     pub(super) fn apply_to_one(&self, entry: &mut Entry) -> Reply {
         if self.single_key().is_some() {
             return self.apply(&mut Entries::one(entry));
@@ -191,7 +191,7 @@ impl ReplyLimit {
     }
 }
 
-/// Returns the replies of several commands, each of which is encoded behind its length.
+/// Splits the encoded replies of several commands. Each reply has a length prefix.
 pub(super) fn split_replies(mut encoded: Bytes) -> Vec<Reply> {
     let mut replies = Vec::new();
     while let Ok(length) = encoded.try_get_u32() {
@@ -206,7 +206,7 @@ pub(super) fn split_replies(mut encoded: Bytes) -> Vec<Reply> {
 pub(super) struct KeyFunction {
     pub(super) calls: SmallVec<[Call; 1]>,
     pub(super) replies: Replies,
-    /// Set if nothing is executed unless the key is as it was.
+    /// The state of the key at WATCH, if the client watches it. If the key has changed since, no command is executed.
     pub(super) watched: Option<Box<WatchedState>>,
     pub(super) caller: Caller,
 }
@@ -257,7 +257,7 @@ impl KeyFunction {
     fn encode_reply(&self, reply: &Reply) -> Bytes {
         let mut encoded = BytesMut::new();
         match (reply, self.replies) {
-            // The watched key has changed. An empty reply means that.
+            // An empty encoding means that the watched key has changed.
             (Reply::NullArray, Replies::Transaction) => {}
             (Reply::Array(replies), Replies::Transaction | Replies::Pipeline) => {
                 for reply in replies {

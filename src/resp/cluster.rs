@@ -22,7 +22,7 @@ use crate::{
     telemetry::{Api, Op},
 };
 
-/// Deadline of such a command, unless `server.limits.request_timeout` is longer.
+/// Timeout of a command on the whole cluster, unless `server.limits.request_timeout` is longer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum number of keys that a page covers, even if COUNT is lower. Each page takes a round trip to other nodes.
 const PAGE_KEYS_MIN: usize = 100;

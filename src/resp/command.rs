@@ -16,15 +16,15 @@ use crate::{key::Database, security::TokenHash};
 /// A parsed command.
 #[derive(Clone, Debug)]
 pub(super) enum ParsedCommand {
-    /// A request on one key that needs no function of its value.
+    /// A read, write or delete of one key that computes nothing from the stored value.
     Plain(Bytes, Plain),
-    /// Such requests on several keys. Each key is a request of its own.
+    /// Plain reads, writes or deletes of several keys. Each key is a request of its own.
     Each(Keys),
     /// Reads or changes the values of keys.
     Call(Call),
-    /// A question about all keys of the cluster, or a flush.
+    /// A command on the whole cluster, such as SCAN, FLUSHDB or SCRIPT LOAD.
     Cluster(Question),
-    /// A question about the node.
+    /// A command about the node, such as INFO or PING.
     Node(About),
     /// A command that concerns the connection.
     Session(SessionCommand),
@@ -41,8 +41,8 @@ impl From<Call> for ParsedCommand {
 }
 
 impl ParsedCommand {
-    /// Whether the command asks for no key, but Redis refuses it while it loads its data (it lacks the flag `loading`).
-    /// Commands on keys are refused where they are executed.
+    /// Whether this is a command without keys that Redis refuses while the server loads its data. In Redis, such
+    /// commands lack the flag `loading`. Commands on keys are refused where they are executed.
     pub(super) const fn is_refused_while_loading(&self) -> bool {
         matches!(
             self,
@@ -55,7 +55,8 @@ impl ParsedCommand {
     }
 }
 
-/// A request on one key that needs no function of its value. Plain writes take one round trip, functions two.
+/// A read, write or delete of one key that computes nothing from the stored value. Such a write takes one round trip to
+/// the owners. A write that depends on the stored value takes two.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Plain {
     Get,
@@ -114,7 +115,7 @@ pub(super) enum About {
 pub(super) enum SessionCommand {
     Hello {
         protocol: Option<Protocol>,
-        /// As in Redis, an invalid option only ends the command after the options before it.
+        /// As in Redis, the options before an invalid one take effect, and then the command fails.
         options: Vec<Result<HelloOption, Fault>>,
     },
     Authenticate(Credentials),
@@ -163,8 +164,8 @@ pub(super) struct Credentials {
     pub(super) token: TokenHash,
 }
 
-/// Recognises the most frequent commands without the table of commands. `None` if the command needs a function of the
-/// value, or is invalid.
+/// Recognises the most frequent commands without the table of commands. `None` for all other commands, for a SET whose
+/// options depend on the stored value, and for invalid commands.
 pub(super) fn plain(command: &Arguments) -> Option<ParsedCommand> {
     let (name, count) = (command.get(0), command.len());
     let is = |other: &[u8]| name.eq_ignore_ascii_case(other);

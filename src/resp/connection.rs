@@ -96,8 +96,8 @@ struct PendingCommand {
     reservation: Reservation,
 }
 
-/// The first pending commands that may change the same key, with this key and their caller. `None` if the first command is
-/// of another kind, or is sampled.
+/// The consecutive commands at the front of `pending` that may change one and the same key, with that key and their
+/// caller. `None` if the first command is of another kind, or is sampled for tracing.
 fn changes_of_one_key(
     pending: &VecDeque<PendingCommand>,
 ) -> Option<(&Key, Caller, impl Iterator<Item = &Call> + Clone)> {
@@ -121,9 +121,9 @@ enum Event {
     /// The rest of a large argument, with this size in bytes, needs a reservation. There is no memory for it now, and
     /// no command of this connection is in flight that could release some.
     NoReservation(usize),
-    /// Commands that have just arrived are answered. The other connections of this thread get a turn before the replies are
-    /// written. The writes of all connections then follow each other closely, so that a client process with several
-    /// connections is woken once instead of once per write.
+    /// The replies to commands that have just arrived are ready. The other connections of this thread get a turn before
+    /// the replies are written. The writes of all connections then follow each other closely, so that a client process
+    /// with several connections is woken once instead of once per write.
     Answered,
     /// All commands are executed and all replies are written.
     Finished,
@@ -260,7 +260,7 @@ impl Connection {
                 return Poll::Pending;
             }
             let missing = self.parser.missing(&self.input);
-            // A command with many arguments reserves the most that it can need at once.
+            // A command that outgrows `usual_bytes_max` reserves the maximum size of a command in one step.
             let needed = if self.input.len() + missing > self.usual_bytes_max {
                 COMMAND_BYTES_MAX
             } else {
@@ -528,8 +528,8 @@ impl Connection {
         self.write_out().await
     }
 
-    /// Reads the other values of an MGET, and sends them. If a read fails, the connection ends, because the client would
-    /// take an error in the array for a value.
+    /// Reads the remaining values of an MGET, and sends them. If a read fails, the connection ends, because the client
+    /// would mistake an error in the array for a value.
     async fn send_rest(&mut self, protocol: Protocol, mut rest: RestOfValues) -> io::Result<()> {
         while !rest.is_empty() {
             self.write_out().await?;

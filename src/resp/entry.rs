@@ -14,11 +14,13 @@ use crate::{
     update::{Input, NewValue},
 };
 
-/// What commands know of their client and its node. It is the same on whichever node they are executed.
+/// Properties of a client and of the node that it is connected to. They are sent with a command, so that it sees the
+/// same values on whichever node it runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     pub(super) protocol: Protocol,
-    /// System time minus hybrid time at the node of the client, in milliseconds.
+    /// System time minus hybrid time at the node of the client, in milliseconds. *Hybrid time* is the time of the
+    /// hybrid logical clock, in which expiries are stored.
     pub(super) system_offset: i64,
     /// Whether all members of the cluster know lists, sets and sorted sets.
     pub(super) has_collections: bool,
@@ -307,7 +309,8 @@ impl Entry {
         self.is_changed = true;
     }
 
-    /// A random number below `bound`, which must not be 0. Numbers of one command differ.
+    /// A random number below `bound`, which must not be 0. Each call advances the seed, so a command can draw several
+    /// numbers.
     pub(super) fn random(&mut self, bound: usize) -> usize {
         // SplitMix64.
         self.context.caller.seed = self.context.caller.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -338,7 +341,7 @@ pub(super) struct Entries<'a> {
 }
 
 impl<'a> Entries<'a> {
-    /// `places` has the index of an entry for each key of the command, so it must not exceed `all`.
+    /// `places` has an index into `all` for each key of the command. Every index must be in bounds.
     pub(super) const fn new(all: &'a mut [Entry], places: &'a [usize]) -> Self {
         Self { all, places }
     }

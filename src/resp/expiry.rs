@@ -2,9 +2,11 @@
 
 use super::{entry::Life, fault::Fault, numbers::integer};
 
-/// Latest expiry in milliseconds, because the store keeps 48 bits of them. Later times count as this one.
+/// Largest time to live, and latest expiry time, in milliseconds. Larger values are reduced to it, so that the expiry
+/// fits the 48 bits that the store keeps.
 const MILLIS_MAX: i64 = (1 << 47) - 1;
-/// About the present, in milliseconds since the Unix epoch.
+/// An approximation of the current time, in milliseconds since the Unix epoch. Used to reject times to live whose
+/// expiry would overflow.
 const PRESENT_MILLIS: i64 = 1_700_000_000_000;
 
 /// The unit of a time.
@@ -32,10 +34,10 @@ impl Unit {
     }
 }
 
-/// Makes a life from a time in milliseconds.
+/// Converts milliseconds to a relative or an absolute expiry.
 type LifeOf = fn(i64) -> Life;
 
-/// The life that follows one of the options EX, PX, EXAT and PXAT.
+/// Parses the expiry that is given after one of the options EX, PX, EXAT and PXAT.
 pub(super) fn life_of(option: &[u8], given: &[u8], command: &'static str) -> Result<Life, Fault> {
     let options: [(&[u8], Unit, LifeOf); 4] = [
         (b"ex", Unit::Seconds, Life::For),

@@ -55,11 +55,12 @@ pub(super) const GROUPS: &[Group] = &[Group {
     differences: "Expiries are accurate to a few milliseconds. The latest possible expiry is in the year 6429. If a command sets a later one, it counts as this one.",
 }];
 
-/// How much two equal absolute times may seem to differ, in milliseconds: expiries are stored in hybrid time, and its
-/// offset to the system time varies.
+/// How much two equal absolute times may seem to differ, in milliseconds: expiries are stored in the time of the hybrid
+/// logical clock, whose offset from the system time varies.
 const MARGIN_MILLIS: i64 = 100;
 
-/// Which present expiry EXPIRE replaces. A value without one expires later than any other.
+/// The condition that the key's current expiry must meet for EXPIRE to replace it. A value without an expiry counts as
+/// expiring later than any given time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Condition {
     Always,

@@ -19,7 +19,7 @@ use crate::{
 
 /// Locks expire after this time, in case the node that holds them fails.
 const LOCK_TIME: Duration = Duration::from_secs(2);
-/// Requests in progress at a time.
+/// Maximum number of concurrent lock or unlock requests of one transaction.
 const CONCURRENT_REQUESTS: usize = 64;
 
 /// The keys that a transaction has locked. The hasher has a fixed seed, so that simulations unlock them in a repeatable order.

@@ -84,7 +84,7 @@ fn count_existing(command: &Arguments) -> ParseResult {
 /// `RENAME key newkey`, or RENAMENX, which does not overwrite.
 fn rename(command: &Arguments, overwrites: bool) -> ParseResult {
     let is_same = command.get(1) == command.get(2);
-    // The first key is stored first. If storing the second one fails, the value has two names instead of none.
+    // The new name is written first. If deleting the old name then fails, the value has two names instead of none.
     let names = vec![command.bytes(2), command.bytes(1)];
     Ok(Call::on_keys(command, names, move |entries| {
         let content = entries[1].content().cloned().ok_or(Fault::NoKey)?;

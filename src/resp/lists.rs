@@ -72,7 +72,7 @@ impl End {
         }
     }
 
-    /// Adds the elements one after the other, so that the last one is at the end.
+    /// Adds the elements one after the other, so that the last one is outermost at this end.
     fn push_all(self, list: &mut List, elements: &[Bytes]) {
         if self == Self::Right || elements.len() <= FEW {
             elements.iter().for_each(|it| self.push(list, it));
@@ -91,7 +91,7 @@ impl End {
         }
     }
 
-    /// Removes up to `count` elements. Returns them, beginning with the one at the end.
+    /// Removes up to `count` elements. Returns them, the outermost first.
     fn pop_many(self, list: &mut List, count: usize) -> Reply {
         let len = list.len();
         let count = count.min(len);
@@ -233,7 +233,8 @@ fn set(command: &Arguments) -> ParseResult {
     })
 }
 
-/// `LREM key count element`. A negative count removes the last ones, 0 all.
+/// `LREM key count element`. A negative count removes matches from the tail of the list. A count of 0 removes all
+/// matches.
 fn remove(command: &Arguments) -> ParseResult {
     let (count, element) = (integer(command.get(2))?, command.bytes(3));
     let end = if count < 0 { End::Right } else { End::Left };

@@ -24,8 +24,8 @@ pub enum HintQueue {
 pub(super) struct TargetQueues {
     fresh: BTreeMap<AgeKey, Hint>,
     refused: BTreeMap<AgeKey, Hint>,
-    /// Start of the next batch of refused hints: after the last one that was refused again. All refused hints therefore
-    /// get their turn.
+    /// Start of the next batch of refused hints: after the hint that was last refused on a retry. All refused hints are
+    /// therefore retried in rotation.
     refused_from: AgeKey,
     /// Finds the hint of a key. Never iterated, because the order would be random.
     age_keys: HashMap<Bytes, (HintQueue, AgeKey)>,
@@ -36,8 +36,8 @@ pub(super) struct TargetQueues {
 pub(super) struct Hint {
     pub(super) key: Key,
     pub(super) record: Record,
-    /// The place for the time when `record` was added. A hint can be replaced while its older record is on its way. It
-    /// then keeps the place of the older record, and moves here when the target has confirmed that one.
+    /// Sort key for the time when `record` was added. If `record` has replaced an older record that is in flight, the
+    /// hint keeps the older sort key. It changes to this one when the target confirms the older record.
     renewed: AgeKey,
 }
 
@@ -74,8 +74,8 @@ impl TargetQueues {
         which.range(from..).chain(which.range(..from))
     }
 
-    /// Adds a hint, or replaces the hint of the same key. The replacement stays in the same queue, at the older of the
-    /// two places.
+    /// Adds a hint, or replaces the hint of the same key. The replacement stays in the same queue, with the older of
+    /// the two sort keys.
     pub(super) fn insert(&mut self, key: Key, record: Record, age_key: AgeKey, renewed: AgeKey) {
         let held = self.age_keys.get(key.bytes()).copied();
         self.remove(&key);
@@ -108,7 +108,7 @@ impl TargetQueues {
         Some((age_key, hint))
     }
 
-    /// Moves the key's hint to the place for the time when its current record was added, because the target has
+    /// Makes the age of the key's hint count from the time when its current record was added, because the target has
     /// confirmed an older record of the key.
     pub(super) fn renew(&mut self, key: &Key) {
         if let Some(hint) = self.remove(key) {

@@ -92,7 +92,7 @@ fn the_window_counts_from_the_first_undelivered_write_of_a_key() {
     store.add(TARGET, key(2), record(1, 10), 50);
     store.add(TARGET, key(1), record(2, 10), 90);
     assert_eq!(pending(&store, TARGET, 100), [(1, 2), (2, 1)]);
-    // It is not delivered after the window, even before it is dropped.
+    // A hint that is older than the window is not delivered, even before `expire` drops it.
     assert_eq!(pending(&store, TARGET, 101), [(2, 1)]);
     assert_eq!(lost(&store.expire(101)), [(1, 1)]);
     assert_eq!(store.stats(101)[0].oldest_age_millis, 51);

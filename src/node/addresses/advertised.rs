@@ -24,7 +24,7 @@ use network::{Network, Route};
 
 /// Longest wait for the name resolution of the seeds. It takes this long only if the name servers do not respond.
 const SEEDS_WAIT: Duration = Duration::from_secs(20);
-/// Longest further wait for the name resolution of the other seeds, after one has turned out to be this machine.
+/// Longest further wait for the name resolution of the other seeds, after one seed has resolved to this machine.
 const OTHER_SEEDS_WAIT: Duration = Duration::from_secs(1);
 /// Interval at which a running node checks the networks of this machine.
 const NETWORK_INTERVAL: Duration = Duration::from_secs(5);
@@ -225,8 +225,8 @@ impl Search<'_> {
     }
 
     /// The address of this machine on the network of its seeds: the source address of packets to the first seed that is
-    /// found on another machine. If the seeds only include this machine itself, the address at which other nodes reach
-    /// it. `None` if all seeds are unreachable or have loopback addresses, or if none is resolved in time.
+    /// found on another machine. If the only seed found is this machine, returns the address at which other nodes reach
+    /// this machine. `None` if all seeds are unreachable or have loopback addresses, or if none is resolved in time.
     async fn source_to_seeds(&self) -> Option<IpAddr> {
         self.network.usable(self.bound).next()?;
         let lookups = self.seeds.iter().map(|seed| async move {

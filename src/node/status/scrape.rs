@@ -118,9 +118,9 @@ impl NodeStatus {
         hints
     }
 
-    /// Each other member has a last completed comparison of its records with those of this node. Returns the age of the
-    /// oldest one, or the uptime if a member has not completed any. Tombstones (records of deletes) are kept until all
-    /// members have received them.
+    /// How long this node must keep tombstones (records of deletes), which stay until all members have received them.
+    /// This is the longest time since any member last compared all its records with this node, or the uptime if a
+    /// member has never completed a comparison.
     fn tombstones_held(&self) -> Duration {
         match self.agreements.oldest_millis() {
             u64::MAX => Duration::ZERO,

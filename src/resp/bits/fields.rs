@@ -26,7 +26,8 @@ struct Field {
 }
 
 impl Field {
-    /// Parses a type such as `i16` or `u8`, and an offset in bits, or after `#` in fields.
+    /// Parses a type such as `i16` or `u8`, and an offset. The offset counts bits, or field widths if it starts with
+    /// `#`.
     fn parse(kind: &[u8], place: &[u8]) -> Result<Self, Fault> {
         let (is_signed, digits, width_max) = match kind {
             [b'i', digits @ ..] => (true, digits, 64),
@@ -54,7 +55,7 @@ impl Field {
         (self.offset + self.width).div_ceil(8)
     }
 
-    /// The bytes from the first one of the field on. Bytes behind the end of the string are 0.
+    /// The 16 bytes that start at the field's first byte. Bytes past the end of the string count as 0.
     fn word(self, value: &[u8]) -> u128 {
         let mut word = [0; size_of::<u128>()];
         let bytes = value.get(self.offset / 8..).unwrap_or_default();

@@ -18,7 +18,8 @@ use crate::{
     telemetry::{Api, traces::Span},
 };
 
-/// The command must take the full path. Contains its span if it is sampled.
+/// The command cannot be executed synchronously, and takes the normal asynchronous path. Contains its span if it is
+/// sampled for tracing.
 type NotInline = Option<Box<Span>>;
 
 impl Connection {

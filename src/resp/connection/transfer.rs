@@ -30,8 +30,8 @@ const READ_BYTES: usize = 8 * 1024;
 const BACKLOG_CHUNK_BYTES: usize = 64 * 1024;
 /// Interval between checks for progress, while the client does not read replies or has not sent all of a large command.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Consecutive checks without reads by the client after which a connection that has reached its own limit is closed.
-/// The client may be blocked on sending the rest of its pipeline.
+/// If a connection has reached its memory limit for unread replies and waiting commands, it is closed when the client
+/// has read nothing for this many consecutive checks. The client may be blocked on sending the rest of its pipeline.
 const UNREAD_CHECKS_MAX: u32 = 10;
 
 /// Buffers and progress of the transfers between a client and the node.

@@ -48,7 +48,7 @@ pub(super) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
 
 /// The lowest 32 bits of the nearest integer.
 fn bits(call: &Call<'_>, number: usize) -> Result<i32, Failure> {
-    /// The sum has the bits of the integer at the end of its mantissa.
+    /// 2^52 + 2^51. Adding it rounds a float to an integer, and leaves that integer in the lowest bits of the mantissa.
     const SHIFT: f64 = 6_755_399_441_055_744.0;
     Ok((call.number(number)? + SHIFT).to_bits() as i32)
 }

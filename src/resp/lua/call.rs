@@ -39,7 +39,7 @@ impl Call<'_> {
         self.arguments.len()
     }
 
-    /// Nil if it is absent.
+    /// The argument with this number, or nil if it is absent.
     pub(super) fn value(&self, number: usize) -> &Value {
         self.arguments.get(number - 1).unwrap_or(&Value::Nil)
     }

@@ -8,7 +8,8 @@ use super::{
     state::OUT_OF_MEMORY,
 };
 
-/// The name of the code that prepares the interpreter. Errors name the caller instead.
+/// Chunk name of `sandbox.lua`, which prepares the interpreter. The position in an error message skips its stack
+/// frames, and names the calling line of the script.
 pub(super) const SANDBOX: &str = "=sandbox";
 
 pub(super) struct Explanation {

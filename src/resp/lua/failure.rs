@@ -14,7 +14,7 @@ pub(super) enum Failure {
     Plain(String),
     /// The error reply of a command.
     Reply(String),
-    /// The time of the script is over.
+    /// The script has exceeded its time limit.
     Stopped,
     Interpreter(Error),
 }
@@ -34,8 +34,8 @@ impl Failure {
         Self::Argument(number, reason.into())
     }
 
-    /// The error that a function returns to the interpreter. Must be called while this function runs, because the position
-    /// of its caller is part of the message.
+    /// Converts the failure to an error for the interpreter. Call this before the failing function returns, because the
+    /// message includes the line that called that function.
     pub(super) fn raise(self, lua: &Lua) -> Error {
         Error::external(match self {
             Self::At(message) => LuaError::Text(position(lua) + &message),
@@ -68,7 +68,7 @@ pub(super) enum LuaError {
     Text(String),
     /// Scripts see it as a table with the field `err`.
     Reply(String),
-    /// Scripts cannot catch it.
+    /// The script has exceeded its time limit. Scripts cannot catch this error.
     Stopped,
 }
 

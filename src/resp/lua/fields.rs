@@ -1,8 +1,8 @@
-//! Fields that give a table a meaning.
+//! Fields that mark a Lua table as a certain type of Redis reply, such as `err` for an error.
 
 use mlua::{Lua, LuaString};
 
-/// The names of fields that give a table a meaning.
+/// The names of these fields as Lua strings, which are created once for each interpreter.
 pub(super) struct Fields {
     pub(super) err: LuaString,
     pub(super) ok: LuaString,

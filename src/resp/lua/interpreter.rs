@@ -30,7 +30,7 @@ use crate::resp::reply::Reply;
 
 /// Instructions between two checks of the time limit.
 const INSTRUCTIONS: u32 = 5000;
-/// Compiled scripts that an interpreter keeps, and the bytes of their texts.
+/// Maximum number of compiled scripts that an interpreter caches, and maximum total size of their texts in bytes.
 const COMPILED_MAX: usize = 500;
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 /// Garbage is collected when the memory has grown to this percentage of what was in use after the last collection.
@@ -49,7 +49,7 @@ pub(super) struct Interpreter {
     is_frugal: Rc<Cell<bool>>,
     /// Runs a script, given as a function, with its keys and arguments.
     run: Function,
-    /// By digest.
+    /// Cache of compiled scripts, by the SHA-1 of their text.
     compiled: LruCache<String, Compiled>,
     compiled_bytes: usize,
 }
@@ -127,7 +127,7 @@ impl Interpreter {
             Ok((true, value)) => ReplyBuilder::new(&self.lua, &self.state)
                 .reply(&value)
                 .map_err(|failure| explain_error(&self.lua, failure.raise(&self.lua))),
-            // Errors of the interpreter itself, like a lack of memory, have not been explained.
+            // Errors of the interpreter itself, such as a lack of memory, bypass the handler that sets `explanation`.
             Ok((false, error)) => Err(self
                 .explanation
                 .take()

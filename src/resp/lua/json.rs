@@ -19,7 +19,8 @@ use super::{
 pub(super) struct Settings {
     /// Whether sparse arrays are encoded as objects. Otherwise, they are errors.
     converts_sparse: bool,
-    /// An array is sparse if it has more than this many places for each value. 0 if no array is sparse.
+    /// An array is sparse if its highest index exceeds its number of values times this ratio. With 0, no array counts
+    /// as sparse.
     sparse_ratio: i32,
     /// Arrays of up to this length are not sparse.
     sparse_safe: i32,
@@ -199,7 +200,7 @@ fn number(
         if !range.contains(&given) {
             let (min, max) = range.into_inner();
             let reason = format!("expected integer between {min} and {max}");
-            // Redis names the first argument.
+            // As in Redis, the error always names argument 1, whichever argument is out of range.
             return Err(Failure::argument(1, reason));
         }
         *setting = given;

@@ -2,7 +2,8 @@
 //!
 //! - `interpreter`: the interpreter of a thread. `sandbox.lua`: the environment of scripts. `state`: the running script.
 //! - `redis`, `json`, `msgpack`, `structs`, `bits`, `strings`, `random`: functions for scripts.
-//! - `replies`: converts replies and results. `fields`: names with a meaning in them. `numbers`: converts numbers as C does. `patterns`: searches strings.
+//! - `replies`: converts replies and results. `fields`: table fields that mark the type of a reply. `numbers`: converts
+//!   numbers as C does. `patterns`: searches strings.
 //! - `call`: calls of these functions. `failure`: their errors. `explanation`: errors that end a script.
 //!
 //! A script cannot leave anything behind for the next one: all tables that outlive it are read-only, and generators and
@@ -62,13 +63,13 @@ thread_local! {
 
 /// Executes the commands of a script.
 pub(super) trait Host: 'static {
-    /// Executes `redis.call` and `redis.pcall`. An error is a [`Reply::Error`] with the message that Redis uses in scripts,
-    /// like "ERR Unknown Redis command called from script". A [`Reply::Encoded`] must have the form of RESP3. In it, pairs
-    /// remain arrays, so return [`Reply::Pairs`] instead.
+    /// Executes `redis.call` and `redis.pcall`. An error is a [`Reply::Error`] with the message that Redis uses in
+    /// scripts, like "ERR Unknown Redis command called from script". A [`Reply::Encoded`] must be in RESP3. Encoded
+    /// pairs are not flattened for scripts that use RESP2, so return pairs as [`Reply::Pairs`].
     fn call(&mut self, command: Arguments) -> Reply;
 
-    /// Whether the script has exceeded its time limit. Called after each 5000 instructions, and after as much other work: about
-    /// every 100 microseconds.
+    /// Whether the script has exceeded its time limit. Called after every 5000 instructions or an equivalent amount of
+    /// work in library functions, which is about every 100 microseconds.
     fn is_over(&self) -> bool;
 }
 
@@ -82,7 +83,7 @@ pub(super) struct Script {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ScriptError(pub(super) String);
 
-/// An error that no script causes.
+/// Converts a failure of the interpreter itself, as opposed to an error in a script.
 impl From<mlua::Error> for ScriptError {
     fn from(error: mlua::Error) -> Self {
         Self(format!("ERR the Lua interpreter has failed: {error}"))

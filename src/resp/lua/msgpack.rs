@@ -85,9 +85,9 @@ fn write(
     Ok(())
 }
 
-/// Writes a type with its length in the shortest encoding. `short` is the first byte for lengths below a limit, which
-/// include the length, and this limit. `forms` are the first bytes before lengths of 1, 2 and 4 bytes. If the first two are
-/// equal, there is no encoding with 1 byte.
+/// Writes a type with its length in the shortest encoding. `short` is a type byte and a limit: a length below the limit
+/// is stored in the low bits of that byte. `forms` are the type bytes that precede lengths of 1, 2 and 4 bytes. If the
+/// first two are equal, the type has no encoding with a 1-byte length.
 fn write_length(length: usize, short: (u8, u8), forms: [u8; 3], output: &mut Vec<u8>) {
     let [one, two, four] = forms;
     match u8::try_from(length) {
@@ -137,8 +137,8 @@ fn write_number(number: f64, output: &mut Vec<u8>) {
     }
 }
 
-/// Returns the values from an offset on, at most `limit`. The offset of the next value comes first, or -1 at the end. Without
-/// limit and offset, all values are returned, and no offset.
+/// Decodes at most `limit` values, starting at the byte `offset`. Returns the offset of the next value (-1 at the end
+/// of the input), followed by the values. If `limit` and `offset` are both 0, returns all values and no offset.
 fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiValue, Failure> {
     let text = call.text(1)?;
     let text = text.as_bytes();

@@ -1,6 +1,6 @@
 //! Numbers as C converts and prints them.
 
-/// Rounds toward zero. The smallest integer stands for numbers that do not fit.
+/// Rounds toward zero. Returns `i64::MIN` for NaN and for numbers that are out of range.
 pub(super) fn to_i64(number: f64) -> i64 {
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
     if (-LIMIT..LIMIT).contains(&number) {

@@ -20,7 +20,7 @@ pub(super) enum CapturedValue<'a> {
 
 #[derive(Clone, Copy)]
 enum Capture {
-    /// The capture has begun here, and has no end.
+    /// The capture begins at this index of the text, and is not closed yet.
     Open(usize),
     Text {
         begin: usize,
@@ -37,7 +37,7 @@ pub(super) struct Matcher<'a> {
     /// The last match.
     matched: &'a [u8],
     captures: [Capture; CAPTURES_MAX],
-    /// Captures that the pattern has begun.
+    /// Number of captures that the current match has opened.
     count: usize,
     depth: usize,
 }
@@ -76,7 +76,7 @@ impl<'a> Matcher<'a> {
         self.matched
     }
 
-    /// Captures of the last match.
+    /// Number of captures in the last match.
     pub(super) const fn count(&self) -> usize {
         self.count
     }
@@ -92,7 +92,8 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Must be called for each byte, since searches may take exponential time.
+    /// Counts one step of work towards the next check of the time limit. Call it for each byte, because searches may
+    /// take exponential time.
     fn step(&self) -> Result<(), Failure> {
         self.call.state.spend(self.call.lua, BYTE)
     }
@@ -227,7 +228,7 @@ impl<'a> Matcher<'a> {
         Ok(matched)
     }
 
-    /// `%bxy`: a text that begins with x, ends with y and has as many of both.
+    /// Matches `%bxy`: a text from an x to the y that balances it, as with nested parentheses.
     fn balance(&self, at: usize, place: usize) -> MatchEnd {
         let (Some(open), Some(close)) = (self.byte(place), self.byte(place + 1)) else {
             return Err(Failure::at("unbalanced pattern"));
@@ -288,7 +289,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// The first byte of a set is never its end.
+    /// Returns the index after the `]` that closes a set. A `]` that is the first byte of the set is a literal.
     fn set_end(&self, mut place: usize) -> Result<usize, Failure> {
         if self.byte(place) == Some(b'^') {
             place += 1;
@@ -342,7 +343,7 @@ impl<'a> Matcher<'a> {
 
 /// How the match goes on after one class.
 enum Single {
-    /// With this byte of the text and this place in the pattern.
+    /// Matching continues at these indexes of the text and of the pattern.
     Next((usize, usize)),
     Done(Option<usize>),
 }

@@ -46,8 +46,8 @@ impl Network {
             return is_usable.then_some(Route::Remote(from));
         }
         // Orchestrators can assign the same virtual address to all nodes of a service, as a network of its own with a
-        // prefix of 32 or 128 bits. It does not identify this node, whose own address is on another network that
-        // contains the virtual one.
+        // prefix of 32 or 128 bits. The virtual address does not identify this node. The node's own address is on a
+        // larger network that contains the virtual address.
         let is_shared = |local: &LocalAddress| local.shares_network_with(seed) && local.ip != seed;
         let is_in_network = |local: &LocalAddress| {
             local.ip == seed && local.prefix_bits < if seed.is_ipv4() { 32 } else { 128 }

@@ -78,7 +78,7 @@ struct Decoder<'a> {
 
 impl Decoder<'_> {
     fn document(&mut self) -> Result<Value, Failure> {
-        // A recursion would need too much stack.
+        // Holds the unfinished tables, because recursion could overflow the call stack.
         let mut open = Vec::new();
         loop {
             self.call.state.spend(self.call.lua, VALUE)?;
@@ -94,7 +94,8 @@ impl Decoder<'_> {
         }
     }
 
-    /// Begins a value. Returns it, unless it is an array or an object with elements, which is opened.
+    /// Begins to decode a value, and returns it if it is complete. An array or an object with elements is pushed onto
+    /// `open` instead.
     fn begin(
         &mut self,
         token: (Token, usize),
@@ -160,7 +161,7 @@ impl Decoder<'_> {
         Ok(Some(value))
     }
 
-    /// A new table in the open ones.
+    /// Creates a table to nest in the tables of `open`. Fails if that would exceed the maximum depth.
     fn open(&self, open: &[OpenTable]) -> Result<Table, Failure> {
         let depth = open.len() + 1;
         if depth > usize::try_from(self.settings.decode_depth_max).unwrap_or_default() {

@@ -34,7 +34,7 @@ struct Encoder<'a> {
 }
 
 enum OpenTable {
-    /// An array, the elements that are encoded, and its length.
+    /// An array, the number of elements that are already encoded, and its length.
     Array(Table, i64, i64),
     /// An object and the last key that is encoded.
     Object(Table, Value),
@@ -71,7 +71,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Encodes a value. Tables are only opened.
+    /// Encodes a value. For a table, writes only the opening bracket and pushes the table onto `open`.
     fn value(&mut self, value: &Value) -> Result<(), Failure> {
         self.call.state.spend(self.call.lua, VALUE)?;
         if self.output.len() > OUTPUT_BYTES_MAX {

@@ -18,7 +18,7 @@ fn starts_with(text: &[u8], word: &str) -> bool {
     start.is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
 }
 
-/// Reads the longest number, as `strtod` does. Returns its length.
+/// Parses the longest prefix that is a number, as `strtod` does. Returns its value and its length.
 pub(super) fn read(text: &[u8]) -> Option<(f64, usize)> {
     let (is_negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
