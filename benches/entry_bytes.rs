@@ -1,6 +1,7 @@
 //! Measures the resident memory of an entry, without its key and value.
 //!
-//! Writes a million entries of 32 + 100 bytes twice, without and with an expiry. Uses the allocator of the node.
+//! Writes a million entries with keys of 32 bytes and values of 100 bytes, and then overwrites them. Does this once
+//! without and once with an expiry. Uses the allocator of the node.
 
 use std::fs;
 

@@ -23,9 +23,11 @@ const MIX: Mix = Mix::Mixed { reads: 0.9 };
 const PAUSED: Duration = Duration::from_millis(50);
 /// Time between two pauses of the slow node.
 const RUNNING: Duration = Duration::from_millis(150);
-/// Request rate during the kill, as a share of the sustained rate.
+/// Request rate during the kill, as a share of the *sustained rate*: the highest fixed rate that the cluster serves
+/// without errors and with a p99 below `P99_MAX_US`.
 const LOAD: f64 = 0.7;
-/// Factor between two attempts to find the sustained rate. The search begins at the throughput of a closed loop.
+/// The search for the sustained rate begins at the throughput of a closed loop, and multiplies the rate by this factor
+/// after each attempt that has errors or too high a p99.
 const RATE_STEP: f64 = 0.85;
 /// Duration of one attempt to find the sustained rate.
 const TRY_TIME: Duration = Duration::from_secs(2);
@@ -36,7 +38,7 @@ const P99_MAX_US: f64 = 1e4;
 /// Length of the intervals in which latency is compared.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Number of consecutive normal intervals after which latency counts as normal again. The p99 of a normal interval is
-/// at most twice the usual one plus 1 ms.
+/// at most twice the median p99 of the intervals before the kill, plus 1 ms.
 const NORMAL: usize = 3;
 
 /// Runs both measurements. If one fails, records the reason in the results.

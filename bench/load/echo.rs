@@ -1,4 +1,4 @@
-//! The baseline: a single-threaded tonic server with the gRPC service and options of a node, but without a cache. It
+//! The baseline: a single-threaded tonic server with the gRPC service of a node, but without a cache. It
 //! answers writes with a fixed version, and reads with a value of a fixed size.
 
 use std::net::SocketAddr;
@@ -17,9 +17,9 @@ use tonic::{Request, Response, Status, transport::Server};
 
 /// Maximum of concurrent requests per connection, as in a node.
 const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
-/// Flow-control window of a stream in bytes, as in a node.
+/// Flow-control window of a stream, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-/// Flow-control window of a connection in bytes, as in a node.
+/// Flow-control window of a connection, in bytes.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
 struct Echo {
@@ -46,7 +46,7 @@ impl CacheService for Echo {
     }
 }
 
-/// A version that has the same encoded length as current ones.
+/// A fixed version with about the same encoded length as the versions that nodes return.
 fn version() -> Version {
     Version {
         millis: 1_800_000_000_000,

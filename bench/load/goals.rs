@@ -1,4 +1,5 @@
-//! The ratios that `make bench-load` reports, with their goals.
+//! The ratios that `make bench-load` reports, with their goals. Most compare two *rows* of the results table. A row is
+//! one system under one load.
 
 use serde::Serialize;
 
@@ -17,7 +18,8 @@ enum Source {
     /// A metric of the first row divided by a metric of the second. The result is the median over all repetitions. Rows
     /// are named by their ids.
     Rows((&'static str, Metric), (&'static str, Metric)),
-    /// The largest of p50 / 1 ms, p95 / 5 ms, p99 / 10 ms and errors / 0.1 % of an open loop.
+    /// Compares a row that has a fixed request rate with its targets. Above 1, the row misses a target. The value is
+    /// the largest of p50 / 1 ms, p95 / 5 ms, p99 / 10 ms and errors / 0.1 %.
     Targets(&'static str),
     /// Requests per second of a row. There is no value if a repetition failed.
     Throughput(&'static str),

@@ -38,8 +38,8 @@ pub(crate) fn describe(binary: &Path, realtime: bool) -> BTreeMap<&'static str, 
 
 /// Runs a fixed computation on all processors at once. Returns the time of the slowest, in microseconds.
 ///
-/// The time grows if other programs or other virtual machines use the processors. A virtual machine cannot see the
-/// latter in any other way.
+/// The time grows if other programs or other virtual machines use the processors. Inside a virtual machine, this is the
+/// only way to detect load from other virtual machines.
 pub(crate) fn load_loop() -> f64 {
     const ROUNDS: usize = 2000;
     let hash = || {

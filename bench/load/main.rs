@@ -1,5 +1,6 @@
 //! `make bench-load`: compares clusters of shard-cache with a bare tonic server and the other installed systems, under
-//! the same load. Writes the results and the ratios with goals to two files.
+//! the same load. A *row* is one system under one load. Writes the results of all rows, and ratios between rows with
+//! their goals, to `RESULTS.md` and `RESULTS.json`.
 //!
 //! ```text
 //! rows (systems and loads) ─► main ─► systems (starts and kills processes)
@@ -255,8 +256,9 @@ async fn measure_rows(
     for repetition in 0..arguments.repetitions() {
         for row in &closed_loops {
             if let Some(system) = systems.get(&row.system) {
-                // Values written over gRPC expire. Replacing them with values that do not expire costs more, so write
-                // all keys again after a change of protocol. Rows with reads do this themselves.
+                // Values written over gRPC have an expiry, and those written over the Redis protocol have none. The
+                // first overwrite after a change of protocol costs more, so write all keys before the measurement. Rows
+                // with reads do this themselves.
                 let before = filled_as_redis.insert(row.system, row.as_redis);
                 if !row.reads
                     && before.is_some_and(|before| before != row.as_redis)
@@ -275,7 +277,7 @@ async fn measure_rows(
     }
     let mut commands = commands_of(&systems);
     systems.clear();
-    // Rows with commands delete all keys, so no other rows use their systems.
+    // Rows with Redis commands other than GET and SET delete all keys, so they get systems of their own.
     commands.extend(measure_group(arguments, testbed, &command_rows, effort, results).await);
     // Rows with a fixed rate measure latency, so no other system may run beside them.
     for row in &open_loops {

@@ -1,4 +1,4 @@
-//! Resident memory of one node: per entry, and under churn.
+//! Resident memory of one node: per entry, and under churn (continuous writes of more keys than fit into memory).
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ async fn per_entry(testbed: &Testbed<'_>, entries: u64) -> Result<f64> {
     Ok(grown as f64 / entries as f64 - (KEY_BYTES + u64::from(VALUE_BYTES)) as f64)
 }
 
-/// Peak resident memory less the allowance, divided by `max_memory`.
+/// Peak resident memory minus `ALLOWANCE`, divided by `max_memory`.
 async fn under_churn(testbed: &Testbed<'_>, time: Duration) -> Result<f64> {
     let max_memory = format!("server.cache.max_memory={MAX_MEMORY_MIB}MiB");
     let node = testbed

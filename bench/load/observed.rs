@@ -9,8 +9,8 @@ use tokio::process::Command;
 /// Path of the script, relative to the root of the repository.
 const SCRIPT: &str = "bench/observed";
 
-/// CPU time per operation with traces and scrapes, divided by that without. The median of `pairs` pairs of
-/// measurements.
+/// CPU time per operation with traces and scrapes, divided by the CPU time without them. Returns the median ratio of
+/// `pairs` pairs of measurements.
 ///
 /// If the caller drops the future, the script still completes its measurement, and then stops its nodes.
 pub(crate) async fn measure(binary: &Path, pairs: u32) -> Result<f64> {

@@ -1,4 +1,4 @@
-//! The measurements of each row in each repetition.
+//! The measurements of each row (one system under one load) in each repetition.
 
 use std::collections::BTreeMap;
 
@@ -120,7 +120,7 @@ impl Results {
     }
 }
 
-/// The median, or the mean of the two middle values of an even number. `None` without values.
+/// The median, or the mean of the two middle values if the number of values is even. `None` without values.
 pub(crate) fn median(mut figures: Vec<f64>) -> Option<f64> {
     figures.sort_unstable_by(f64::total_cmp);
     let middle = figures.len() / 2;

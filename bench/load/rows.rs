@@ -1,4 +1,4 @@
-//! The systems and loads to measure.
+//! The systems and loads to measure. A *row* of the results table is one system under one load.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ pub(crate) struct Row {
     pub(crate) value_bytes: u32,
     /// Requests per second of an open loop. `None` for a closed loop.
     pub(crate) rate: Option<f64>,
-    /// Whether to send each request to the first owner of its key.
+    /// Whether to send each request directly to the highest-ranked owner of its key.
     pub(crate) to_owners: bool,
     /// Whether to use the Redis protocol with shard-cache.
     pub(crate) as_redis: bool,
@@ -229,8 +229,8 @@ pub(crate) struct RunSize {
 }
 
 impl Row {
-    /// The number of values that `redis-benchmark` chooses from for `__rand_int__`. A hash with 100 000 fields would exceed the
-    /// size limit of values.
+    /// The number of values that `redis-benchmark` chooses from for `__rand_int__`. It is lower for the row that writes
+    /// to a single hash, because a hash with 100 000 fields would exceed the size limit of values.
     pub(crate) fn random_numbers(&self) -> u32 {
         if self.command == Some(RedisCommand::RedisBenchmark(HSET_ONE_KEY)) {
             1000

@@ -24,8 +24,8 @@ const EXPONENT_MIN: f64 = 0.01;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Generator {
-    /// A minimal HTTP/2 client. It uses one to two microseconds of CPU time per request, so that the nodes limit the
-    /// results.
+    /// A minimal HTTP/2 client. It uses one to two microseconds of CPU time per request, so that the nodes are the
+    /// bottleneck, not the generator.
     #[default]
     Wire,
     /// The Rust client. The results include its overhead.
@@ -127,8 +127,8 @@ pub struct Plan {
     pub system: System,
     pub generator: Generator,
     pub mix: Mix,
-    /// Whether to send each request to the first owner of its key. With [`Generator::Wire`], each connection uses only
-    /// keys whose first owner is its node.
+    /// Whether to send each request directly to the highest-ranked owner of its key. With [`Generator::Wire`], each
+    /// connection uses only the keys for which its node is this owner.
     pub to_owners: bool,
     pub load_loop: LoadLoop,
     pub connections: usize,

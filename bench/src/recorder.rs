@@ -45,7 +45,7 @@ pub(crate) struct Recorder {
 
 #[derive(Debug)]
 struct Tally {
-    /// The fields that [`Self::operations`] computes are 0.
+    /// Only the counters. `ok`, `throughput` and `latency` stay 0 here, and [`Self::operations`] computes them.
     counts: Operations,
     latency: Histogram<u64>,
 }

@@ -94,7 +94,7 @@ pub struct ServerCpu {
     pub name: String,
     /// User and system time within the measurement.
     pub seconds: f64,
-    /// The same, divided by the answered requests of all nodes, in microseconds.
+    /// This server's CPU time, divided by the number of requests that all nodes answered, in microseconds.
     pub us_per_op: f64,
 }
 

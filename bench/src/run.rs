@@ -61,7 +61,8 @@ struct Target {
     endpoint: String,
     authority: String,
     connector: Connector,
-    /// The keys whose first owner is this node, if requests go to owners. `None` uses all keys.
+    /// The keys of which this node is the first (highest-ranked) owner, if `Plan::to_owners` is set. `None` uses all
+    /// keys.
     share: Option<NodeKeys>,
 }
 

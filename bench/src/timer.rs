@@ -60,7 +60,7 @@ mod system {
             loop {
                 let mut guard = ready!(self.clock.poll_read_ready(cx))?;
                 let mut count = [0_u8; 8];
-                // An outer error means that the timer has not expired yet.
+                // `try_io` itself fails if the read would block, which means that the timer has not expired yet.
                 if let Ok(read) = guard.try_io(|clock| Ok(rustix::io::read(clock, &mut count)?)) {
                     read?;
                     self.armed = None;

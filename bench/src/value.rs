@@ -1,8 +1,8 @@
 //! Keys, and values that can be verified without remembering them.
 //!
-//! A value consists of the write's sequence number, a checksum of this number, the key and the length, and filler
-//! derived from the checksum. A value too small for that consists of filler derived from the key and the length. A run
-//! can therefore verify the values of earlier runs.
+//! A value has three parts: the write's sequence number, a checksum, and filler derived from the checksum. The checksum
+//! covers the sequence number, the key and the value's length. A value below 16 bytes consists only of filler derived
+//! from the key and the length. A run can therefore verify the values of earlier runs.
 
 use xxhash_rust::xxh3::xxh3_64;
 

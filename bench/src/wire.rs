@@ -264,8 +264,8 @@ impl<'a, S: Session> Connection<'a, S> {
         }
     }
 
-    /// Checks deadlines if necessary, and waits until the next request is due or the next check. When ready, the caller
-    /// repeats its loop.
+    /// Ends timed-out requests if a check of deadlines is due. Then waits until the next request or check is due. When
+    /// this returns `Ready`, the caller repeats its loop.
     fn wait(
         &mut self,
         shared: &Shared,

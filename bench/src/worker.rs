@@ -1,4 +1,5 @@
-//! The requests of one connection: which are due, which are outstanding, and their outcomes. Both generators use it.
+//! The requests of one connection: which are due, which are outstanding, and their outcomes. The `wire` and `client`
+//! generators both use this module.
 
 use std::{
     cell::{Cell, RefCell},
@@ -221,8 +222,8 @@ impl Worker {
         }
     }
 
-    /// Fails the requests that are due, because the node is unreachable, and then pauses. In a closed loop these are as
-    /// many as may be outstanding.
+    /// Fails the requests that are due, because the node is unreachable, and then pauses. In a closed loop, a request
+    /// is always due, so the number of failures is the limit of outstanding requests.
     pub(crate) async fn unreachable(&mut self, shared: &Shared) {
         let now = Instant::now();
         let mut room = self.outstanding.len();

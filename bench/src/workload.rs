@@ -44,7 +44,7 @@ enum Source {
     },
 }
 
-/// The keys whose first owner is one node.
+/// The keys of which a given node is the first (highest-ranked) owner.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeKeys {
     ring: Rc<Ring>,
@@ -188,8 +188,8 @@ impl Chooser {
     }
 }
 
-/// Key number `k` (from 0) with a probability proportional to `1 / (k + 1)^exponent`, by rejection-inversion (W.
-/// Hörmann and G. Derflinger, 1996). Takes constant time and no table for any number of keys.
+/// Chooses key number `k` (from 0) with a probability proportional to `1 / (k + 1)^exponent`, by rejection-inversion
+/// (W. Hörmann and G. Derflinger, 1996). Takes constant time and no table for any number of keys.
 #[derive(Debug)]
 struct Zipf {
     exponent: f64,

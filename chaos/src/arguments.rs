@@ -140,13 +140,13 @@ impl Arguments {
     }
 }
 
-/// The problem of a share that is not between 0 and 1.
+/// Returns an error message if the share is not between 0 and 1.
 pub(crate) fn wrong_share(option: &str, share: f64) -> Option<String> {
     let is_share = (0.0..=1.0).contains(&share);
     (!is_share).then(|| format!("{option} {share}: must be between 0 and 1"))
 }
 
-/// The problem of a node's binary that does not exist.
+/// Returns an error message if the node's binary does not exist.
 pub(crate) fn missing_binary(binary: &Path) -> Option<String> {
     (!binary.is_file()).then(|| {
         let binary = binary.display();

@@ -50,7 +50,8 @@ async fn read(session: &Session, node: usize, key: &str) {
     }
 }
 
-/// Deletes all keys without recording it, after the last read. Returns how many were certainly deleted.
+/// Deletes all keys after the last read, without recording the deletes in the history. Returns how many were certainly
+/// deleted.
 pub(crate) async fn remove(
     session: &Session,
     keys: &[String],

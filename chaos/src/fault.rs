@@ -196,7 +196,7 @@ mod tests {
         }
     }
 
-    /// The shell exits immediately. Its child needs longer, and writes to the same output.
+    /// The shell exits immediately. Its child needs longer to revert the fault, and writes to the same output.
     #[tokio::test]
     async fn a_cancelled_fault_is_reverted_first() {
         let trapped =
@@ -208,7 +208,7 @@ mod tests {
         let cancelled = CancellationToken::new();
         let run = fault.run(&recorder, Duration::from_secs(20), &cancelled);
         let cancel = async {
-            // After the header, the start of the command and that of the fault.
+            // Waits until the history has three lines: the header, and the states `Begun` and `On`.
             while recorder.lines() < 3 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }

@@ -2,8 +2,9 @@
 //! [`shard_cache_checker::check`] judges the history.
 //!
 //! This tool sends all requests at QUORUM and does not accept degraded service. It injects one loss of a node's memory
-//! at a time, which must not lose data. The history has no [`Event::Crash`] for such a loss, so that the loss excuses
-//! no miss. Only a fault that kills all nodes on purpose is recorded with this event, once for each node.
+//! at a time, which must not lose data. The history has no [`Event::Crash`] for such a loss, so the checker still
+//! reports any lost write as a violation. Only a fault that kills all nodes on purpose is recorded with this event,
+//! once for each node.
 //!
 //! Times are microseconds since the start of the run, on one monotonic clock. An operation is one attempt of a request.
 //! A retry is another operation.

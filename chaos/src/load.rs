@@ -17,8 +17,8 @@ use crate::{
     updates::UpdateLoad,
 };
 
-/// Number of keys per writer that wait to be deleted or overwritten. This is about ten seconds' worth, so that many of
-/// them exist when a fault starts or ends.
+/// Number of keys per writer that wait to be deleted or overwritten. At the default rate, a key waits about 7 s,
+/// so that a fault often starts or ends between its two writes.
 const WAITING_KEYS: usize = 40;
 /// Maximum attempts for a write. Each uses a new key.
 const ATTEMPTS_MAX: u32 = 3;
@@ -215,8 +215,8 @@ impl Writer {
         Ok(value)
     }
 
-    /// Reads a key at another node than the one that wrote it. Reports a wrong value immediately. The final verdict
-    /// comes from the checker.
+    /// Reads a key back at the next node in turn, which is usually not the node that received the write. Reports a
+    /// wrong value immediately. The final verdict comes from the checker.
     async fn read_own(&mut self, key: &str, expected: Option<&str>) {
         let node = self.node();
         let mut read = self.session.attempt(node, key, Action::Get, 1).await;

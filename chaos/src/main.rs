@@ -1,5 +1,6 @@
 //! `chaos/check` writes through several nodes during faults, and checks that no acknowledged write is lost.
-//! `chaos/processes` does the same with local processes that it starts, and `chaos/figures` measures them.
+//! `chaos/processes` does the same with local processes that it starts, and `chaos/figures` measures how fast such
+//! processes adapt to joins, leaves and failures.
 //!
 //! ```text
 //! arguments ─► run ─► fault (commands that make and undo faults)

@@ -42,7 +42,8 @@ impl FlowControl {
         !self.waiting.is_empty()
     }
 
-    /// Sends the body at the end of `out`. The space for its frame header begins at `head_at`.
+    /// Frames the request body that the caller has appended to `out`, after space for a frame header at `head_at`. Any
+    /// part that exceeds the windows is removed from `out`, and waits.
     pub(super) fn send(&mut self, stream: u32, head_at: usize, out: &mut Vec<u8>) {
         let body_at = head_at + frame::HEAD_BYTES;
         let length = out.len() - body_at;

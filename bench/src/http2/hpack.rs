@@ -14,7 +14,7 @@ const LIST_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of an integer after its prefix, in bytes. Enough for 32 bits.
 const INTEGER_OCTETS_MAX: u32 = 5;
 
-/// The header block cannot be decoded. The decoder's table is no longer valid.
+/// The error for a header block that cannot be decoded. After it, the decoder's table is no longer valid.
 fn invalid(message: impl Into<String>) -> ProtocolError {
     ProtocolError::Headers(message.into())
 }

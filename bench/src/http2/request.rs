@@ -1,4 +1,4 @@
-//! Writes the header blocks of requests. As with other clients, the first request adds the common headers to the
+//! Writes the header blocks of requests. As in other HTTP/2 clients, the first request adds the common headers to the
 //! server's dynamic table, so that later blocks take only a few bytes.
 
 use super::hpack;
@@ -68,7 +68,7 @@ impl RequestHeaders {
         }
         self.block(path, out);
         self.paths.push((path, Vec::new()));
-        // The added headers have changed the indices of the others.
+        // New entries shift the indices in the dynamic table, so encode the cached blocks of all paths again.
         for number in 0..self.paths.len() {
             let mut block = Vec::new();
             self.block(self.paths[number].0, &mut block);

@@ -56,7 +56,7 @@ struct Stream {
     operation: Operation,
     /// The received part of an incomplete message.
     partial: Vec<u8>,
-    /// The result in the message. `None` until it is complete.
+    /// The result that the response message contains. `None` until the whole message has arrived.
     response: Option<ResponseKind>,
 }
 

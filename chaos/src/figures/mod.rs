@@ -19,7 +19,7 @@ use crate::{
     nodes::{self, ClusterSpec, Nodes, network::Namespaces},
 };
 
-/// Large enough for all keys, because evicted values are not copied.
+/// `server.cache.capacity` of the nodes, in entries. Large enough for all keys, because evicted values are not copied.
 const CAPACITY: usize = 2_000_000;
 
 /// Runs all measurements, prints the table and returns the exit code.
@@ -114,7 +114,7 @@ async fn start(
     Ok(nodes)
 }
 
-/// Removes the logs of stopped nodes, unless they are kept.
+/// Removes the logs of stopped nodes, unless `--logs` asks to keep them.
 fn remove_logs(arguments: &FigureArguments) {
     if arguments.logs.is_none()
         && let Ok(logs) = nodes::log_directory(None, "")

@@ -47,7 +47,7 @@ struct Refill {
     p99_copying_ms: f64,
 }
 
-/// Starts three nodes, each of which owns all keys.
+/// Measures restarts in a cluster of three nodes, each of which owns all keys. Returns the rows of the results table.
 pub(super) async fn refills(arguments: &FigureArguments) -> anyhow::Result<Vec<String>> {
     let special = Some(("server.cache.max_memory", "8GiB".to_owned()));
     let mut nodes = start(arguments, "refill", (NODES, NODES), special, None).await?;

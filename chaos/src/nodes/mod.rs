@@ -170,7 +170,8 @@ impl Nodes {
         Ok(since)
     }
 
-    /// Waits until all running nodes see each other and use the same ring. Returns how long each took since `from`.
+    /// Waits until all running nodes see each other and use the same ring. Returns the time from `from` until each of
+    /// these two conditions held.
     pub(crate) async fn agreement(
         &self,
         from: Instant,
