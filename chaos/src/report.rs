@@ -38,7 +38,8 @@ pub(crate) fn phases(history: &History) -> Vec<Phase> {
     let mut cuts = vec![(begin.unwrap_or_default(), "before".to_owned())];
     for mark in &history.marks {
         let name = match mark.state {
-            // Starts with the command, because the fault may take effect before the command reports it.
+            // The phase starts when the fault's command starts, because the fault may take effect before the command
+            // reports it.
             FaultState::Begun => mark.fault.clone(),
             FaultState::Off => format!("{}, settling", mark.fault),
             FaultState::Settled | FaultState::Skipped | FaultState::Failed => {

@@ -22,8 +22,8 @@ use crate::{
 
 /// How long a node gets no requests after a failure. Then a single request tests it.
 const REST_US: u64 = 200_000;
-/// Maximum concurrent requests at one node while other nodes are idle. It prevents an unresponsive node from blocking
-/// all writers.
+/// Maximum concurrent requests at one node, unless all responding nodes are at this limit. It prevents an unresponsive
+/// node from blocking all writers.
 const AT_ONE_NODE_MAX: usize = 3;
 
 /// Connections to all current nodes. Clones share them.
@@ -95,7 +95,7 @@ pub(crate) async fn connect(address: &str, timeout: Duration) -> Result<Client, 
 }
 
 impl Session {
-    /// Does not connect yet.
+    /// Creates a session without connections. `join` connects it to a node.
     pub(crate) fn new(
         nodes: &[String],
         timeout: Duration,
@@ -145,7 +145,8 @@ impl Session {
         self.places_from(0)
     }
 
-    /// The client of the next node in turn, whether or not that node responds. Its requests are not recorded.
+    /// The client of the node that `round` selects in round-robin order, whether or not that node responds. Its
+    /// requests are not recorded.
     pub(crate) fn client(&self, round: usize) -> Option<Client> {
         let indices = self.indices();
         let index = round.checked_rem(indices.len())?;

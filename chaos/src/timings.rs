@@ -179,7 +179,8 @@ fn first(
     to_us: u64,
     holds: impl Fn(&BTreeMap<usize, &View>) -> bool,
 ) -> Option<u64> {
-    // A missing response is recorded at the timeout, which is later than the responses of other nodes.
+    // The views are not sorted by time: a poll without a response has the time of its start, but is appended only at
+    // its timeout.
     let mut changes: Vec<&View> = history.views.iter().collect();
     changes.sort_by_key(|view| view.at_us);
     let mut changes = changes.into_iter().peekable();

@@ -29,7 +29,7 @@ pub(crate) struct UpdateLoad {
 }
 
 impl UpdateLoad {
-    /// Starts the updates. All keys start with the name of the run. Dropping this cancels the updates.
+    /// Starts the updates. All keys start with the name of the run. Dropping the returned value cancels the updates.
     #[must_use]
     pub(crate) fn start(session: &Session, run: &str, stop: &CancellationToken) -> Self {
         let (mut tasks, results) = (JoinSet::new(), Results::default());

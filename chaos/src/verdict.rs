@@ -63,7 +63,7 @@ pub(crate) struct Verdict {
     /// Writes of unknown outcome.
     pub(crate) unknown: usize,
     pub(crate) violations: Vec<Violation>,
-    /// Keys with an illegal read of the kind.
+    /// For each kind of illegal read, the number of keys with such a read.
     pub(crate) keys_by_kind: BTreeMap<&'static str, usize>,
     /// One entry per node.
     pub(crate) read_back: Vec<ReadBack>,
@@ -80,7 +80,7 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
-    /// Keys with an illegal read of the kind.
+    /// Number of keys with an illegal read of this kind.
     pub(crate) fn count(&self, kind: &str) -> usize {
         self.keys_by_kind.get(kind).copied().unwrap_or_default()
     }

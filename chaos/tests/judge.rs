@@ -1,4 +1,4 @@
-//! The checker as a program: recorded histories judged by their exit code and their words.
+//! Runs the chaos tool on recorded histories, and checks its exit code and its output.
 
 #![allow(
     clippy::disallowed_methods,

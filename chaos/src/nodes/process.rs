@@ -64,7 +64,7 @@ impl NodeProcess {
         self.still_runs()
     }
 
-    /// Whether the process is running.
+    /// Returns an error if the process is not running.
     pub(crate) fn still_runs(&mut self) -> anyhow::Result<()> {
         let process = self.process.as_mut();
         process.context("a node was not started")?.still_runs()

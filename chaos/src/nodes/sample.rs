@@ -68,7 +68,8 @@ fn read_metrics(body: &[u8]) -> Result<BTreeMap<String, Vec<Series>>, serde_json
     Ok(all.into_iter().filter_map(plain).collect())
 }
 
-/// Whether the given number of nodes agree, move no slots and have no pending hints.
+/// Returns an error unless `nodes` nodes are healthy, agree on members and ring, and have neither unsettled slots nor
+/// pending hints.
 pub(crate) fn all_at_rest(samples: &[NodeSample], nodes: usize) -> anyhow::Result<()> {
     agree(samples.iter().map(|sample| &sample.health), nodes).map_err(anyhow::Error::msg)?;
     for sample in samples {

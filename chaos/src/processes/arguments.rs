@@ -52,7 +52,7 @@ impl Scenario {
     }
 
     /// Whether atomic updates run in addition to the load. Nodes of earlier releases reject them, and the scenarios
-    /// with a paused node check only values that the load has written.
+    /// `away` and `away-overflow` check only values that the load has written.
     pub(crate) const fn has_updates(self) -> bool {
         match self {
             Self::RollingRestart

@@ -1,5 +1,5 @@
-//! Pauses a node for minutes, while other nodes delete and overwrite values and other values expire. Afterwards the
-//! node must catch up without serving expired values or slowing down other requests.
+//! Pauses a node for minutes, while clients delete and overwrite values at the other nodes, and some values expire.
+//! Afterwards the node must catch up without serving expired values or slowing down other requests.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -37,7 +37,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 const CATCH_UP_BY_HINTS: Duration = Duration::from_secs(15);
 /// Default limit for the hints that a node keeps for one other node, in bytes.
 const HINT_BYTES_MAX: f64 = 64.0 * 1024.0 * 1024.0;
-/// Limit on a node's resident memory in bytes. The records need far less, so this limits the overhead.
+/// Limit on a node's resident memory in bytes. The records need far less, so a node exceeds it only if its overhead is
+/// too large.
 const RESIDENT_MAX: f64 = 256.0 * 1024.0 * 1024.0;
 const GIVE_UP: Duration = Duration::from_secs(180);
 /// Minimum time for which latency is measured after the pause.

@@ -28,14 +28,15 @@ use crate::{
 const QUIET: Duration = Duration::from_secs(3);
 /// Maximum extra time to reach the minimum number of acknowledged writes.
 const LONGEST_AFTER: Duration = Duration::from_secs(90);
-/// Number of slots in scenarios that probe every slot, and in upgrade scenarios, because unoptimised nodes move slots
-/// slowly. Other scenarios use the default.
+/// Number of slots in the partition scenarios, which read and write every slot. The upgrade scenarios also use this
+/// small number, because unoptimised builds move slots slowly. Other scenarios use the default.
 pub(super) const PROBED_SLOTS: u16 = 256;
-/// Number of slots in scenarios that follow the digests of all slots.
+/// Number of slots in the `away` scenarios, which wait until anti-entropy has compared all slots.
 pub(super) const SLOTS: f64 = 16_384.0;
 /// Limit for the hints that a node keeps for one other node, in the scenario that exceeds it. In bytes.
 pub(super) const OVERFLOWING_HINT_BYTES: u32 = 64 * 1024;
-/// Large enough for all keys, because a legal eviction looks like a lost write.
+/// Maximum number of entries per node. It is large enough for all keys, because a legal eviction looks like a lost
+/// write.
 const CAPACITY: usize = 1_000_000;
 
 /// A guarantee, and whether it held.

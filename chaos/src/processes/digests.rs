@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(super) struct Digests {
     /// Number of slots that differed in two consecutive comparisons, over all pairs of nodes.
     pub(super) differing: f64,
-    /// Time from the start of the comparison to the last difference.
+    /// Time from the first poll to the last difference.
     pub(super) last: Duration,
     /// Number of slots compared since the last difference, at the node with the fewest.
     pub(super) compared: f64,

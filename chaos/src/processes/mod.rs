@@ -245,7 +245,8 @@ fn code(ended: &[(Scenario, ScenarioOutcome)], may_skip: bool, is_interrupted: b
         ScenarioOutcome::Failed(_) => UNREACHABLE,
         ScenarioOutcome::Interrupted => INTERRUPTED,
     });
-    // The worst result determines the exit code: a violation, then an inconclusive run, then a skipped scenario.
+    // The worst result determines the exit code: a violation, then a scenario that stopped with an error, then an
+    // inconclusive run, then a skipped scenario.
     let rank = |code: &u8| match *code {
         PASSED => 0,
         SKIPPED => 1,

@@ -8,7 +8,8 @@ use super::context::ScenarioContext;
 
 /// Maximum time for a graceful stop. The node's own limit is one minute.
 pub(super) const LEAVE_TIME: Duration = Duration::from_secs(75);
-/// How long every second killed node stays down, so that other nodes notice. The rest restart immediately.
+/// How long a killed node with an even index stays down, so that other nodes detect the failure. Nodes with an odd
+/// index restart immediately.
 const AWAY: Duration = Duration::from_secs(6);
 
 /// Stops every node gracefully and restarts it, once it is safe to stop.

@@ -35,10 +35,11 @@ const ROUND_TIME: Duration = Duration::from_secs(15);
 const MEMBERS_TIME: Duration = Duration::from_secs(6);
 /// Maximum time after a partition until all nodes use the same ring again.
 const RING_TIME: Duration = Duration::from_secs(10);
-/// Timeout for measuring both.
+/// Maximum time to wait after a partition until the nodes agree on members and ring.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// A slot, the number of its owners on each side, and one key for each side, because each key has one writer.
+/// A slot to test, with the number of its owners on each side of the partition. Each side has its own key in the slot,
+/// so that no key has concurrent writers.
 struct Probe {
     slot: u32,
     owners: Vec<usize>,
@@ -292,7 +293,7 @@ mod tests {
         assert_eq!(held(&[well(), unwritable]), [true, false, true]);
         let unreadable = round([&[1], &[2, 3]], [&[], &[2, 3]]);
         assert_eq!(held(&[unreadable, well()]), [false, true, true]);
-        // Also if the writes succeeded in different rounds.
+        // A slot also counts as writable on both sides if the writes succeeded in different rounds.
         let moved = round([&[1, 2], &[3]], [&[1], &[2, 3]]);
         assert_eq!(held(&[well(), moved]), [true, false, false]);
         assert_eq!(held(&[]), [false, false, false]);

@@ -87,9 +87,9 @@ pub(super) async fn rolling(context: &mut ScenarioContext<'_>) -> anyhow::Result
     Ok(())
 }
 
-/// Kills nodes of a mixed cluster and restarts them with the other release. The earlier nodes come first, so that for a
-/// while all nodes have the current release. Then one node leaves gracefully, and its slots change owners until it is
-/// back.
+/// Kills nodes of a mixed cluster and restarts them with the other release. The nodes of the earlier release are killed
+/// first, so that for a while all nodes have the current release. Then one node leaves gracefully, and its slots change
+/// owners until it is back.
 pub(super) async fn kills(context: &mut ScenarioContext<'_>) -> anyhow::Result<()> {
     let first = |index: &usize| Release::at_first(Scenario::UpgradeKills, *index);
     let (earlier, todays): (Vec<_>, Vec<_>) =
@@ -194,7 +194,7 @@ async fn run_command(program: &Path, arguments: &str) -> Result<String, String> 
     Err(format!("{}: {printed}{errors}", output.status))
 }
 
-/// Whether the output of `cluster status` shows the given number of healthy nodes.
+/// Returns an error unless the output of `cluster status` shows the given number of healthy nodes.
 fn all_report(status: &str, nodes: usize) -> Result<(), String> {
     let status: Value = serde_json::from_str(status).map_err(|error| error.to_string())?;
     let listed = status["nodes"].as_array().ok_or("no nodes are listed")?;

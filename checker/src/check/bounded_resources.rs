@@ -1,20 +1,21 @@
 //! Resource usage is bounded: memory, entries, tombstones, hints, pending requests to owners, queues, tasks, gossip.
 //!
-//! **Violation**: a sample exceeds its limit. A resource without a limit (tasks) must not grow without end. It does if
-//! one life of a node has at least 20 samples, the minimum rises from each quarter of the samples to the next, and the
-//! last minimum exceeds twice the first one by more than 64.
+//! **Violation**: a sample exceeds its limit. A resource without a limit (tasks) must not grow without end. To detect
+//! such growth, the check divides a node's samples between two restarts into four quarters, and takes the minimum of
+//! each. It reports a violation if there are at least 20 samples, each minimum is above the previous one, and the last
+//! minimum exceeds twice the first one by more than 64.
 //!
-//! **Not concluded**: usage between samples. The recorded limit must include tolerances such as the allocator's
-//! overhead. At most one violation is reported per node and resource.
+//! **Not checked**: the check does not see the usage between two samples. The recorded limit must include tolerances
+//! such as the allocator's overhead. At most one violation is reported per node and resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Case, verdict_builder::VerdictBuilder};
 use crate::history::{Event, Invariant::BoundedResources, Resource};
 
-/// Fewer samples than this do not show growth.
+/// Minimum number of samples for the check of growth.
 const SAMPLES_MIN: usize = 20;
-/// Growth that is tolerated in addition to doubling.
+/// Usage may grow to twice its initial minimum plus this amount, in the unit of the resource.
 const GROWTH_MIN: u64 = 64;
 
 pub(super) fn check(case: &Case<'_>, verdict_builder: &mut VerdictBuilder<'_>) {

@@ -1,4 +1,6 @@
-//! Events that can excuse a result: evictions, clocks out of bounds, losses of memory.
+//! Events that can make an unexpected result legal: evictions, clocks out of bounds, and losses of memory. A clock is
+//! *out of bounds* if it differs from real time by more than `Clocks::bound_ns` in the header of the history. A *mark*
+//! is a recorded event with its time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +17,15 @@ const DRIFT_MAX_NS: u64 = 500 * NANOS_PER_MILLI;
 /// Events in the cluster that affect verdicts.
 pub(super) struct ClusterEvents {
     clocks: Clocks,
-    /// Zero if unknown.
+    /// How long nodes keep tombstones. Zero if unknown.
     tombstone_life_ns: u64,
     /// Two operations are ordered if the first completes more than this before the second starts.
     pub(super) apart_ns: u64,
     /// Start of the first interval in which an eviction is possible. `None` if there was no eviction.
     pub(super) evicted_since_ns: Option<u64>,
     /// How far the hybrid clock of a node may be ahead of real time, if the node's wall clock is within bounds.
-    /// Includes the lead that it adopts from other nodes.
+    /// A hybrid clock can also be ahead because it has received a timestamp from a faster clock, and this limit
+    /// includes that case.
     ahead_ns: u64,
     /// Maximum difference between any two clocks during the run.
     apart_clocks_ns: u64,
@@ -72,7 +75,7 @@ impl ClusterEvents {
     }
 
     /// Highest version that a write may have. An acknowledged write has its own version. Otherwise this is the highest
-    /// timestamp that a clock within bounds can have assigned before the coordinator gave up.
+    /// timestamp that a clock within bounds can have assigned before the coordinator stopped retrying.
     pub(super) fn version_bound(&self, write: &Operation) -> Version {
         if let Some(version) = write.written_version() {
             return version;
@@ -116,8 +119,8 @@ impl ClusterEvents {
         Some(first_astray.map_or(within, |astray| within.min(astray.max(set.invoked_ns))))
     }
 
-    /// Latest time at which the value of a set, read under `version`, may be served, without the tolerance of G6.
-    /// `None` if the history does not determine it.
+    /// Latest time at which the value of a set expires, if a read returned it with `version`. Does not include the
+    /// 500 ms for which G6 allows nodes to serve an expired value. `None` if the history does not determine it.
     pub(super) fn expires_latest_ns(&self, set: &Operation, version: Version) -> Option<u64> {
         let Request::Set { life, .. } = set.request else {
             return None;
@@ -166,7 +169,8 @@ impl ClusterEvents {
     }
 }
 
-/// Earliest time of an eviction: the node's last sample without evictions, or the start of its life.
+/// Earliest time at which any node may have evicted an entry: the time of its last sample without evictions, or else
+/// its start. `None` if no node has evicted anything.
 fn evicted_since(marks: &[&Mark]) -> Option<u64> {
     let mut lives: BTreeMap<(u32, u64), (u64, u64)> = BTreeMap::new();
     let mut since: Option<u64> = None;
@@ -181,8 +185,8 @@ fn evicted_since(marks: &[&Mark]) -> Option<u64> {
     since
 }
 
-/// Intervals in which all nodes lost their memory together: from a time with a crash mark of every node to the end of a
-/// fault. Without such an end nothing is concluded.
+/// Intervals in which all nodes lost their memory together. An interval starts at a time at which every node has a
+/// crash mark, and ends with the next end of a fault. If no fault ends afterwards, the crashes are ignored.
 fn wipes(header: &Header, marks: &[&Mark]) -> Vec<(u64, u64)> {
     let mut crashed: BTreeMap<u64, BTreeSet<u32>> = BTreeMap::new();
     for mark in marks {

@@ -1,16 +1,17 @@
-//! G2: after a heal, all owners of a key converge within 60 s.
+//! G2: after a heal, all owners of a key converge within 60 s. A *heal* is the moment from which a set of nodes is up
+//! and connected again. A *copy* is the record that one owner holds of the key at the end of the history.
 //!
-//! **Violation**: 60 s or more after a heal, without any later event, an owner that the heal connected holds an older
-//! version of the key than another such owner.
+//! **Violation**: 60 s or more after a heal, one of the connected owners holds an older version of the key than another
+//! one. This applies only if, since the heal, no fault has started and no node has started, crashed, joined or left.
 //!
-//! **Excused**: an owner holds no value, and the newest value may have expired or been evicted ("none after eviction"),
-//! or the newest record is a tombstone that may have been purged. An owner that holds an older *value* is not excused,
-//! unless the promises say that removed values leave no trace. Then an owner may have removed a newer value that was
-//! evicted or has expired. It may hold nothing, or have accepted an older value again from another owner.
+//! **Excused**: an owner holds no value, and the newest value may have expired or been evicted, or the newest record is
+//! a tombstone that may have been purged. An owner that holds an older *value* is not excused, unless
+//! `Promises::gone_leaves_a_trace` is false. In that case, an owner forgets the version of an evicted or expired value.
+//! The owner may then hold nothing, or accept an older value again from another owner.
 //!
-//! **Not concluded**: without copies, without a heal before them, or less than 60 s after it. Copies on nodes that do
-//! not own the key are ignored. The promise does not cover more than 100 MiB of divergence, but the history does not
-//! show the amount.
+//! **Not checked**: the check skips a key if it has no copies, or if they were not recorded at least 60 s after a heal.
+//! It ignores copies on nodes that do not own the key. G2 applies only if owners differ by at most 100 MiB. The history
+//! does not show this amount, so the check applies the 60 s to any amount.
 
 use super::{Case, key_log::KeyLog, verdict_builder::VerdictBuilder, words::time};
 use crate::history::{Event, Invariant::Convergence, OwnerCopy, StoredRecord, Version};
@@ -49,7 +50,8 @@ pub(super) fn check(log: &KeyLog<'_, '_>, verdict_builder: &mut VerdictBuilder<'
     });
 }
 
-/// The last heal before a time, with the nodes that it connected. `None` if another event followed it.
+/// The last heal before a time, with the nodes that it connected. `None` if a fault, start, crash, join or leave
+/// followed it.
 fn last_heal<'a>(case: &Case<'a>, before_ns: u64) -> Option<(u64, &'a [u32])> {
     let past = case
         .marks
@@ -86,7 +88,7 @@ fn agree(log: &KeyLog<'_, '_>, copy: &OwnerCopy, newest: &OwnerCopy, version: Ve
     let newer_may_have_expired = || log.may_have_expired_above(version, copy.at_ns);
     let may_have_expired = match newest.held {
         StoredRecord::Value { value, .. } => log.may_have_expired(value, copy.at_ns),
-        // The removed value is unknown, so it may have been any value.
+        // The copy does not say which value was removed, so any value with at least this version counts.
         StoredRecord::Removed { .. } | StoredRecord::Nothing => newer_may_have_expired(),
     };
     let may_be_gone = may_have_expired || log.case.cluster_events.may_be_evicted(copy.at_ns);

@@ -1,14 +1,15 @@
-//! Losses of memory and changes of owners between two settled moments.
+//! Finds the losses of memory and changes of owners that may have destroyed acknowledged writes.
 //!
-//! An acknowledged write is lost only if, in some configuration, less than a cover of the owners keep their memory
-//! until a later configuration is settled. So losses are counted per *period*, from one [`Event::Settled`] to the next.
-//! With three owners, the first loss in a period is harmless, but the loss of a second node is not. If one node is lost
-//! twice in a period, this counts as one loss, because the other owners are still a cover of every configuration since.
-//! If the owners of a key are not recorded, every node may be one.
+//! An acknowledged write is lost only if, in some configuration, fewer owners than a *cover* keep their memory until a
+//! later configuration is settled. A cover is enough owners to intersect every write quorum and every other cover.
+//! Losses are therefore counted per *period*, from one [`Event::Settled`] to the next. With three owners, the first
+//! loss in a period is harmless, but the loss of a second node is not. If one node is lost twice in a period, this
+//! counts as one loss, because the other owners are still a cover of every configuration since. If the owners of a key
+//! are not recorded, every node counts as a possible owner.
 //!
-//! If two rings that formed independently meet, the younger one gives way, and its nodes discard their data.
-//! ([`Event::Evictions`] then shows a new life of the node without a start.) Writes that only the younger ring
-//! acknowledged are lost. The older ring keeps its data.
+//! If two rings that formed independently meet, the nodes of the younger ring discard their data and join the older
+//! ring. ([`Event::Evictions`] then shows a new boot id of the node, although the node has not restarted.) Writes that
+//! only the younger ring acknowledged are lost. The older ring keeps its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,9 +29,9 @@ pub(super) struct Disruptions {
 /// A node discarded its data to join an older ring.
 struct Discard {
     node: u32,
-    /// Start of the discarded life.
+    /// Time of the first sample with the boot id that the node had before it discarded its data.
     begun_ns: u64,
-    /// Interval in which the node discarded it.
+    /// Interval in which the node discarded its data.
     since_ns: u64,
     until_ns: u64,
 }
@@ -115,13 +116,13 @@ impl Disruptions {
         }
     }
 
-    /// Whether a younger ring may have given way to an older one in this interval.
+    /// Whether a node may have discarded its data in this interval, to join an older ring.
     pub(super) fn may_have_given_way(&self, from_ns: u64, to_ns: u64) -> bool {
         let mut discards = self.discards.iter();
         discards.any(|discard| discard.since_ns <= to_ns && from_ns <= discard.until_ns)
     }
 
-    /// Whether the node may have been in a ring at this time that later gave way to an older one.
+    /// Whether, at this time, the node may have been in a younger ring whose data it discarded later.
     pub(super) fn may_give_way(&self, node: u32, at_ns: u64) -> bool {
         let mut of_node = self.discards.iter().filter(|discard| discard.node == node);
         of_node.any(|discard| discard.begun_ns <= at_ns && at_ns <= discard.until_ns)
@@ -141,7 +142,7 @@ impl Disruptions {
             .find(|disruption| disruption.from_ns <= by_ns)
     }
 
-    /// Intervals in which writes may be lost or may belong to a ring that gave way.
+    /// Intervals in which writes may be lost or may have gone to a younger ring whose data was discarded later.
     pub(super) fn times(&self, owners: &BTreeSet<u32>) -> Vec<(u64, u64)> {
         let periods = self.periods.iter();
         let lost = periods.filter_map(|it| Some((self.fatal(it, owners)?.from_ns, it.until_ns)));
@@ -200,7 +201,8 @@ impl Period {
 
     fn lose(&mut self, at_ns: u64, node: u32, changes_owners: bool) {
         self.losses.push((at_ns, node));
-        // A ring of up to N nodes waits for an absent owner. A larger one replaces it.
+        // If the ring has at most N (`replication_factor`) nodes, a crashed node stays an owner. In a larger ring,
+        // another node replaces it.
         if changes_owners {
             self.change_owners(at_ns);
         }
@@ -211,7 +213,7 @@ impl Period {
     }
 }
 
-/// A sample of a node's current life.
+/// A node's boot id and its number of evictions at one time.
 pub(super) struct LifeSample {
     pub(super) at_ns: u64,
     pub(super) node: u32,
@@ -242,9 +244,9 @@ pub(super) fn life_samples(marks: &[&Mark]) -> impl Iterator<Item = LifeSample> 
     })
 }
 
-/// Samples between which a node's memory got a new life without a restart.
+/// Finds where a node's boot id changed between two samples without a restart, which means that it discarded its data.
 fn discards(marks: &[&Mark]) -> Vec<Discard> {
-    // For each node: its life, the start of that life, and its last sample.
+    // For each node: its boot id, and the times of its first and last samples with this boot id.
     let mut seen: BTreeMap<u32, (u64, u64, u64)> = BTreeMap::new();
     let mut discards = Vec::new();
     for sample in life_samples(marks) {

@@ -1,15 +1,18 @@
 //! G1: an acknowledged write survives the loss of any one node.
 //!
+//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded. A key has n owners, and W is the
+//! write quorum.
+//!
 //! **Violation**: a covered read returns a miss, although a covered set was acknowledged before the read started and
-//! nothing excuses the miss (see [`super::read_verdict`]). Or, at the end of the history, at least n - W + 1 owners
-//! were inspected, and none of them holds the value or a newer version. At least one of them must, because a write
-//! quorum stored the value.
+//! nothing excuses the miss (see [`super::read_verdict`]). It is also a violation if at least n - W + 1 owners were
+//! inspected at the end of the history, and none of them holds the value or a newer version. Any n - W + 1 owners
+//! include at least one of the W owners that stored the value.
 //!
-//! **Excused**: expiry, eviction, a delete that may be newer, and the loss of more owners than a cover tolerates before
-//! the cluster has settled. In a ring of fewer than three nodes, any loss is too many. A pause or a partition is not a
-//! loss.
+//! **Excused**: a miss is legal after an expiry, an eviction, or a delete that may be newer. It is also legal if too
+//! many owners lost their memory before the cluster had settled, such as two of three. In a ring of fewer than three
+//! nodes, any loss is too many. A pause or a partition is not a loss.
 //!
-//! **Not concluded**: reads without a reply prove nothing. If a read returns an older value,
+//! **Not checked**: the check ignores reads without a reply. If a read returns an older value,
 //! [`super::read_your_writes`] or [`super::no_resurrection`] reports it.
 
 use super::{

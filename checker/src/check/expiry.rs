@@ -1,15 +1,17 @@
 //! G6: no value is served more than 500 ms after its expiry.
 //!
 //! **Violation**: a read at any level started after the latest time at which the value may be served, and returned it.
-//! Or the remaining time to live in a reply extends beyond that time, for example because a copy restarted it. The
-//! latest time is computed from the time to live of the set. It counts from the timestamp in the value's version if the
-//! history relates versions to times, and otherwise from the acknowledgement. The earlier of both applies.
+//! It is also a violation if the remaining time to live in a reply extends beyond that time, for example because the
+//! time to live started again when the value was copied.
 //!
-//! **Excused**: the clock of the coordinator of the set or of the read was out of bounds.
+//! The time to live of a set counts from its acknowledgement. If the history can convert versions to times
+//! (`Clocks::epoch_millis`), and the timestamp in the value's version is earlier, it counts from this timestamp.
 //!
-//! **Not concluded**: the outcome of the set is unknown and versions cannot be compared with times, or the value has a
-//! default time to live that was not recorded. Early expiry is not a violation of G6: [`super::durability`] reports the
-//! miss.
+//! **Excused**: the clock of the coordinator of the set or of the read was wrong by more than `Clocks::bound_ns`.
+//!
+//! **Not checked**: the check skips a value if its set has an unknown outcome and versions cannot be converted to
+//! times. It also skips values with a default time to live that was not recorded. Early expiry is not a violation of
+//! G6: [`super::durability`] reports the miss.
 
 use super::{key_log::KeyLog, verdict_builder::VerdictBuilder, words::time};
 use crate::history::{Invariant::Expiry, Operation, Response, ValueId, Version};

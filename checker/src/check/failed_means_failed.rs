@@ -1,11 +1,11 @@
 //! G7: a request that is reported as FAILED had no effect.
 //!
-//! **Violation**: a read at any level, or an owner's copy, has a value that only sets with the outcome FAILED wrote. Or
-//! a covered read returns a miss with a version above the expected value, and only a delete with the outcome FAILED can
-//! explain it.
+//! **Violation**: a read at any level, or an owner's copy, has a value that only sets with the outcome FAILED wrote. It
+//! is also a violation if a read at QUORUM or ALL that is not degraded returns a miss with a higher version than that
+//! of the newest known value, and only a delete with the outcome FAILED can explain this miss.
 //!
-//! **Not concluded**: an operation with the outcome UNKNOWN may take effect at any later time, or never. A miss without
-//! a newer version is a lost value, not the effect of a delete.
+//! **Not checked**: the check ignores operations with the outcome UNKNOWN, because they may take effect at any later
+//! time, or never. A miss without a higher version counts as a lost value (G1), not as the effect of a failed delete.
 
 use super::{
     key_log::{KeyLog, Origin},

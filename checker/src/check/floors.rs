@@ -1,4 +1,4 @@
-//! Running maxima over time: the highest version known before a given time, by binary search.
+//! Finds the highest version of a key that was known at a given time, by binary search in a list of running maxima.
 
 use crate::history::{Operation, ValueId, Version};
 
@@ -31,7 +31,7 @@ pub(super) struct RunningMax<'a> {
 }
 
 impl<'a> RunningMax<'a> {
-    /// Builds it from pairs of time and version, in any order.
+    /// Builds the running maximum from pairs of time and version, in any order.
     pub(super) fn new(mut entries: Vec<(u64, ProvenVersion<'a>)>) -> Self {
         entries.sort_unstable_by_key(|(at, known)| (*at, known.by.id));
         let mut highest: Option<ProvenVersion<'a>> = None;

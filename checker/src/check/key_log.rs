@@ -1,4 +1,8 @@
 //! All events of one key, sorted once, so that each query is a binary search.
+//!
+//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded. It *proves* the version that it
+//! wrote or returned: later covered reads must not return an older one. A *copy* is the record that one owner holds of
+//! the key at the end of the history.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -53,7 +57,7 @@ pub(super) fn keys(history: &History) -> Vec<KeyEvents<'_>> {
     keys
 }
 
-/// Whether a value that was read may have existed.
+/// Whether a set can have written a value that a read returned, and if not, why.
 pub(super) enum Origin<'a> {
     /// Some set may have written it.
     Written,
@@ -63,7 +67,7 @@ pub(super) enum Origin<'a> {
     OnlyFailed(&'a Operation),
     /// All sets of this value started after the read.
     OnlyLater(&'a Operation),
-    /// The set was acknowledged with a lower version.
+    /// The set of this value was acknowledged with a lower version than the read returned.
     Acknowledged(&'a Operation),
 }
 
@@ -81,11 +85,13 @@ pub(super) struct KeyLog<'a, 'c> {
     pub(super) acknowledged: RunningMax<'a>,
     /// Versions that covered deletes prove.
     pub(super) deleted: RunningMax<'a>,
-    /// Highest version that a delete may have, from the start of the delete.
+    /// Highest version that a delete may have. Each delete counts from its start.
     pub(super) deletes: RunningMax<'a>,
-    /// Highest version that a delete may have, from the earliest time at which its tombstone may be purged.
+    /// Highest version that a purged tombstone may have. Each delete counts from the earliest time at which its
+    /// tombstone may be purged.
     pub(super) forgotten: RunningMax<'a>,
-    /// Highest version of a value that may have expired, from the earliest time of the expiry.
+    /// Highest version of a value that may have expired. Each value counts from the earliest time at which it may
+    /// expire.
     pub(super) expirable: RunningMax<'a>,
     /// The first delete that failed.
     pub(super) failed_delete: Option<&'a Operation>,
@@ -111,7 +117,8 @@ impl<'a, 'c> KeyLog<'a, 'c> {
         log
     }
 
-    /// Finds the set that may have written a value, given the version and the time of the read.
+    /// Checks whether a set can have written a value that a read returned with `version`. `by_ns` is the end of the
+    /// read.
     pub(super) fn origin(&self, value: ValueId, version: Version, by_ns: u64) -> Origin<'a> {
         let mut origin = Origin::NeverWritten;
         for set in self.writers(value) {
@@ -209,7 +216,7 @@ impl<'a, 'c> KeyLog<'a, 'c> {
         self.events.operations.iter().any(is_update)
     }
 
-    /// The key, for a violation.
+    /// The key, in the form that `VerdictBuilder::add` takes.
     pub(super) const fn key(&self) -> Option<&'a str> {
         Some(self.events.key)
     }
@@ -288,8 +295,9 @@ impl<'a, 'c> KeyLog<'a, 'c> {
     }
 
     /// The version and the value that an operation with a reply proves. A value that cannot have been written proves
-    /// nothing, so that one wrong read is one violation. A miss whose version may be the slot's floor proves nothing
-    /// either, because other keys raise that floor.
+    /// nothing, so that one wrong read does not turn later correct reads into violations. A miss proves nothing either
+    /// if its version may be the slot's floor (the version up to which all records of the slot count as deleted),
+    /// because deletes of other keys raise the floor.
     fn vouches_for(&self, operation: &Operation) -> Option<(Version, Option<ValueId>)> {
         let over_ns = self.case.cluster_events.over_ns(operation);
         match operation.answered()?.answer {

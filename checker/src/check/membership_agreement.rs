@@ -1,12 +1,17 @@
 //! Nodes that reach each other see the same members within 6 s and have the same ring within 10 s after a heal. No ring
-//! contains a node that left gracefully.
+//! contains a node that left gracefully. A *heal* is the moment from which a set of nodes is up and connected again.
 //!
-//! **Violation**: the latest samples of two nodes that a heal connected differ. Both were taken after this time limit
-//! and before any other event. Or, in such a sample, a ring contains a node whose graceful shutdown was clean and that
-//! has not started since. Or the recorder reports that nodes did not settle after a fault.
+//! The check uses the samples of members and rings that were taken after these time limits, and before the next fault,
+//! start, crash, join or leave.
 //!
-//! **Not concluded**: between heals, without a sample of a node, or if another node crashed after a graceful shutdown,
-//! because it may have been the only one that knew of it. At most one violation is reported per heal and kind.
+//! **Violations**:
+//! - The latest samples of two connected nodes differ.
+//! - A ring contains a node that has reported a clean graceful shutdown, and has not started since.
+//! - The history records that the nodes did not settle after a fault.
+//!
+//! **Not checked**: the check ignores all other samples, and nodes without a sample. After any crash, it ignores
+//! earlier graceful shutdowns, because the crashed node may have been the only one that knew of them. At most one
+//! violation is reported per heal and kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +29,7 @@ struct QuietPeriod<'a> {
     is_leaver_reported: bool,
 }
 
-/// The latest sample of one kind from each node.
+/// The latest hash that each node reported, either of its members or of its ring.
 struct Views {
     name: &'static str,
     from_ns: u64,

@@ -1,26 +1,28 @@
 //! Judges a history, with one file per invariant. The comment at the top of each file says what violates the invariant,
-//! what excuses a violation, and when the history does not suffice for a conclusion.
+//! which events make such a result legal (*excuse* it), and what the file does not check.
 //!
 //! The history contains the versions of writes, which determine their order. Only keys with atomic updates need a
-//! search for a possible order ([`linearizable`]). Besides this search, only [`convergence`] and [`no_silent_degrade`]
+//! search for a possible order ([`linearizable`]). Of the other checks, only [`convergence`] and [`no_silent_degrade`]
 //! apply to these keys. For all other keys, the checks sort the operations of each key once, and compute the highest
 //! version that was known at each time. Binary searches in this list answer all queries, so the checks take O(n log n).
 //!
 //! Three rules apply to every invariant:
-//! - **Unknown is not failed.** A write with an unknown outcome may have any version and may take effect at any time
-//!   after its start, or never. Any result that such a write can explain is legal. Once a covered read has returned its
-//!   value, later covered reads must return this value or a newer one.
-//! - **Only covered operations bind later ones.** An operation is *covered* if it succeeded at QUORUM or ALL without
-//!   degraded service. A read may return the value of a ONE or degraded write, but need not. A ONE or degraded read
-//!   does not bind later reads. A covered read that returned such a value does, because it wrote the value back to a
-//!   write quorum before it responded.
-//! - **Order requires a gap.** One operation precedes another only if it completed before the other started, by more
-//!   than twice the maximum error of recorded times.
+//! - **A write with an unknown outcome may have been applied.** It may have any version and may take effect at any time
+//!   after its start, or never. Any result that such a write can explain is legal. Once a covered read (see the next
+//!   rule) has returned its value, later covered reads must return this value or a newer one.
+//! - **Only covered operations restrict the results of later ones.** An operation is *covered* if it succeeded at
+//!   QUORUM or ALL without degraded service. If a write is not covered, later reads may or may not return its value. If
+//!   a read is not covered, later reads may return an older value. After a covered read, later covered reads must not
+//!   return an older value, even if the write was not covered. The reason is that a covered read stores the value on a
+//!   write quorum before it responds.
+//! - **Recorded times are inexact.** One operation precedes another only if it completed before the other started, by
+//!   more than twice the maximum error of recorded times.
 //!
 //! A miss is legal if a delete, an expiry, an eviction or the loss of too many owners may have caused it before the end
 //! of the read. A history does not say which keys were evicted, so one eviction excuses every later miss. To test
-//! [`durability`], give the cluster enough memory. The report counts all excuses, so that a run that excuses everything
-//! is noticed. [`Floors::judged_min`] requires a minimum number of judged reads.
+//! [`durability`], give the cluster enough memory. The report counts the excused reads, so that you notice a run in
+//! which no read could have failed the check. [`Floors::judged_min`] sets the minimum number of reads that must be
+//! judged without an excuse.
 
 mod bounded_resources;
 mod cluster_events;

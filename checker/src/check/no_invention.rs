@@ -1,10 +1,11 @@
 //! Reads return only values that were written.
 //!
 //! **Violation**: a read at any level, or an owner's copy, has a value that no request set for this key, or whose set
-//! started after the read. If versions are final according to the promises, a version above the acknowledged version of
-//! the set is a violation as well. So is one version with two different values, or with a value and a delete.
+//! started after the read. It is also a violation if one version belongs to two different values, or to a value and a
+//! delete. If `Promises::versions_are_final` is true, a value must not have a higher version than the one with which
+//! its set was acknowledged.
 //!
-//! **Not concluded**: a value may be visible with several versions up to the acknowledged one, because the coordinator
+//! **Allowed**: a value may be visible with several versions up to the acknowledged one, because the coordinator
 //! assigns a new version if an owner holds a newer one. A set with an unknown outcome may have any version.
 //! [`super::failed_means_failed`] reports values of failed sets.
 

@@ -1,15 +1,22 @@
 //! G3: an acknowledged delete is never undone. Only a later set replaces it.
 //!
-//! **Violation**: a covered read returns a value whose version is below that of a covered delete that was acknowledged
-//! before the read started. Or, at the end, such a value is the newest record of all owners, and enough owners were
-//! inspected. Or a covered read returns a value that was acknowledged before all nodes lost their memory together.
+//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded.
 //!
-//! **Excused**: nothing, if all promises are in force, not even eviction or the loss of owners. (A slot that lost too
-//! many owners starts empty. Later writes to it may have lower versions.) Evictions and expiries are excuses if the
-//! promises say that removed values leave no trace. Changes of owners are excuses if the promises do not cover them.
+//! **Violations**:
+//! - A covered read returns a value with a lower version than a covered delete that was acknowledged before the read
+//!   started.
+//! - At the end of the history, such a value is the newest record of the inspected owners, and these owners intersect
+//!   every write quorum.
+//! - A covered read returns a value that was acknowledged before all nodes lost their memory together.
 //!
-//! **Not concluded**: a set that started before the delete was acknowledged may have a higher version, so reads may
-//! return it. Deletes at ONE, degraded deletes and those with an unknown outcome promise nothing.
+//! **Excused**: by default, neither an eviction nor the loss of owners allows a deleted value to return. But a slot
+//! that lost too many owners starts empty, so a value that is written afterwards may have a lower version than the
+//! delete. After such a loss, an older value is also legal if nodes have discarded their data to join an older ring. If
+//! `Promises::gone_leaves_a_trace` is false, evictions and expiries are excuses. If `Promises::owners_change_safely` is
+//! false, changes of owners are excuses.
+//!
+//! **Allowed**: a set that started before the delete was acknowledged may have a higher version, so reads may return
+//! its value. A value may also return after a delete that is not covered.
 
 use super::{
     key_log::KeyLog,

@@ -1,11 +1,16 @@
 //! G8: a quorum is never silently reduced.
 //!
 //! **Violation**: a reply is not marked as degraded, although fewer owners took part than its consistency level
-//! requires. Or it is degraded, although neither the request nor the configuration accepts that.
+//! requires. It is also a violation if a reply is marked as degraded, although neither the request nor the
+//! configuration accepts degraded replies.
 //!
-//! **Not concluded**: if the reply does not say how many owners took part, or if it came from a ring that gave way to
-//! an older one, which may have had fewer members. If the total number of owners is missing, the smallest ring so far
-//! determines it. This is exact in a cluster that started with all nodes.
+//! **Not checked**: the check cannot count the owners if the reply does not say how many took part. It also skips the
+//! count if the reply may come from a separately formed ring, whose nodes later discarded their data to join an older
+//! ring. Such a separate ring may have had fewer members, and therefore smaller quorums.
+//!
+//! The required quorum depends on how many owners the key has. If the reply does not include this number, the check
+//! assumes that the ring has the smallest size that it has had up to this reply. The assumption is exact if all nodes
+//! have been members since the start.
 
 use super::{Case, key_log::KeyLog, verdict_builder::VerdictBuilder};
 use crate::history::{

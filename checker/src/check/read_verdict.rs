@@ -1,16 +1,19 @@
-//! Classifies each covered read. The invariants about reads (G1, G3, G4, and G7 for deletes) each report one kind of
-//! result, so that a wrong read violates exactly one invariant: the most specific one.
+//! Classifies the result of each *covered* read, which is one that succeeded at QUORUM or ALL and was not degraded.
+//! Each class of wrong results belongs to one invariant, so that a wrong read is reported only once: as a lost write
+//! (G1), an undone delete (G3), a stale read (G4), or the effect of a failed delete (G7).
 //!
-//! The *expected* version is the highest one that covered operations proved before the read started. A read is correct
-//! if it returns this version or a newer one. An older value is *resurrected* if an acknowledged delete has a version
-//! between the two, and otherwise *stale*. If the expected version is a value, a miss needs an explanation:
+//! The *expected* version is the highest one that covered operations wrote or returned before the read started. A read
+//! is correct if it returns this version or a newer one. An older value is *resurrected* if an acknowledged delete has
+//! a version between the two, and otherwise *stale*. If the expected version belongs to a value, a miss needs an
+//! explanation. A miss can have a version too, such as that of a tombstone, and the explanation depends on it:
 //!
-//! - The miss has a higher version. If a delete was acknowledged with it, the delete explains the miss. If a set was
-//!   acknowledged with it, the value must have had time to expire. If no write was acknowledged with it, a delete that
-//!   may have this version must have started, or a value that may have it must have had time to expire.
+//! - The miss has a higher version. If this is the version of an acknowledged delete, the delete explains the miss. If
+//!   it is the version of an acknowledged set, the value of this set must have had time to expire. Otherwise, some
+//!   other write may have had this version. That write must be a delete that had already started, or a set whose value
+//!   had time to expire.
 //! - The miss has the expected version: the value must have had time to expire.
-//! - The miss has a lower version or none, so the owners that responded have no trace of the value. Then this value or
-//!   a newer one must have had time to expire, or a newer tombstone must have been purged.
+//! - The miss has a lower version or none, so the owners that responded no longer know the expected value. Then this
+//!   value or a newer one must have had time to expire, or a newer tombstone must have been purged.
 //! - In all cases, an earlier eviction or the loss of too many owners explains the miss.
 
 use super::{
@@ -49,7 +52,7 @@ pub(super) enum ReadVerdict<'a> {
     /// The read returned a miss, although a set was acknowledged.
     Lost { set: &'a Operation },
     /// The read returned a miss, although an earlier read returned a newer value from a set that was not acknowledged.
-    /// The miss may have a version above all acknowledged writes.
+    /// This does not prove a lost write, because the miss may have a higher version than all acknowledged writes.
     WentBack { known: ProvenVersion<'a> },
     /// The read returned a miss with a newer version that only a failed delete can have.
     DeletedByFailure { delete: &'a Operation },
@@ -58,8 +61,8 @@ pub(super) enum ReadVerdict<'a> {
 pub(super) struct Verdicts<'a> {
     /// Every covered read.
     pub(super) reads: Vec<(&'a Operation, ReadVerdict<'a>)>,
-    /// The owners' final copies, judged as one read, and the time at which they were inspected. `None` if there are too
-    /// few.
+    /// The owners' final copies, judged as one read, and the time at which they were inspected. `None` if the inspected
+    /// owners do not intersect every write quorum.
     pub(super) copies: Option<(u64, ReadVerdict<'a>)>,
 }
 
@@ -138,7 +141,7 @@ fn judge_copies<'a>(log: &KeyLog<'a, '_>) -> Option<(u64, ReadVerdict<'a>)> {
         to_ns: last_ns.saturating_add(log.case.cluster_events.apart_ns),
     };
     let verdict = match judge(log, &seen) {
-        // An older value does not explain why the newer one is missing.
+        // If the owners hold only an older value, the expected value is missing, so judge the copies as a miss.
         ReadVerdict::Stale { .. } => judge_miss(log, &seen),
         other => other,
     };

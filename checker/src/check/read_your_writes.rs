@@ -1,14 +1,19 @@
 //! G4: read your writes and monotonic reads, in real-time order across clients.
 //!
+//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded.
+//!
 //! **Violation**: a covered read returns a value with a lower version than a covered operation of any client that was
-//! acknowledged before the read started. Or it returns a miss without an excuse, although an earlier covered read
-//! returned a value from a set that was not acknowledged (see [`super::read_verdict`]).
+//! acknowledged before the read started. It is also a violation if a covered read returns a miss without an excuse,
+//! although an earlier covered read returned a value from a set that was not acknowledged (see
+//! [`super::read_verdict`]).
 //!
-//! **Excused**: a miss, for the same reasons as under G1. An older *value* is excused only if it was written after its
-//! slot lost too many owners and started empty.
+//! **Excused**: a miss is legal after a delete, an expiry, an eviction, or the loss of too many owners. By default, an
+//! older *value* is legal only after its slot has lost too many owners and started empty. The value must have been
+//! written after this loss, unless nodes have discarded their data to join an older ring.
 //!
-//! **Not concluded**: reads at ONE and degraded reads may return any older value. Overlapping operations have no order.
-//! [`super::durability`] reports a miss after an acknowledged set, and [`super::no_resurrection`] an undone delete.
+//! **Allowed**: reads at ONE and degraded reads may return any older value. Operations that overlap in time may take
+//! effect in either order. [`super::durability`] reports a miss after an acknowledged set, and
+//! [`super::no_resurrection`] an undone delete.
 
 use super::{
     key_log::KeyLog,

@@ -1,10 +1,13 @@
 //! The invariants of slot reconfiguration, flushes and scans. The simulator checks them (`sim/src/invariants`,
 //! `sim/src/keyspace.rs`) and records violations as [`Event::Broken`].
 //!
-//! **Violation**: every such mark. It is excused if it concerns a write that may have been lost since: too many owners
-//! lost their memory, or the ring that held the write gave way to an older one.
+//! **Violation**: each of these events is a violation.
 //!
-//! **Not concluded**: anything from histories of real clusters, whose recorder cannot inspect the nodes.
+//! **Excused**: the event is about a write that may have been lost legally. That is the case if, after the write, too
+//! many owners lost their memory, or nodes discarded their data to join an older ring.
+//!
+//! **Not checked**: histories of real clusters never contain these events, because the chaos tool cannot inspect the
+//! internal state of the nodes.
 
 use std::collections::BTreeSet;
 

@@ -49,7 +49,7 @@ fn fault_windows(case: &Case<'_>) -> (u64, Vec<(u64, u64)>) {
     (faults, windows)
 }
 
-/// Counts of recorded updates, each with its minimum.
+/// The minimum counts for a run with atomic updates, each as its description, the actual count, and the minimum.
 fn update_floors(counts: &UpdateCounts) -> [(&'static str, u64, u64); 5] {
     let read = counts.counters - counts.unread;
     let floors = [

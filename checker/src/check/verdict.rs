@@ -1,4 +1,4 @@
-//! The result of checking a history.
+//! The result of checking a history. An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub enum DeviationReason {
     Evicted,
     /// Too many owners lost their memory before the cluster had settled.
     Lost,
-    /// The owners changed, and the promises in force do not cover that.
+    /// The owners changed, and `Promises::owners_change_safely` is false.
     OwnersChanged,
 }
 
@@ -32,7 +32,7 @@ pub struct Violation {
     pub explanation: String,
 }
 
-/// A count below its minimum, so that the history is vacuous.
+/// A count below its minimum. The history is then *vacuous*: too little happened for a verdict.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Shortfall {
     pub what: &'static str,
@@ -54,7 +54,7 @@ pub struct UpdateCounts {
     pub unread: usize,
     /// Acquisitions of the lock.
     pub taken: usize,
-    /// Acquisitions after the lock had expired, because the holder before did not release it.
+    /// Acquisitions after the lock had expired, because the previous holder did not release it.
     pub taken_over: usize,
     /// Writes to the protected resource.
     pub guarded: usize,
@@ -75,12 +75,12 @@ pub struct Counts {
     pub unknown: u64,
     /// Acknowledged writes, at any level.
     pub acknowledged: u64,
-    /// Acknowledged writes that G1 to G5 cover.
+    /// Writes that were acknowledged at QUORUM or ALL and were not degraded.
     pub covered_writes: u64,
     /// Reads that found a value.
     pub hits: u64,
     pub misses: u64,
-    /// Covered reads that started after a covered operation on the key.
+    /// Covered reads that started after a covered operation on the key. Excused reads do not count.
     pub judged_reads: u64,
     /// Updates that were answered.
     pub updates: u64,
@@ -90,7 +90,7 @@ pub struct Counts {
     pub unordered_keys: u64,
     /// Reads that deviate for a legal reason, by reason.
     pub excused: BTreeMap<DeviationReason, u64>,
-    /// Keys whose owners were compared after a heal.
+    /// Keys whose copies on the owners were compared after the faults had ended.
     pub compared_keys: u64,
     pub faults: u64,
     /// Operations that started while a fault was active.

@@ -1,4 +1,4 @@
-//! Wording of explanations.
+//! Formats times, nodes and operations for the explanations of violations.
 
 use super::Case;
 use crate::history::{Operation, Outcome, Request, Response};

@@ -14,7 +14,7 @@ pub enum ReadError {
     /// The first line is not the header.
     #[error("line 1: expected the `history` header")]
     NoHeader,
-    /// The format's version is not supported.
+    /// The history has the former format of the chaos tool, which is no longer supported.
     #[error(
         "line 1: this history has the former format of the chaos tool, which is no longer supported: record it again, or \
          judge it with the release that recorded it"

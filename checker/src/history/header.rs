@@ -60,7 +60,7 @@ pub struct Clocks {
     #[serde(default)]
     pub uncertainty_ns: u64,
     /// Maximum difference between a node's clock and the history's clock, in either direction. A
-    /// [`super::Event::Clock`] can set a clock further off.
+    /// [`super::Event::Clock`] can give a node's clock a larger offset.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub bound_ns: u64,
     /// Unix time in milliseconds at time zero of the history. The checker uses it to convert the timestamp in a version
@@ -69,8 +69,8 @@ pub struct Clocks {
     pub epoch_millis: Option<u64>,
     /// If the outcome of a write is unknown: how long after its recorded end the coordinator may still assign a
     /// version. Owners may store the write even later, but only with a version that was assigned in this time. Together
-    /// with the epoch, this limits the versions that the write may have. `None` if unknown: then the write may have any
-    /// version.
+    /// with `epoch_millis`, this limits the versions that the write may have. `None` if unknown: then the write may
+    /// have any version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stamps_within_ns: Option<u64>,
 }

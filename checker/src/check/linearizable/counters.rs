@@ -1,14 +1,17 @@
-//! G9 for the counters and the lock that the chaos tool records in [`Updates`]. The tool does not record the times of
-//! the additions, so these checks do not search for an order.
+//! G9 (atomic updates are linearizable) for the counters and the lock that the chaos tool records in [`Updates`]. The
+//! tool does not record the times of the additions, so these checks do not search for an order.
 //!
-//! **Violation**: two additions of 1 to a counter returned the same sum. Or the final value of a counter is below the
-//! highest returned sum or the number of acknowledged additions, is above the number of additions that may have been
-//! applied, or differs between nodes. Or a lock was acquired with a token that is not higher than that of an earlier
-//! acquisition. Or the protected resource accepted a lower token after a higher one, or rejected a client that still
-//! held the lock, which proves that two clients held it at the same time.
+//! **Violations**:
+//! - Two additions of 1 to a counter returned the same sum.
+//! - The final value of a counter is below the highest returned sum, or below the number of acknowledged additions.
+//! - The final value of a counter is above the number of additions that may have been applied, or differs between
+//!   nodes.
+//! - A client acquired the lock with a fencing token that is not higher than that of an earlier acquisition.
+//! - The resource that the lock protects accepted a lower token after a higher one.
+//! - The resource rejected a client that still held the lock, which proves that two clients held it at the same time.
 //!
-//! **Excused**: everything if a node may have evicted an entry. An evicted counter starts again at 0, and an evicted
-//! lock is free.
+//! **Excused**: if any node may have evicted an entry, all of these checks are skipped. An evicted counter starts again
+//! at 0, and an evicted lock is free.
 
 use std::collections::BTreeSet;
 

@@ -1,18 +1,19 @@
 //! G9: atomic updates are linearizable. Each operation on a key with updates takes effect at one moment between its
 //! start and its reply, and the reply shows the value of that moment.
 //!
-//! **Violation**: no order of the operations explains a reply. Versions must rise in this order. Or a transaction
-//! succeeded although a watched key had changed, see `watch`.
+//! **Violation**: there is no order of the operations that explains all replies and in which versions rise. It is also
+//! a violation if a Redis transaction succeeded although a watched key had changed (see `watch`).
 //!
 //! A write with an unknown outcome may take effect at any time after its start, or never. A plain set or delete may be
 //! visible several times before its reply, once for each version that it gets on retries. An update takes effect once.
 //!
-//! **Excused**: the value may be missing at any time after a possible eviction or expiry. Nothing is concluded between
-//! the loss of too many owners and the next settled moment, or while a ring gives way to an older one. The state before
-//! such an interval says nothing about the state after it.
+//! **Excused**: the value may be missing at any time after a possible eviction or expiry. The check skips the time from
+//! the loss of too many owners until the cluster has settled. It also skips the time that a node spent in a ring whose
+//! data it later discarded to join an older ring. After such an interval, the key may have any value.
 //!
-//! **Not concluded**: the search for an order is limited to a number of steps. If it takes more, it resumes after that
-//! time with an unknown value, and the key counts as not judged.
+//! **Not checked**: the search for an order has a budget of steps (see `orders`). If the budget runs out at some time
+//! of the history, a new search starts at that time, and assumes that the key may have any value. The key then counts
+//! as not completely judged.
 
 pub(super) mod counters;
 mod orders;
@@ -32,12 +33,13 @@ use super::{
 };
 use crate::history::{Change, Invariant::Linearizable, Operation, Request, ValueId};
 
-/// How often a search resumes after it took too many steps.
+/// Maximum number of new searches in one interval after a search has run out of steps. Beyond it, the rest of the
+/// interval is not checked.
 const RESUMED_MAX: u32 = 5;
 /// Maximum number of recent operations in an explanation.
 const SHOWN_MAX: usize = 16;
 
-/// An interval in which the promise holds, and the key's state at its start.
+/// An interval in which the operations must be linearizable, and the key's state at its start.
 struct Interval {
     from_ns: u64,
     to_ns: u64,
@@ -74,8 +76,9 @@ pub(super) fn check(log: &KeyLog<'_, '_>, verdict_builder: &mut VerdictBuilder<'
     counts.unordered_keys += u64::from(!is_ordered);
 }
 
-/// Searches for the most likely order first: without lost values, and without unknown writes that no operation
-/// observed. Then allows lost values, and finally those writes.
+/// Searches for the most likely order first: no value is evicted or expires, and writes with an unknown outcome take
+/// effect only if an operation observed them. If there is no such order, a second search allows evictions and expiries.
+/// A third search also allows the unobserved writes.
 fn find(
     log: &KeyLog<'_, '_>,
     interval: &Interval,
@@ -110,8 +113,9 @@ fn find(
     found
 }
 
-/// The intervals between disruptions. If removed values leave no trace, older ones may reappear after the first
-/// eviction.
+/// The intervals in which no acknowledged write can have been lost with its owners. If nodes forget the versions of
+/// evicted values (`Promises::gone_leaves_a_trace` is false), the last interval ends at the first eviction, because
+/// older values may then reappear.
 fn intervals(log: &KeyLog<'_, '_>, counts: &mut Counts) -> Vec<Interval> {
     let cluster_events = &log.case.cluster_events;
     let mut intervals = Vec::new();
@@ -146,8 +150,9 @@ fn intervals(log: &KeyLog<'_, '_>, counts: &mut Counts) -> Vec<Interval> {
     intervals
 }
 
-/// The operations that matter in an interval. Operations without a binding reply matter only while another operation
-/// may observe them.
+/// The operations that the search has to order in an interval. It must explain the reply of each operation that lies
+/// within the interval, succeeded at QUORUM or ALL, and was not degraded. Any other write is optional, and may take
+/// effect until `seen_until`, the last time at which another operation may observe it.
 fn spans<'a>(
     log: &KeyLog<'a, '_>,
     interval: &Interval,
@@ -172,7 +177,7 @@ fn spans<'a>(
     log.events.operations.iter().filter_map(span).collect()
 }
 
-/// The id that a write adds to a value.
+/// The id that a write sets or appends. The history represents each value as a list of such ids.
 const fn stored(operation: &Operation) -> Option<ValueId> {
     match operation.request {
         Request::Set { value, .. }

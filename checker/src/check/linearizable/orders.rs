@@ -1,7 +1,7 @@
-//! Searches for an order of operations that explains all replies, after Wing and Gong, "Testing and verifying
-//! concurrent objects" (J. Parallel Distrib. Comput. 17, 1993). Replies are processed one by one (Lowe, "Testing for
-//! linearizability", 2017): an operation is linearized at its reply, together with the pending operations that must
-//! precede it. The search therefore only keeps the states that are possible at the current moment.
+//! Searches for an order of operations that explains all replies, with the algorithm of Wing and Gong, "Testing and
+//! verifying concurrent objects" (J. Parallel Distrib. Comput. 17, 1993). Replies are processed one by one (Lowe,
+//! "Testing for linearizability", 2017): an operation is linearized at its reply, together with the pending operations
+//! that must precede it. The search therefore only keeps the states that are possible at the current moment.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -10,20 +10,22 @@ use foldhash::fast::FixedState;
 use super::register::Register;
 use crate::history::{Operation, Request, Response};
 
-/// Maximum number of steps of a search, and further steps for each reply.
+/// Initial budget of a search in steps, and the steps that each reply adds to it. A step examines one state. When the
+/// budget is used up, the search stops without a result.
 const STEPS: usize = 20_000;
 const STEPS_PER_ANSWER: usize = 20;
 
 #[derive(Clone, Copy)]
 pub(super) struct Span<'a> {
     pub(super) operation: &'a Operation,
-    /// End of the operation. `None` if its outcome is unknown or irrelevant.
+    /// End of the operation. `None` if it has no reply that the search must explain.
     pub(super) over_ns: Option<u64>,
     /// Time after which no operation observes its effect any more.
     pub(super) gone_ns: u64,
 }
 
-/// The kinds of events in time order. An operation that starts when another ends is concurrent with it.
+/// The kinds of events, in the order in which the search processes events with the same time. An operation that starts
+/// exactly when another one ends therefore counts as concurrent with it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum EventKind {
     Begin,
@@ -48,12 +50,12 @@ impl Span<'_> {
 
 pub(super) enum SearchResult {
     Order,
-    /// No order explains this reply. `before` is the most likely state before it.
+    /// No order explains this reply. `before` has the states that were possible before the reply.
     NoOrder {
         answer: usize,
         before: Vec<Register>,
     },
-    /// The search took too many steps at this time.
+    /// The search used up its budget of steps at this time of the history.
     TooMuch {
         at_ns: u64,
     },
@@ -69,7 +71,8 @@ struct State {
 }
 
 impl State {
-    /// The next state. `done` is the operation that caused it, if it can take effect only once.
+    /// The next state. `done` is the operation that caused the change, or `None` if that operation may take effect
+    /// again.
     fn then(&self, register: Register, done: Option<usize>) -> Self {
         let mut all = Vec::with_capacity(self.done.len() + 1);
         all.extend_from_slice(&self.done);
@@ -184,7 +187,7 @@ impl Search<'_> {
         Some(self.least(found))
     }
 
-    /// Adds the states in which `next` takes effect next.
+    /// Adds to `open` the states that result if the operation `next` takes effect in `state`.
     fn take(&self, state: &State, next: usize, open: &mut Vec<State>) {
         let Span {
             operation, over_ns, ..

@@ -1,4 +1,5 @@
-//! The possible state of a key, and how operations change it.
+//! The possible state of a key, and how operations change it. A value is modelled as a list of ids: a set replaces the
+//! list by one id, and an append adds an id.
 
 use crate::history::{
     Change, Condition, Operation, RecordedResponse, Request, Response, ValueId, Version,
@@ -8,7 +9,7 @@ use crate::history::{
 pub(super) struct Register {
     /// The ids of the value; empty if there is no value. `None` if the value is unknown.
     pub(super) ids: Option<Vec<ValueId>>,
-    /// Lower bound of the version.
+    /// The key has at least this version.
     pub(super) version: Version,
 }
 

@@ -1,10 +1,11 @@
 //! Redis transactions: EXEC succeeds only if no watched key has changed since WATCH.
 //!
 //! **Violation**: a change with the condition [`Condition::UnchangedSinceNs`] was applied, although another change of
-//! the key started after that time and was acknowledged before EXEC was sent. The search for an order does not find this
-//! if the key has its old value again.
+//! the key started after that time and was acknowledged before EXEC was sent. The search for a linearizable order
+//! misses this violation if the key has meanwhile been changed back to its old value.
 //!
-//! **Excused**: everything after a possible eviction, because the evicted value may leave no trace.
+//! **Excused**: the check skips transactions after a possible eviction, because the owners may no longer know of the
+//! evicted change.
 
 use super::Interval;
 use crate::{

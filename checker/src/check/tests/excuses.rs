@@ -113,7 +113,7 @@ fn the_loss_of_one_node_excuses_nothing_and_of_two_before_it_settled_a_miss() {
     )));
     breaks(Durability, story(&format!("{first}; 30 crash node=1")));
     kept(story("20 crash node=0; 95 crash node=1"));
-    // Too late to affect this read.
+    // The second crash comes after the end of the read, so it does not excuse the miss.
     breaks(Durability, story("20 crash node=0; 96 crash node=1"));
 }
 
@@ -210,7 +210,7 @@ fn a_change_of_owners_excuses_only_where_the_promises_exclude_it() {
     kept_by(&fixed, story);
     // With three nodes, losses never change the owners.
     breaks_by(&fixed, Durability, "10 set a@1; 20 crash node=0; 30 get -");
-    // Writes after the change has settled are covered again.
+    // A write after the change has settled must be durable again.
     let settled = format!("{story}; 40 settled; 50 set b@2; 60 get -");
     breaks_by(&fixed, Durability, settled);
 }

@@ -102,7 +102,7 @@ fn histories_that_lost_two_nodes_at_a_time_are_excused_until_they_have_settled()
         loss: 40,
         ..PLAN
     };
-    // The register continues with the data of the third node.
+    // After the loss of two nodes, the register of `twin` keeps the data of the third node instead of starting empty.
     let mut promises = Promises::full();
     promises.lost_slot_starts_afresh = false;
     let (judged, excused) = are_legal(&promises, plan);
@@ -111,7 +111,7 @@ fn histories_that_lost_two_nodes_at_a_time_are_excused_until_they_have_settled()
         "{excused:?}"
     );
     assert!(judged > SEEDS * 20, "{judged}");
-    // Without the marks, nothing excuses the misses.
+    // Without the recorded crashes, nothing excuses the misses.
     let is_flagged = |seed: &u64| {
         let mut history = legal_history(*seed, plan);
         history.marks.clear();

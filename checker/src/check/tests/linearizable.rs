@@ -1,11 +1,12 @@
-//! Searches for a total order, after Wing and Gong, "Testing and verifying concurrent objects" (J. Parallel Distrib.
-//! Comput. 17, 1993): is there an order of the operations that respects real time and explains every read of a
-//! register? The checker also requires ordered versions. So if it accepts a small history of quorum operations, such an
-//! order must exist.
+//! Compares the checker with a search for a total order, by the algorithm of Wing and Gong, "Testing and verifying
+//! concurrent objects" (J. Parallel Distrib. Comput. 17, 1993): is there an order of the operations that respects real
+//! time and explains every read of a register? The checker also requires ordered versions. So if it accepts a small
+//! history of quorum operations, such an order must exist.
 //!
 //! The histories omit two cases that shard-cache allows and a register does not. A write that gets a new version on a
-//! retry may be visible twice before it is acknowledged, so here each value has one version. An unknown write may take
-//! effect with an outdated version, so here none does.
+//! retry may be visible twice before it is acknowledged, so here each value has one version. A write with an unknown
+//! outcome may take effect with a lower version than an operation that completed before it, so the test skips histories
+//! with such a write.
 
 use std::collections::HashSet;
 
@@ -97,7 +98,8 @@ fn has_order(
     if !open.iter().any(|index| must(&all[*index])) {
         return true;
     }
-    // Operations that completed before it started come first. An unknown write never completes.
+    // An operation can be next only if all operations that completed before its start are placed. An unknown write
+    // never completes.
     let is_next = |index: &usize| {
         let mut earlier = open.iter().filter(|other| must(&all[**other]));
         !earlier.any(|other| all[*other].completed_ns < all[*index].invoked_ns)

@@ -1,4 +1,5 @@
-//! A random wrong reply in a legal history violates the matching invariant. Some histories do not admit a mutation.
+//! Each *mutation* makes a random reply or copy in a legal history wrong, and the checker must report the matching
+//! invariant. A mutation skips histories that have no suitable operation.
 //!
 //! Other tests check the invariants without a mutation: `pairwise` for lost and outdated values, and short histories
 //! for rules about a single reply or about samples.
@@ -21,10 +22,10 @@ const SEEDS: u64 = 100;
 
 type Mutation = fn(&mut History, &mut TestRng) -> Option<()>;
 
-/// Name, invariant, mutation, and minimum number of histories that admit the mutation.
+/// Name, invariant, mutation, and minimum number of histories to which the mutation must be applicable.
 type Row<'a> = (&'a str, Invariant, Mutation, u64);
 
-/// Applies a mutation to histories. Returns how many admit it, and how many of those violate the invariant.
+/// Applies a mutation to histories. Returns how many it has changed, and how many of those violate the invariant.
 fn flagged(histories: &[History], invariant: Invariant, mutate: Mutation) -> (u64, u64) {
     let (mut planted, mut flagged) = (0, 0);
     for (seed, history) in (0..).zip(histories) {

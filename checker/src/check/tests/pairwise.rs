@@ -24,7 +24,7 @@ pub(super) struct OperationDraft {
     pub(super) takes: u64,
     /// Index of the set that a read returns.
     pub(super) seen: usize,
-    /// Version, in steps that leave gaps.
+    /// The milliseconds of the version. The index of the operation becomes its counter.
     pub(super) version: u64,
 }
 
@@ -209,7 +209,8 @@ fn missed(
 ) -> Option<Invariant> {
     let highest = known.iter().map(|(_, (version, _))| *version).max()?;
     let mut at_highest = known.iter().filter(|(_, (version, _))| *version == highest);
-    // A write determines whether its version is a value. A later read of this version may be a miss after expiry.
+    // If a write has this version, the write decides whether the version belongs to a value. Reads are less reliable,
+    // because a read of an expired value is a miss with the same version.
     let is_value = match at_highest.clone().find(|(by, _)| by.request.is_write()) {
         Some((write, _)) => write.request.value().is_some(),
         None => at_highest.any(|(_, (_, value))| value.is_some()),

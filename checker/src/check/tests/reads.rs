@@ -43,7 +43,7 @@ fn an_unacknowledged_write_may_be_read_and_is_durable_after_a_quorum_read() {
             |last| format!("10 set a@1; 20 set {write}; 30 get a@1; 40 get b@2; 50 get {last}");
         kept(story("b@2"));
         breaks(ReadYourWrites, story("a@1"));
-        // A read at ONE neither binds other reads nor is bound by them.
+        // A read at ONE may be stale, and its result does not restrict later reads.
         kept(story("a@1 one"));
     }
     kept("10 set a@1; 20 set b; 30 get b@2 one; 40 get a@1");

@@ -139,7 +139,7 @@ fn a_transaction_fails_if_its_key_has_its_old_value_again() {
     for since in [5, 16] {
         breaks(Linearizable, exec(since));
     }
-    // A change may have come before WATCH if it started before the reply.
+    // A change that started before the reply to WATCH may have taken effect before WATCH.
     kept(exec(20));
     kept("0 remove -@1; 10 remove -@2; 20 append b@3 watched=6 length=0");
     kept(format!(

@@ -5,9 +5,9 @@
 //! and retried with a higher version if a node holds a newer one. A read asks R nodes, and stores the newest answer on
 //! W nodes before it responds. Lost messages are delivered later, or only by the final repair.
 //!
-//! So unknown writes appear late or never, ONE and degraded writes become visible gradually, and values are visible
-//! with the versions of earlier attempts. Nodes restart empty, one at a time, and copy from the others before they
-//! count in a quorum. Evicted values leave their versions behind.
+//! In the histories, writes with an unknown outcome therefore appear late or never, ONE and degraded writes become
+//! visible gradually, and values are visible with the versions of earlier attempts. Nodes restart empty, one at a time,
+//! and copy from the others before they count in a quorum. Evicted values leave their versions behind.
 
 mod nodes;
 mod plan;
@@ -118,7 +118,7 @@ impl Twin {
                 uncertainty_ns: plan.uncertainty_ns,
                 bound_ns: SKEW_MILLIS * MILLI,
                 epoch_millis: Some(EPOCH_MILLIS),
-                // No new versions after the deadline, at which unknown operations complete.
+                // A write with an unknown outcome ends at its deadline, and gets no new version afterwards.
                 stamps_within_ns: Some(0),
             },
             tombstone_life_ns: Some(4 * 3_600_000 * MILLI),

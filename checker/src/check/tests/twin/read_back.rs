@@ -16,7 +16,7 @@ impl Twin {
         self.now += 61_000 * MILLI;
         self.plan.loss = 0;
         let mut id = self.plan.operations;
-        // Reads repair the values that they return.
+        // With this bug there are no final reads, because their write-backs would repair the copies.
         let read_back = if self.has(Bug::NoRepair) {
             0
         } else {
