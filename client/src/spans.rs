@@ -94,7 +94,9 @@ impl Drop for CallSpan {
 
 /// Splits an endpoint into host and port.
 fn host_and_port(endpoint: &str) -> (&str, i64) {
-    let authority = endpoint.strip_prefix("http://").unwrap_or(endpoint);
+    let authority = endpoint
+        .split_once("://")
+        .map_or(endpoint, |(_, rest)| rest);
     let authority = authority.trim_end_matches('/');
     let split = authority
         .rsplit_once(':')
@@ -114,6 +116,7 @@ mod tests {
             ("localhost", "localhost", 8080),
             ("localhost:9090", "localhost", 9090),
             ("http://cache.example:80/", "cache.example", 80),
+            ("https://cache.example:9000", "cache.example", 9000),
             ("[::1]:7", "[::1]", 7),
             ("[::1]", "[::1]", 8080),
         ] {

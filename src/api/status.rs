@@ -12,7 +12,7 @@
 //! | a write was sent, but too few owners can still store it | `UNKNOWN` | 502 | unknown |
 //! | deadline exceeded | `DEADLINE_EXCEEDED` | 504 | unknown for writes |
 //!
-//! If the outcome is unknown, the HTTP status is 502, because clients may retry after 503 and 429 without further
+//! If the outcome is unknown, the HTTP status is 502 or 504, because clients may retry after 503 and 429 without further
 //! checks, and a retry could apply the write twice. A miss is not an error: `OK` in gRPC, and 404 in HTTP. Neither is
 //! an update that does not apply: `OK` in gRPC, and in HTTP 412 if its condition is not met, or 409 if the change is
 //! impossible for the value.

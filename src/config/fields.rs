@@ -418,8 +418,8 @@ sections! {
         /// with UNAVAILABLE.
         #[serde(deserialize_with = "forms::integer::<_, _, 1, 1_000_000>")]
         pub queue_max: u32 = 10_000,
-        /// How often the node tries an update that fails because other nodes update the same key at the same time, 1 to
-        /// 1000. Then the client gets UNAVAILABLE.
+        /// How often updates from other nodes may preempt an update of the same key, 1 to 1000. Then the client gets
+        /// UNAVAILABLE.
         #[serde(deserialize_with = "forms::integer::<_, _, 1, 1000>")]
         pub tries_max: u32 = 16,
         /// Largest number of keys for which this node, as an owner, tracks an unfinished update, 1 to 100000000. Each
@@ -502,8 +502,8 @@ sections! {
         #[sample = "http://127.0.0.1:4317"]
         #[check(rules::otlp_endpoint)]
         pub endpoint: Option<String> = None,
-        /// Which requests are traced: always_on, always_off or traceidratio (the share ratio). With the prefix
-        /// parentbased_, the node follows the client's decision if the client has already decided.
+        /// Which requests are traced: always_on, always_off or traceidratio (the share that the field ratio sets).
+        /// With the prefix parentbased_, the node follows the client's decision if the client has already decided.
         #[serde(deserialize_with = "forms::keyword")]
         pub sampler: TracesSampler = TracesSampler::ParentBasedTraceIdRatio,
         /// Share of the requests that traceidratio and parentbased_traceidratio trace, 0 to 1.

@@ -52,7 +52,7 @@ pub(super) const GROUPS: &[Group] = &[Group {
             .into())
         }),
     ],
-    differences: "Expiries are accurate to a few milliseconds. The latest possible expiry is in the year 6429. If a command sets a later one, it counts as this one.",
+    differences: "Expiries are accurate to a few milliseconds. A time to live of more than about 4400 years is reduced to this limit.",
 }];
 
 /// How much two equal absolute times may seem to differ, in milliseconds: expiries are stored in the time of the hybrid

@@ -119,6 +119,7 @@ impl ScriptStep {
                 };
             }
         };
+        let before = state.workspace.save();
         let host = Keyspace {
             port: Arc::clone(&self.port),
             database: self.database,
@@ -128,7 +129,10 @@ impl ScriptStep {
             state,
             missing: Missing::default(),
         };
-        let (result, host) = lua::run(script, &self.names, &self.arguments, host);
+        let (result, mut host) = lua::run(script, &self.names, &self.arguments, host);
+        if result.is_err() {
+            host.state.workspace.restore(before);
+        }
         host.state.work.add(&host.work);
         Run {
             reply: result.unwrap_or_else(|error| Reply::error(error.0)),

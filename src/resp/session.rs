@@ -413,15 +413,13 @@ impl Session {
 }
 
 /// Whether the commands of a transaction without watched keys can be executed like a pipeline, which is faster. They
-/// can if no two commands share a key, because a transaction is atomic only for each single key. They also can if one
-/// of them is a command on all keys, such as KEYS, because such a transaction is never isolated.
+/// can if no two commands share a key, because a transaction is atomic only for each single key.
 fn is_pipeline(commands: &VecDeque<(Arguments, ParsedCommand)>) -> bool {
     let mut seen = HashSet::new();
-    let has_question =
-        |(_, parsed): &(Arguments, ParsedCommand)| matches!(parsed, ParsedCommand::Cluster(_));
-    commands.iter().any(has_question)
-        || commands.iter().all(|(_, parsed)| match parsed {
-            ParsedCommand::Call(call) => call.keys().iter().all(|key| seen.insert(key)),
-            _ => true,
-        })
+    let mut keys = commands.iter().flat_map(|(_, parsed)| match parsed {
+        ParsedCommand::Call(call) => call.keys(),
+        ParsedCommand::Script(script) => &script.keys,
+        _ => &[],
+    });
+    keys.all(|key| seen.insert(key))
 }

@@ -326,17 +326,23 @@ impl Requests {
         if !transaction.watched.iter().all(holds) {
             return Ok(Reply::NullArray);
         }
-        for item in &transaction.items {
+        // The errors of scripts that cannot be run, by their places.
+        let mut not_run = HashMap::new();
+        for (place, item) in transaction.items.iter().enumerate() {
             if let Item::Script(script) = item
                 && let Err(reply) = self.find_script(script).await
             {
-                return Err(Unfinished::Failed(reply));
+                not_run.insert(place, reply);
             }
         }
         let mut replies = loop {
             let mut replies = Vec::with_capacity(transaction.items.len());
             let (mut missing, mut limit) = (Missing::default(), ReplyLimit::default());
-            for item in &transaction.items {
+            for (place, item) in transaction.items.iter().enumerate() {
+                if let Some(error) = not_run.get(&place) {
+                    replies.push(error.clone());
+                    continue;
+                }
                 let reply = limit.execute(|| match item {
                     Item::Answer(reply) => reply.clone(),
                     Item::Call(keys, call) => {
@@ -417,8 +423,9 @@ impl Requests {
     /// Stores changes one at a time until one of them has changed a value. Up to then, a conflict can restart the
     /// transaction. Then stores the remaining changes concurrently.
     async fn store_all(&self, mut changes: Vec<PendingChange>) -> Result<(), Unfinished> {
-        // Watched keys that stay as they are come first: if one of them has changed, nothing is stored.
-        changes.sort_by_key(|pending| !matches!(pending.change, Change::Keep));
+        // Watched keys that stay as they are come first: if one of them has changed, nothing is stored. Values that shrink
+        // come last: if LMOVE or RENAME fails in between, it leaves its element in both keys and not in neither.
+        changes.sort_by_key(|pending| (!matches!(pending.change, Change::Keep), pending.shrinks));
         let mut changes = changes.into_iter();
         let mut has_stored = false;
         while !has_stored && let Some(pending) = changes.next() {

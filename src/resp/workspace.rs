@@ -24,6 +24,8 @@ pub(super) struct PendingChange {
     pub(super) condition: Condition,
     pub(super) change: Change,
     pub(super) ttl: Ttl,
+    /// Whether the new value is shorter than the one that was read.
+    pub(super) shrinks: bool,
 }
 
 /// A key as it was read.
@@ -100,6 +102,16 @@ impl Workspace {
         })
     }
 
+    /// The present entries, for [`Self::restore`].
+    pub(super) fn save(&self) -> Vec<Entry> {
+        self.entries.clone()
+    }
+
+    /// Undoes the changes since [`Self::save`]. No key must have been added meanwhile.
+    pub(super) fn restore(&mut self, saved: Vec<Entry>) {
+        self.entries = saved;
+    }
+
     /// Undoes all changes.
     pub(super) fn reset(&mut self) {
         self.entries = self.found.iter().map(|found| found.entry.clone()).collect();
@@ -112,6 +124,7 @@ impl Workspace {
         let mut has_changes = false;
         let changes = changes.filter_map(|(found, entry)| {
             let had_value = found.entry.exists();
+            let shrinks = entry.raw().map(Bytes::len) < found.entry.raw().map(Bytes::len);
             let now_millis = entry.context().now_millis;
             let (change, ttl) = match entry.into_change() {
                 Some(NewValue {
@@ -136,6 +149,7 @@ impl Workspace {
                 condition,
                 change,
                 ttl,
+                shrinks,
             })
         });
         let changes = changes.collect();

@@ -32,9 +32,8 @@ figures! {
         pub memory_limit_effective_bytes: u64 => gauge,
         /// Tombstones on this node. A tombstone is the record of a deleted key.
         pub tombstones: u64 => gauge,
-        /// Time since this node last compared all its data with another member. Each member has a time of its own, and
-        /// the value is the longest of them. This node keeps all tombstones that are newer than that comparison,
-        /// because that member may lack them.
+        /// Longest time since any other member last confirmed that it has all data of this node. This node keeps all
+        /// tombstones that are newer than that confirmation, because that member may lack them.
         pub tombstones_held_seconds: f64 => gauge,
         /// Entries evicted because of the limit on their number.
         pub evictions_capacity: u64,
@@ -50,8 +49,8 @@ figures! {
         /// Ghosts on this node. A ghost is the version of an expired or evicted value, by which the node recognises
         /// outdated copies of the key.
         pub ghosts: u64 => gauge,
-        /// Ghosts that this node dropped because it had too many (server.cache.ghosts_max). After that, a read returns
-        /// a miss if the value that it finds may be outdated.
+        /// Ghosts that this node dropped because it had too many (server.cache.ghosts_max). After that, a read in the
+        /// same slot can miss a current value, if too few other owners answer to show that it is current.
         pub ghosts_forgotten: u64 => counter,
         /// Keys for which this node, as an owner, has promised an unfinished atomic update to store no older version.
         pub promises: u64 => gauge,

@@ -252,3 +252,40 @@ async fn the_time_limit_of_scripts_is_configurable() {
             .await;
     }
 }
+
+#[tokio::test]
+async fn a_script_that_fails_changes_no_key() {
+    let cluster = Cluster::shared().await;
+    for keys in ["1 resp:failed", "2 resp:failed resp:other"] {
+        let script = format!("EVAL \"redis.call('set', KEYS[1], 1) error('no')\" {keys}\r\n");
+        Connection::to(&cluster[0])
+            .await
+            .expect(script, "-ERR user_script:1: no")
+            .await;
+        let mut other = Connection::to(&cluster[1]).await;
+        other.expect("EXISTS resp:failed\r\n", ":0\r\n").await;
+    }
+}
+
+#[tokio::test]
+async fn no_client_sees_the_middle_of_a_transaction_with_a_script() {
+    const ROUNDS: usize = 100;
+    let cluster = Cluster::shared().await;
+    let transaction = "MULTI\r\nSET resp:middle 1\r\nEVAL \"return redis.call('del', KEYS[1])\" 1 resp:middle\r\nEXEC\r\n";
+    let (mut writer, mut reader) = (
+        Connection::to(&cluster[0]).await,
+        Connection::to(&cluster[1]).await,
+    );
+    for _ in 0..ROUNDS {
+        let written = writer.expect(
+            transaction,
+            "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n:1\r\n",
+        );
+        let read = async {
+            for _ in 0..3 {
+                reader.expect("EXISTS resp:middle\r\n", ":0\r\n").await;
+            }
+        };
+        tokio::join!(written, read);
+    }
+}

@@ -66,7 +66,7 @@ pub(super) enum LocalCommand {
         #[command(flatten)]
         wait: TimeoutArguments,
     },
-    /// Stop a node without ending it (SIGSTOP).
+    /// Pause the process of a node (SIGSTOP).
     Pause(NodeArguments),
     /// Continue a paused node (SIGCONT).
     Resume(NodeArguments),
