@@ -61,6 +61,15 @@ pub trait Clock: Send + Sync + 'static {
     fn sleep(&self, duration: Duration) -> BoxFuture<()>;
 }
 
+/// The CPU time of the calling thread. It is no part of [`Clock`], because it only stops code that computes for too long
+/// without waiting, and simulated time stands still meanwhile.
+#[must_use]
+pub fn thread_cpu_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    // Never negative.
+    Duration::try_from(time).unwrap_or_default()
+}
+
 /// A seed from which each component derives its own random stream.
 #[derive(Clone, Copy, Debug)]
 pub struct Entropy {

@@ -58,11 +58,22 @@ pub enum Kind {
         /// An encoded read-only function of the value, such as a Redis command. If the value exceeds the limit of the
         /// projection, the owner executes the function and returns its reply instead of the value.
         function: Option<Box<Bytes>>,
+        /// Set if the read belongs to a transaction with leases.
+        lease: Option<Box<Lease>>,
     },
     /// Atomic updates that a coordinator forwards to the coordinator of another node.
     Updates(Box<ForwardedUpdates>),
     /// The results of forwarded updates, sent back to the coordinator that forwarded them.
     UpdateResults(Box<UpdateResults>),
+}
+
+/// The lease of a key for a transaction. While the transaction holds it, owners refuse other updates of the key. A read
+/// with a ballot uses the lease, and a read without one acquires or releases it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Lease {
+    /// Identifies the transaction.
+    pub holder: Version,
+    pub is_released: bool,
 }
 
 /// The kind of request that a write to an owner belongs to.
@@ -246,6 +257,8 @@ pub enum Failure {
     Expired,
     /// The owner does not hold the version to which a patch applies. It has stored nothing.
     NoBase,
+    /// A transaction holds the lease of the key, so the owner refuses other leases and updates.
+    Leased,
     /// The operation was not sent, so it was not applied.
     NotSent,
     /// The link broke before the owner answered. The operation may have been applied.
@@ -264,6 +277,7 @@ impl Failure {
             Self::Unsettled => "unsettled",
             Self::Expired => "expired",
             Self::NoBase => "no_base",
+            Self::Leased => "leased",
             Self::NotSent | Self::Broken => "unreachable",
         }
     }
@@ -286,7 +300,7 @@ pub enum ReadReply {
         cause: Option<MissCause>,
     },
     /// Rejects the prepare round of an update: the owner holds or has promised this version, which is not below the
-    /// ballot.
+    /// ballot. In answer to a request for a lease: an update with this ballot is still in progress.
     Newer(Version),
     Failed(Failure),
 }

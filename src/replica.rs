@@ -15,7 +15,7 @@ use crate::{
     clock::Now,
     key::{Database, Key, Slot},
     operation::{
-        Failure, Kind, Operation, OperationReply, Origin, OwnUpdate, Projection, ReadReply,
+        Failure, Kind, Lease, Operation, OperationReply, Origin, OwnUpdate, Projection, ReadReply,
         RecordReply, WriteReply,
     },
     patch::Patch,
@@ -181,18 +181,23 @@ impl Replica {
                 is_explained,
                 ballot,
                 function,
+                lease,
             } => {
                 let Some(vote) = vote else {
                     return OperationReply::Failed(Failure::WrongConfig);
                 };
                 let now_millis = self.clock.now(wall_millis).millis();
-                let mut reply = match (ballot, function) {
-                    (None, None) => read_reply(self.store.read(key, now_millis), *projection, vote),
-                    (None, Some(function)) => {
+                let mut reply = match (ballot, lease, function) {
+                    (None, None, None) => {
+                        read_reply(self.store.read(key, now_millis), *projection, vote)
+                    }
+                    (None, None, Some(function)) => {
                         self.evaluate(key, function, *projection, (now_millis, vote))
                     }
-                    (Some(ballot), _) => {
-                        self.promise(key, *ballot, *projection, (wall_millis, vote))
+                    (None, Some(lease), _) => self.lease(key, **lease, (now_millis, vote)),
+                    (Some(ballot), lease, _) => {
+                        let holder = lease.as_ref().map(|lease| lease.holder);
+                        self.promise(key, (*ballot, holder), *projection, (wall_millis, vote))
                     }
                 };
                 if let (ReadReply::Miss { cause, .. }, true) = (&mut reply, *is_explained) {
@@ -260,7 +265,7 @@ impl Replica {
     }
 
     /// Updates a key by a function of its value. Returns `false` if another request changes the key at the
-    /// same time, or if the update needs promises. Nothing was changed then.
+    /// same time, if the key is leased, or if the update needs promises. Nothing was changed then.
     ///
     /// Only for a coordinator that is the only owner of the key, and that blocks changes of slots meanwhile.
     pub fn update(&self, update: OwnUpdate<'_>) -> bool {
@@ -436,7 +441,7 @@ impl Replica {
     fn promise(
         &self,
         key: &Key,
-        ballot: Version,
+        (ballot, holder): (Version, Option<Version>),
         projection: Projection,
         (wall_millis, vote): (u64, Vote),
     ) -> ReadReply {
@@ -447,11 +452,21 @@ impl Replica {
             return ReadReply::Failed(failure);
         }
         let now_millis = self.clock.now(wall_millis).millis();
-        match self.store.promise(key, ballot, now_millis) {
-            Ok(found) => read_reply(found, projection, vote),
-            Err(NotPromised::Newer(version)) => ReadReply::Newer(version),
-            Err(NotPromised::Full) => ReadReply::Failed(Failure::Shed),
-        }
+        let promised = self.store.promise_to(holder, key, ballot, now_millis);
+        promised.map_or_else(refusal, |found| read_reply(found, projection, vote))
+    }
+
+    /// Grants or ends the lease of a key.
+    fn lease(&self, key: &Key, lease: Lease, (now_millis, vote): (u64, Vote)) -> ReadReply {
+        let found = if lease.is_released {
+            self.store.release(key, lease.holder, now_millis);
+            Ok(self.store.peek(key, now_millis))
+        } else {
+            self.store.lease(key, lease.holder, now_millis)
+        };
+        found.map_or_else(refusal, |found| {
+            read_reply(found, Projection::Version, vote)
+        })
     }
 
     /// Advances the clock to a version. Rejects versions that are too far ahead, so that one wrong clock cannot advance
@@ -460,6 +475,14 @@ impl Replica {
         self.clock
             .observe(version.stamp, wall_millis)
             .map_err(|_drift| Failure::Drift)
+    }
+}
+
+const fn refusal(reason: NotPromised) -> ReadReply {
+    match reason {
+        NotPromised::Newer(version) => ReadReply::Newer(version),
+        NotPromised::Full => ReadReply::Failed(Failure::Shed),
+        NotPromised::Leased => ReadReply::Failed(Failure::Leased),
     }
 }
 

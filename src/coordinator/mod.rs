@@ -17,6 +17,7 @@
 //! - `single_owner`: reads and writes of keys that only this node owns.
 //! - `batch`: several Sets that share one exchange.
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
+//! - `leases`: keeps other updates away from the keys of a transaction.
 //! - `recorder`: receives the events of a request, for metrics, spans and explanations.
 //! - `explanation`: how a request was executed, for clients that ask for it.
 //! - `hot_keys`: the most frequently requested keys.
@@ -27,6 +28,7 @@ pub mod explanation;
 mod hedge;
 mod hot_keys;
 mod in_flight;
+mod leases;
 pub mod pending;
 mod preference;
 pub mod quorum;
@@ -57,6 +59,7 @@ pub use exchange::BATCH_SETS_MAX;
 pub use explanation::Explanation;
 pub use hot_keys::HotKey;
 pub use in_flight::InFlightRequests;
+pub use leases::Leases;
 pub use request::{
     Command, CommandResult, Consistency, Degrade, Detail, Hit, Outcome, Request, RequestError,
     RequestOptions, Ttl, Unavailable, UpdateReply,
@@ -73,6 +76,7 @@ use crate::{
         explanation::{Event, Stage},
         hedge::HedgeBudget,
         hot_keys::HotKeys,
+        leases::LeaseQueues,
         quorum::{QuorumRequirement, QuorumRule},
         read::ReadPlan,
         recorder::Recorder,
@@ -80,7 +84,7 @@ use crate::{
         update_queue::UpdateQueues,
     },
     key::{Key, Slot},
-    operation::Projection,
+    operation::{Lease, Projection},
     patch::Patch,
     ring::slot::{Configuration, Quorums},
     store::{Body, Record, Store},
@@ -177,6 +181,7 @@ pub struct Coordinator {
     large_reads: Semaphore,
     draining: AtomicBool,
     queues: UpdateQueues,
+    lease_queues: LeaseQueues,
     updates: UpdateLimits,
     /// Until this time of the monotonic clock, Sets are executed one by one and not in batches.
     batching_paused_until_millis: AtomicU64,
@@ -199,6 +204,8 @@ struct Attempt<'a> {
     function: Option<&'a Arc<dyn Function>>,
     /// Set in the accept round of an atomic update, if other owners can compute the new value from the previous one.
     patch: Option<&'a Arc<Patch>>,
+    /// Set if the attempt belongs to a transaction with leases.
+    lease: Option<&'a Lease>,
 }
 
 impl<'a> Attempt<'a> {
@@ -216,6 +223,7 @@ impl<'a> Attempt<'a> {
             ballot: None,
             function: None,
             patch: None,
+            lease: None,
         }
     }
 }
@@ -263,6 +271,7 @@ impl Coordinator {
             large_reads: Semaphore::new(LARGE_READS_MAX),
             draining: AtomicBool::new(false),
             queues: UpdateQueues::default(),
+            lease_queues: LeaseQueues::default(),
             updates,
             batching_paused_until_millis: AtomicU64::new(0),
             store: context.store,

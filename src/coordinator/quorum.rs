@@ -88,7 +88,7 @@ impl From<Failure> for OwnerAnswer {
             Failure::WrongConfig => Self::WrongConfig,
             Failure::Drift | Failure::Ahead => Self::Drift,
             Failure::Shed => Self::Shed,
-            Failure::NotFull | Failure::Unsettled => Self::Unsettled,
+            Failure::NotFull | Failure::Unsettled | Failure::Leased => Self::Unsettled,
             Failure::Expired => Self::Expired,
             // `NoBase` means that the owner cannot apply a patch. The link then sends the whole value instead of
             // reporting this failure.

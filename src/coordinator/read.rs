@@ -660,6 +660,7 @@ impl Coordinator {
                 is_explained: options.detail.is_explained(),
                 ballot: attempt.ballot.copied(),
                 function,
+                lease: attempt.lease.copied().map(Box::new),
             },
         };
         let sent = self

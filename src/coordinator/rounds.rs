@@ -25,7 +25,7 @@ use crate::{
         request::{CommandResult, Consistency, RequestError, RequestOptions, Unavailable},
     },
     key::Key,
-    operation::{Failure, Projection, QueuedUpdate},
+    operation::{Failure, Lease, Projection, QueuedUpdate},
     patch::Patch,
     store::{Body, Lookup, Record},
     update::{self, NotUpdated, State, Update, UpdateError, UpdateOutcome},
@@ -38,6 +38,9 @@ use crate::{
 /// promises.
 const RETRY_PAUSE: Monotonic = Monotonic::from_millis(2);
 const PAUSE_DOUBLINGS_MAX: u32 = 7;
+/// Pause before the next try if a transaction holds the lease of the key. It does not grow, because owners reserve a
+/// released key for waiting updates only briefly.
+pub(super) const LEASE_PAUSE: Monotonic = Monotonic::from_millis(1);
 /// Interval at which this node looks for promises older than `PROMISE_AGE_MILLIS` and settles their keys, at most
 /// `SETTLE_BATCH_MAX` at a time.
 const SETTLE_INTERVAL: Monotonic = Monotonic::from_secs(1);
@@ -61,15 +64,19 @@ enum RoundsOutcome {
     NotStored,
     /// Nothing was stored. Another update got the owners' promises between the rounds.
     Preempted,
+    /// Nothing was stored. Another transaction holds the lease of the key.
+    Leased,
 }
 
 /// The result of the prepare round.
-enum PrepareResult {
+pub(super) enum PrepareResult {
     Promised(Newest),
     /// An owner holds or has promised this version, which is not below the ballot.
     Refused(Version),
     /// The slot's configuration has changed, or too few owners are full.
     Reconfigured,
+    /// Another transaction holds the lease of the key.
+    Leased,
 }
 
 impl Coordinator {
@@ -95,14 +102,31 @@ impl Coordinator {
         if let Some(outcomes) = self.reject_by_reading(key, &updates, options).await {
             return Ok(outcomes);
         }
+        self.repeat_rounds(key, &updates, options, (limit, None))
+            .await
+    }
+
+    /// Tries both rounds until they have stored the result of the updates. `lease` is set for the update of a
+    /// transaction.
+    pub(super) async fn repeat_rounds(
+        &self,
+        key: &Key,
+        updates: &[&Update],
+        options: RequestOptions,
+        (limit, lease): (Tries, Option<&Lease>),
+    ) -> Result<Vec<UpdateOutcome>, UpdateError> {
         let (mut tries, mut preempted) = (0u32, 0);
         loop {
-            match self.try_rounds(key, &updates, options).await? {
+            let pause = match self.try_rounds(key, updates, options, lease).await? {
                 RoundsOutcome::Done(outcomes) => return Ok(outcomes),
-                RoundsOutcome::NotStored => {}
-                RoundsOutcome::Preempted => preempted += 1,
-            }
-            tries += 1;
+                RoundsOutcome::Leased => Some(LEASE_PAUSE),
+                outcome @ (RoundsOutcome::NotStored | RoundsOutcome::Preempted) => {
+                    preempted += u32::from(matches!(outcome, RoundsOutcome::Preempted));
+                    tries += 1;
+                    let doublings = tries.checked_sub(2);
+                    doublings.map(|it| RETRY_PAUSE * (1 << it.min(PAUSE_DOUBLINGS_MAX)))
+                }
+            };
             self.metrics.update_retries.inc();
             self.store
                 .end_reservation(key, self.boot.load(Ordering::Acquire));
@@ -111,9 +135,8 @@ impl Coordinator {
                     tries: preempted,
                 }));
             }
-            if tries > 1 {
-                let doublings = (tries - 2).min(PAUSE_DOUBLINGS_MAX);
-                self.clock.sleep(RETRY_PAUSE * (1 << doublings)).await;
+            if let Some(pause) = pause {
+                self.clock.sleep(pause).await;
             }
             if self.clock.monotonic() >= options.deadline {
                 return Err(UpdateError::NotApplied(NotUpdated::Late));
@@ -184,6 +207,7 @@ impl Coordinator {
         key: &Key,
         updates: &[&Update],
         options: RequestOptions,
+        lease: Option<&Lease>,
     ) -> Result<RoundsOutcome, UpdateError> {
         let placement = self.placement(key).map_err(not_applied)?;
         let requirement = self.prepare_requirement(&placement);
@@ -198,6 +222,7 @@ impl Coordinator {
         let recorder = Recorder::off(self);
         let attempt = Attempt {
             ballot: Some(ballot),
+            lease,
             ..Attempt::new(&placement, key, options, &recorder)
         };
         let newest = match self.prepare_round(attempt, requirement).await? {
@@ -207,6 +232,7 @@ impl Coordinator {
                     .raise_clock_above(by)
                     .map(|()| RoundsOutcome::NotStored);
             }
+            PrepareResult::Leased => return Ok(RoundsOutcome::Leased),
             PrepareResult::Reconfigured => {
                 let changed = self.await_reconfiguration(placement.slot, 1, options, &recorder);
                 Box::pin(changed).await;
@@ -256,7 +282,7 @@ impl Coordinator {
     }
 
     /// The prepare round needs a cover: enough owners to intersect every write quorum and every other prepare round.
-    fn prepare_requirement(&self, placement: &Placement) -> QuorumRequirement {
+    pub(super) fn prepare_requirement(&self, placement: &Placement) -> QuorumRequirement {
         let owners = placement.owner_count();
         let required = self.policy.cover_of(owners);
         QuorumRequirement {
@@ -275,7 +301,8 @@ impl Coordinator {
         }
     }
 
-    async fn prepare_round(
+    /// Asks all owners for a promise, or for a lease if the attempt has no ballot.
+    pub(super) async fn prepare_round(
         &self,
         attempt: Attempt<'_>,
         requirement: QuorumRequirement,
@@ -401,6 +428,7 @@ fn prepare_result(
     };
     match (outcome, tally.refused_for()) {
         (ReadOutcome::Answered, _) => Ok(PrepareResult::Promised(tally.newest())),
+        _ if tally.has_failed_by(Failure::Leased) => Ok(PrepareResult::Leased),
         (_, Some(by)) => Ok(PrepareResult::Refused(by)),
         _ if tally.has_failed_by(Failure::Shed) => {
             Err(UpdateError::NotApplied(NotUpdated::PromisesFull))

@@ -16,8 +16,8 @@ use crate::{
     },
     key::{Key, Slot},
     operation::{
-        Kind, Operation, OperationReply, Origin, OwnUpdate, Projection, ReadReply, RecordReply,
-        WriteReply,
+        Kind, Lease, Operation, OperationReply, Origin, OwnUpdate, Projection, ReadReply,
+        RecordReply, WriteReply,
     },
     ring::slot::{SlotConfiguration, Vote},
     store::{Body, Record},
@@ -152,7 +152,7 @@ impl Coordinator {
         projection: Projection,
         options: RequestOptions,
     ) -> Option<CommandResult> {
-        match self.lookup_at(local, key, (projection, None), options)? {
+        match self.lookup_at(local, key, (projection, None, None), options)? {
             ReadReply::Holds {
                 held: RecordReply::Whole(record),
                 vote,
@@ -190,7 +190,7 @@ impl Coordinator {
         requirement: QuorumRequirement,
     ) -> Option<ReadTally> {
         let local = self.local_slot_of(attempt)?;
-        let read = (Projection::Record, attempt.ballot.copied());
+        let read = (Projection::Record, attempt.ballot.copied(), attempt.lease);
         let reply = self.lookup_at(local, attempt.key, read, attempt.options)?;
         let mut tally = ReadTally::new(requirement);
         tally.ask(0);
@@ -253,7 +253,7 @@ impl Coordinator {
         &self,
         local: LocalSlot,
         key: &Key,
-        (projection, ballot): (Projection, Option<Version>),
+        (projection, ballot, lease): (Projection, Option<Version>, Option<&Lease>),
         options: RequestOptions,
     ) -> Option<ReadReply> {
         let kind = Kind::Read {
@@ -262,6 +262,7 @@ impl Coordinator {
             is_explained: false,
             ballot,
             function: None,
+            lease: lease.copied().map(Box::new),
         };
         self.execute_locally(local, options, kind).map(to_read)
     }

@@ -202,10 +202,10 @@ impl UpdateQueues {
 }
 
 impl Coordinator {
-    /// Number of updates that are queued at this node.
+    /// Number of updates and transactions that are queued at this node.
     #[must_use]
     pub fn updates_waiting(&self) -> usize {
-        self.queues.len()
+        self.queues.len() + self.lease_queues.len()
     }
 
     /// Executes an update and returns its result.
@@ -288,7 +288,7 @@ impl Coordinator {
         }
     }
 
-    fn done(&self, outcome: UpdateOutcome) -> CommandResult {
+    pub(super) fn done(&self, outcome: UpdateOutcome) -> CommandResult {
         let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
         let expires_in = outcome
             .expires_at

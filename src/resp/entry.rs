@@ -132,6 +132,12 @@ impl Entry {
         Self::new(value, expires_at, context)
     }
 
+    /// Sets the present time, so that all entries of a transaction have the same.
+    pub(super) const fn at(mut self, now_millis: u64) -> Self {
+        self.context.now_millis = now_millis;
+        self
+    }
+
     pub(super) const fn context(&self) -> &Context {
         &self.context
     }
@@ -192,7 +198,7 @@ impl Entry {
     /// Replaces the value with a string. The expiry stays the same.
     ///
     /// # Errors
-    /// [`Fault::TooLarge`] if the value exceeds the limit, as in all following methods.
+    /// [`Fault::TooLarge`] if the value exceeds the limit. The following methods return [`Fault::LargeCollection`].
     pub(super) fn put_string(&mut self, value: Bytes) -> Result<(), Fault> {
         self.put(value_of(value))
     }
@@ -236,10 +242,10 @@ impl Entry {
             self.delete();
             return Ok(());
         }
-        self.put(Value {
-            bytes: value(),
-            form: Form::Bytes,
-        })
+        let (bytes, form) = (value(), Form::Bytes);
+        let max = self.context.value_bytes_max;
+        self.put(Value { bytes, form })
+            .map_err(|_| Fault::LargeCollection { max })
     }
 
     fn put(&mut self, value: Value) -> Result<(), Fault> {

@@ -44,6 +44,10 @@ pub(super) enum Fault {
     OldMember,
     #[error("ERR string exceeds maximum allowed size: {max} bytes (server.cache.max_value_size)")]
     TooLarge { max: usize },
+    #[error(
+        "ERR collection exceeds maximum allowed size: {max} bytes (server.cache.max_value_size)"
+    )]
+    LargeCollection { max: usize },
     #[error("ERR no such key")]
     NoKey,
     #[error("ERR index out of range")]
@@ -136,6 +140,14 @@ pub(super) enum Fault {
     LargeValues,
     #[error("ERR shard-cache: the scripts of a transaction take too long")]
     SlowScripts,
+    #[error(
+        "MASTERDOWN shard-cache: contended, not applied (other clients have changed or leased its keys for 10 s)"
+    )]
+    Contended,
+    #[error(
+        "ERR shard-cache: outcome not known, may be applied (only some of the changes of several keys are known to be stored)"
+    )]
+    PartlyStored,
     #[error("WRONGPASS invalid username-password pair or user is disabled.")]
     WrongPassword,
 }

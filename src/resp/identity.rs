@@ -45,10 +45,12 @@ pub(super) fn authorize_question(access: &Access, question: &Question) -> Result
             access.scan(&pattern.map(Pattern::prefix).unwrap_or_default())
         }
         Question::Keys(pattern) => access.scan(&pattern.prefix()),
-        Question::RandomKey | Question::Count | Question::Flush | Question::FlushAll => {
-            access.all_keys()
-        }
-        Question::LoadScript(_) | Question::AreLoaded(_) | Question::FlushScripts => Ok(()),
+        Question::RandomKey
+        | Question::Count
+        | Question::Flush
+        | Question::FlushAll
+        | Question::FlushScripts => access.all_keys(),
+        Question::LoadScript(_) | Question::AreLoaded(_) => Ok(()),
     }
 }
 

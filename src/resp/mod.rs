@@ -14,8 +14,7 @@
 //! - `session`: the state of a connection. `identity`: its user.
 //! - `step`: a command that is ready to be executed. `requests`, `many`, `cluster`: execute it. `about`: describes the
 //!   node.
-//! - `transactions`: commands that are executed together. `workspace`: the values that they use. `key_locks`: locks for
-//!   transactions that change several keys.
+//! - `transactions`: commands that are executed together. `workspace`: the values that they use.
 //! - `scripts`: finds and executes scripts. `lua`: the interpreter. `pending_keys`: the keys that a script has created or
 //!   deleted.
 //! - `in_process`: a client without a network connection, for the simulator.
@@ -33,7 +32,6 @@ mod fault;
 mod hashes;
 mod identity;
 mod in_process;
-mod key_locks;
 mod keys;
 mod lists;
 mod lua;

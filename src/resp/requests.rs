@@ -145,6 +145,14 @@ impl Requests {
         }
     }
 
+    /// The deadline of a request.
+    pub(super) fn deadline(&self, op: Op) -> Result<Monotonic, ApiError> {
+        let guard = &self.route.guard;
+        let timeout = guard.limits.request_timeout;
+        let budget = (op == Op::Update).then(|| timeout.saturating_mul(UPDATE_TIMEOUT_FACTOR));
+        guard.deadline(self.arrived, budget)
+    }
+
     /// Executes one request. If the node sheds it, retries after the delay that clients are told to wait, because few
     /// Redis clients would retry by themselves.
     pub(super) async fn ask(&self, key: Key, command: Command) -> Result<CommandResult, ApiError> {
@@ -161,20 +169,7 @@ impl Requests {
     ) -> Result<CommandResult, ApiError> {
         let Self { route, arrived } = self;
         let (guard, op) = (&route.guard, command.op());
-        let budget = match command {
-            Command::Update { .. } => Some(
-                guard
-                    .limits
-                    .request_timeout
-                    .saturating_mul(UPDATE_TIMEOUT_FACTOR),
-            ),
-            Command::Get
-            | Command::Evaluate(_)
-            | Command::Exists
-            | Command::Set { .. }
-            | Command::Delete => None,
-        };
-        let deadline = guard.deadline(*arrived, budget)?;
+        let deadline = self.deadline(op)?;
         let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
         let mut work = pin!(async move {
             let command = checked(command, guard)?;

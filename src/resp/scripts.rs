@@ -8,16 +8,18 @@ pub(super) mod cache;
 pub(super) mod commands;
 mod host;
 mod known;
+mod work;
 
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use sha1::{Digest as _, Sha1};
 
-pub(super) use self::host::{Missing, ScriptWork, TransactionState};
+pub(super) use self::host::{Missing, TransactionState};
 use self::{
     cache::Scripts,
     host::{Keyspace, SingleKey},
+    work::ScriptWork,
 };
 use super::{
     Port,
@@ -53,7 +55,8 @@ pub(super) struct ScriptStep {
     pub(super) keys: Vec<Key>,
     names: Vec<Bytes>,
     arguments: Vec<Bytes>,
-    is_read_only: bool,
+    /// Whether the command forbids the script to write.
+    pub(super) is_read_only: bool,
     database: Database,
     access: Access,
 }
@@ -128,6 +131,7 @@ impl ScriptStep {
             work: state.work.of_next_script(),
             state,
             missing: Missing::default(),
+            questions: 0,
         };
         let (result, mut host) = lua::run(script, &self.names, &self.arguments, host);
         if result.is_err() {
@@ -211,6 +215,10 @@ fn call_on_one_key(
             return Err(Fault::MoreKeys);
         }
         let reply = result.map_err(|error| Fault::Script(error.0))?;
+        // The node would take this reply for its own signal, and execute the script a second time.
+        if Fault::MoreKeys.is_in(&reply) {
+            return Err(Fault::MoreKeys);
+        }
         *entry = host.entry;
         Ok(reply)
     });

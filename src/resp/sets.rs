@@ -51,7 +51,7 @@ pub(super) const GROUPS: &[Group] = &[
             })
             .options("MATCH COUNT"),
         ],
-        differences: "`SSCAN` returns all members in one reply. Its pattern can have at most 256 bytes if it contains `*`. `SRANDMEMBER` accepts negative counts down to -16,384, and its reply can have at most 8 MiB.",
+        differences: "Members are returned in the order of their bytes, even if all are integers. `SSCAN` returns all members in one reply. Its pattern can have at most 256 bytes if it contains `*`. `SRANDMEMBER` accepts negative counts down to -16,384, and its reply can have at most 8 MiB.",
     },
     Group {
         commands: &[

@@ -95,7 +95,11 @@ if not KEYS[2] then
   return results
 end
 redis.call('DEL', KEYS[2])
-for _, result in ipairs(results) do
-  redis.call('RPUSH', KEYS[2], result or '')
+for place, result in ipairs(results) do
+  results[place] = result or ''
+end
+-- Each RPUSH copies the list, so it adds many elements.
+for first = 1, #results, 1000 do
+  redis.call('RPUSH', KEYS[2], unpack(results, first, math.min(first + 999, #results)))
 end
 return #results

@@ -21,7 +21,7 @@ pub(super) const GROUPS: &[Group] = &[Group {
             .options("ASC DESC ALPHA LIMIT BY GET STORE"),
         read("sort_ro", -2, |command| sort(command, false)).options("ASC DESC ALPHA LIMIT BY GET"),
     ],
-    differences: "A command can have at most 4 `GET` options. `ALPHA` compares bytes, regardless of the locale. In scripts, `BY` and `GET` reject patterns with `*`.",
+    differences: "A command can have at most 4 `GET` options. `ALPHA` compares bytes, regardless of the locale. With `*` in a pattern of `BY` or `GET`, the command has the [limits of a script](#scripts), and scripts cannot call it.",
 }];
 
 /// Maximum number of GET options in a command. Each option adds one value per element to the reply.

@@ -1,17 +1,15 @@
 //! MULTI, EXEC and WATCH, and commands on several keys, which are executed in the same way.
 //!
-//! A transaction reads all its keys, executes its commands on these values, and stores the changes. Each change depends
-//! on the version that was read. If another client has changed a key meanwhile, and nothing has been stored yet, the
-//! transaction starts again. If something has been stored, the reply says that the outcome is unknown. To make that
-//! rare, a transaction that changes several keys locks them ([`super::key_locks`]) and reads them again before it
-//! stores anything.
+//! If each command has one key, the commands on each key are one function of its value. All other transactions read their
+//! keys, execute their commands on these values (`several_keys`), and store the changes (`commit`).
 
 pub(super) mod commands;
+mod commit;
+mod several_keys;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
 use futures_util::future::join_all;
@@ -21,26 +19,16 @@ use super::{
     command::Question,
     entry::Caller,
     fault::Fault,
-    key_locks::LockedKeys,
     reply::{OK, Reply},
     requests::{Requests, refused},
-    scripts::{Missing, ScriptStep, ScriptWork, TransactionState},
-    workspace::{PendingChange, Workspace},
+    scripts::ScriptStep,
 };
 use crate::{
     api::ApiError,
-    coordinator::{Command, CommandResult, RequestError, Unavailable},
+    coordinator::Command,
     key::{Database, Key},
-    update::{Change, NotUpdated, UnchangedReason},
 };
 
-/// How long a node retries a transaction whose keys other clients keep changing. After that, the transaction fails.
-const RETRY_TIME: Duration = Duration::from_secs(10);
-/// Bounds of the random pause before the next try, in microseconds. It grows with each try.
-const PAUSE_MICROS_MIN: u64 = 100;
-const PAUSE_MICROS_MAX: u64 = 20_000;
-/// Maximum total size of the values that a transaction or a command on several keys reads, in bytes.
-const VALUE_BYTES_MAX: usize = 64 << 20;
 /// Requests in progress at a time.
 const CONCURRENT_REQUESTS: usize = 64;
 
@@ -85,6 +73,14 @@ impl Item {
             Self::Call(keys, _) => keys,
             Self::Script(script) => &script.keys,
             Self::Answer(_) | Self::Ask(..) => &[],
+        }
+    }
+
+    fn may_write(&self) -> bool {
+        match self {
+            Self::Call(_, call) => call.is_write,
+            Self::Script(script) => !script.is_read_only,
+            Self::Answer(_) | Self::Ask(..) => false,
         }
     }
 }
@@ -137,12 +133,12 @@ impl Transaction {
     }
 }
 
-/// Why a transaction has no reply yet.
+/// Why a try of a transaction has no reply.
 enum Unfinished {
-    /// Another client has changed a key. Nothing was stored.
+    /// Another client has changed or leased a key. Nothing was stored.
     Conflict,
-    /// The transaction must lock these keys first. Nothing was stored.
-    Unlocked(Vec<Key>),
+    /// The transaction has changes, so it must lease these keys and read them again. Nothing was stored.
+    NeedsLeases(Vec<Key>),
     Failed(Reply),
 }
 
@@ -193,33 +189,7 @@ impl Requests {
                 return self.transact_by_key(&transaction, groups).await;
             }
         }
-        let mut locked = LockedKeys::default();
-        let reply = self.try_repeatedly(&transaction, &mut locked).await;
-        self.unlock_keys(&mut locked).await;
-        reply
-    }
-
-    async fn try_repeatedly(&self, transaction: &Transaction, locked: &mut LockedKeys) -> Reply {
-        let clock = &self.route.guard.clock;
-        let end = clock.monotonic() + RETRY_TIME;
-        let (mut tries, mut pause_micros) = (0, PAUSE_MICROS_MIN);
-        while clock.monotonic() < end {
-            tries += 1;
-            match self.next_turn().try_transaction(transaction, locked).await {
-                Ok(reply) | Err(Unfinished::Failed(reply)) => return reply,
-                Err(Unfinished::Conflict) => {}
-                Err(Unfinished::Unlocked(keys)) => match self.lock_keys(keys, locked).await {
-                    Ok(true) => continue,
-                    Ok(false) => {}
-                    Err(refusal) => return refused(&refusal),
-                },
-            }
-            let random = transaction.caller.seed.rotate_left(tries) % pause_micros;
-            clock.sleep(Duration::from_micros(random)).await;
-            pause_micros = (pause_micros * 2).min(PAUSE_MICROS_MAX);
-        }
-        let contended = NotUpdated::Contended { tries };
-        refused(&Unavailable::Update(contended).into())
+        self.transact_on_several_keys(&transaction).await
     }
 
     /// Executes a transaction that contains questions (commands such as KEYS). The commands between two questions run
@@ -238,9 +208,12 @@ impl Requests {
                     is_exec: true,
                     caller: transaction.caller,
                 };
+                let count = part.items.len();
                 match self.transact(part).await {
                     Reply::Array(more) => replies.extend(more),
-                    failed => return failed,
+                    failed if replies.is_empty() => return failed,
+                    // Earlier parts have been executed, so the error must not stand for the whole transaction.
+                    failed => replies.extend(vec![failed; count]),
                 }
             }
             match items.next() {
@@ -298,163 +271,5 @@ impl Requests {
             return Reply::Array(vec![Fault::LargeReplies.into(); function.calls.len()]);
         }
         self.change_together(key, Arc::new(function)).await
-    }
-
-    async fn try_transaction(
-        &self,
-        transaction: &Transaction,
-        locked: &LockedKeys,
-    ) -> Result<Reply, Unfinished> {
-        let caller = transaction.caller;
-        let mut state = TransactionState {
-            work: ScriptWork::new(&caller),
-            ..TransactionState::default()
-        };
-        let watched = transaction.watched.iter().map(|watched| &watched.key);
-        let of_items = transaction.items.iter().flat_map(Item::keys);
-        self.load(
-            &mut state.workspace,
-            watched.chain(of_items).cloned().collect(),
-            caller,
-        )
-        .await?;
-        let holds = |watched: &Watched| {
-            let read = state.workspace.read_state(&watched.key);
-            let known = watched.state().zip(read);
-            known.is_some_and(|(state, (version, has_value))| state.holds(version, has_value))
-        };
-        if !transaction.watched.iter().all(holds) {
-            return Ok(Reply::NullArray);
-        }
-        // The errors of scripts that cannot be run, by their places.
-        let mut not_run = HashMap::new();
-        for (place, item) in transaction.items.iter().enumerate() {
-            if let Item::Script(script) = item
-                && let Err(reply) = self.find_script(script).await
-            {
-                not_run.insert(place, reply);
-            }
-        }
-        let mut replies = loop {
-            let mut replies = Vec::with_capacity(transaction.items.len());
-            let (mut missing, mut limit) = (Missing::default(), ReplyLimit::default());
-            for (place, item) in transaction.items.iter().enumerate() {
-                if let Some(error) = not_run.get(&place) {
-                    replies.push(error.clone());
-                    continue;
-                }
-                let reply = limit.execute(|| match item {
-                    Item::Answer(reply) => reply.clone(),
-                    Item::Call(keys, call) => {
-                        state.workspace.apply(keys, call).unwrap_or(Reply::Null)
-                    }
-                    // Questions are executed between the parts of a transaction.
-                    Item::Ask(..) => Reply::Null,
-                    Item::Script(script) => {
-                        let ran = script.run(std::mem::take(&mut state));
-                        state = ran.state;
-                        missing.add(ran.missing);
-                        ran.reply
-                    }
-                });
-                replies.push(reply);
-            }
-            if limit.is_exceeded() && transaction.is_exec {
-                return Err(Unfinished::Failed(Fault::LargeReplies.into()));
-            }
-            if state.work.is_exceeded() {
-                return Err(Unfinished::Failed(Fault::SlowScripts.into()));
-            }
-            if missing.is_empty() {
-                break replies;
-            }
-            state.workspace.reset();
-            self.load(&mut state.workspace, missing.keys, caller)
-                .await?;
-            for (asked, question) in missing.questions {
-                let answer = self.ask_cluster(asked.0, question).await;
-                state.answers.insert(asked, answer);
-            }
-        };
-        let watched: HashSet<&Key> = transaction.watched.iter().map(|it| &it.key).collect();
-        let is_watched = |key: &Key| watched.contains(key);
-        let changes = state.workspace.into_changes(is_watched);
-        if changes.len() > 1 && !changes.iter().all(|pending| locked.contains(&pending.key)) {
-            let keys = changes.into_iter().map(|pending| pending.key);
-            return Err(Unfinished::Unlocked(keys.collect()));
-        }
-        self.store_all(changes).await?;
-        Ok(if transaction.is_exec {
-            Reply::Array(replies)
-        } else {
-            replies.pop().unwrap_or(Reply::Null)
-        })
-    }
-
-    /// Reads keys that the workspace does not have yet.
-    async fn load(
-        &self,
-        workspace: &mut Workspace,
-        keys: Vec<Key>,
-        caller: Caller,
-    ) -> Result<(), Unfinished> {
-        let mut seen = HashSet::new();
-        let keys = keys.into_iter();
-        let keys: Vec<Key> = keys
-            .filter(|key| !workspace.contains(key) && seen.insert(key.clone()))
-            .collect();
-        for some in keys.chunks(CONCURRENT_REQUESTS) {
-            let turn = self.next_turn();
-            let reads = some.iter().map(|key| turn.ask(key.clone(), Command::Get));
-            for (key, read) in some.iter().zip(join_all(reads).await) {
-                let CommandResult { hit, version, .. } =
-                    read.map_err(|refusal| Unfinished::Failed(refused(&refusal)))?;
-                let seed = caller.seed ^ key.hash();
-                let entry = self.route.entry(hit, Caller { seed, ..caller });
-                workspace.add(key.clone(), entry, version);
-            }
-            if workspace.value_bytes() > VALUE_BYTES_MAX {
-                return Err(Unfinished::Failed(Fault::LargeValues.into()));
-            }
-        }
-        Ok(())
-    }
-
-    /// Stores changes one at a time until one of them has changed a value. Up to then, a conflict can restart the
-    /// transaction. Then stores the remaining changes concurrently.
-    async fn store_all(&self, mut changes: Vec<PendingChange>) -> Result<(), Unfinished> {
-        // Watched keys that stay as they are come first: if one of them has changed, nothing is stored. Values that shrink
-        // come last: if LMOVE or RENAME fails in between, it leaves its element in both keys and not in neither.
-        changes.sort_by_key(|pending| (!matches!(pending.change, Change::Keep), pending.shrinks));
-        let mut changes = changes.into_iter();
-        let mut has_stored = false;
-        while !has_stored && let Some(pending) = changes.next() {
-            let is_kept = matches!(pending.change, Change::Keep);
-            match self.next_turn().store(pending).await {
-                Ok(true) => has_stored = !is_kept,
-                Ok(false) => return Err(Unfinished::Conflict),
-                Err(refusal) => return Err(Unfinished::Failed(refused(&refusal))),
-            }
-        }
-        while changes.len() > 0 {
-            let turn = self.next_turn();
-            let some = changes.by_ref().take(CONCURRENT_REQUESTS);
-            let outcomes = join_all(some.map(|pending| turn.store(pending))).await;
-            if !outcomes.iter().all(|outcome| matches!(outcome, Ok(true))) {
-                let (stored, needed) = (0, 1);
-                let unknown = RequestError::Unknown { stored, needed };
-                return Err(Unfinished::Failed(refused(&unknown.into())));
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns whether the change was stored. It was not if the key has changed since it was read.
-    async fn store(&self, pending: PendingChange) -> Result<bool, ApiError> {
-        let what = Box::new((pending.condition, pending.change));
-        let ttl = pending.ttl;
-        let done = self.ask(pending.key, Command::Update { what, ttl }).await?;
-        let unmet = done.updated.and_then(|updated| updated.unmet);
-        Ok(unmet != Some(UnchangedReason::Condition))
     }
 }

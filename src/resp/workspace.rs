@@ -1,29 +1,34 @@
 //! The keys of a transaction or a script: what was read, and what has changed since.
 
-use std::{collections::HashMap, time::Duration};
+use std::collections::HashMap;
 
 use bytes::Bytes;
 
 use super::{
-    call::Call,
+    call::{Call, WatchedState},
     entry::{Entries, Entry},
+    fault::Fault,
     pending_keys::ChangedKey,
     reply::Reply,
 };
 use crate::{
-    coordinator::Ttl,
     key::{Database, Key},
-    update::{Change, Condition, NewValue},
+    update::NewValue,
     version::Version,
 };
+
+/// Maximum size in bytes of the values that were read, plus all that commands have added to them.
+/// [`Fault::LargeValues`] names this limit.
+const VALUE_BYTES_MAX: usize = 64 << 20;
 
 /// A change that is stored only if the key is as it was read.
 #[derive(Debug)]
 pub(super) struct PendingChange {
     pub(super) key: Key,
-    pub(super) condition: Condition,
-    pub(super) change: Change,
-    pub(super) ttl: Ttl,
+    pub(super) read: WatchedState,
+    /// Its expiry is in system time.
+    pub(super) new: NewValue,
+    pub(super) keeps_expiry: bool,
     /// Whether the new value is shorter than the one that was read.
     pub(super) shrinks: bool,
 }
@@ -36,6 +41,20 @@ struct ReadKey {
     version: Option<Version>,
 }
 
+impl ReadKey {
+    const fn state(&self) -> WatchedState {
+        WatchedState {
+            newest: self.version,
+            has_value: self.entry.exists(),
+        }
+    }
+
+    /// Whether `entry` must be stored. It need not if the key had no value and has none now.
+    const fn differs_from(&self, entry: &Entry) -> bool {
+        entry.is_changed() && (entry.exists() || self.entry.exists())
+    }
+}
+
 #[derive(Default, Debug)]
 pub(super) struct Workspace {
     places: HashMap<Key, usize>,
@@ -43,14 +62,16 @@ pub(super) struct Workspace {
     /// The entries with all changes, in the order of `found`.
     entries: Vec<Entry>,
     /// Total size of the values that were read.
-    value_bytes: usize,
+    read_bytes: usize,
+    /// How much commands have enlarged values.
+    added_bytes: usize,
 }
 
 impl Workspace {
     /// Adds a key that was read.
     pub(super) fn add(&mut self, key: Key, entry: Entry, version: Option<Version>) {
         self.places.insert(key.clone(), self.found.len());
-        self.value_bytes += entry.raw().map_or(0, Bytes::len);
+        self.read_bytes += entry.raw().map_or(0, Bytes::len);
         self.entries.push(entry.clone());
         self.found.push(ReadKey {
             key,
@@ -59,8 +80,8 @@ impl Workspace {
         });
     }
 
-    pub(super) const fn value_bytes(&self) -> usize {
-        self.value_bytes
+    pub(super) const fn is_too_large(&self) -> bool {
+        self.read_bytes + self.added_bytes > VALUE_BYTES_MAX
     }
 
     pub(super) fn contains(&self, key: &Key) -> bool {
@@ -68,16 +89,21 @@ impl Workspace {
     }
 
     /// What was read of a key: the newest known version, and whether there was a value.
-    pub(super) fn read_state(&self, key: &Key) -> Option<(Option<Version>, bool)> {
-        let found = &self.found[*self.places.get(key)?];
-        Some((found.version, found.entry.exists()))
+    pub(super) fn read_state(&self, key: &Key) -> Option<WatchedState> {
+        Some(self.found[*self.places.get(key)?].state())
     }
 
     /// Executes a command on keys that were read. `None` if one of them was not.
     pub(super) fn apply(&mut self, keys: &[Key], call: &Call) -> Option<Reply> {
         let places = keys.iter().map(|key| self.places.get(key).copied());
         let places: Vec<usize> = places.collect::<Option<_>>()?;
-        Some(call.apply(&mut Entries::new(&mut self.entries, &places)))
+        if self.is_too_large() {
+            return Some(Fault::LargeValues.into());
+        }
+        let before = self.bytes_of(keys);
+        let reply = call.apply(&mut Entries::new(&mut self.entries, &places));
+        self.added_bytes += self.bytes_of(keys).saturating_sub(before);
+        Some(reply)
     }
 
     /// Total size of the present values of keys.
@@ -115,44 +141,36 @@ impl Workspace {
     /// Undoes all changes.
     pub(super) fn reset(&mut self) {
         self.entries = self.found.iter().map(|found| found.entry.clone()).collect();
+        self.added_bytes = 0;
     }
 
-    /// Returns the changes to store. Adds a `Change::Keep` for each unchanged key that `kept` selects, to detect
-    /// whether another client has changed that key. Empty if no key has changed.
-    pub(super) fn into_changes(self, kept: impl Fn(&Key) -> bool) -> Vec<PendingChange> {
-        let changes = self.found.into_iter().zip(self.entries);
-        let mut has_changes = false;
-        let changes = changes.filter_map(|(found, entry)| {
-            let had_value = found.entry.exists();
-            let shrinks = entry.raw().map(Bytes::len) < found.entry.raw().map(Bytes::len);
-            let now_millis = entry.context().now_millis;
-            let (change, ttl) = match entry.into_change() {
-                Some(NewValue {
-                    value: Some(value),
-                    expires_at,
-                }) => {
-                    let left = expires_at.map(|at| at.saturating_sub(now_millis).max(1));
-                    let ttl = left.map(|left| Ttl::After(Duration::from_millis(left)));
-                    (Change::Set(value), ttl.unwrap_or(Ttl::Never))
-                }
-                Some(_) if had_value => (Change::Delete, Ttl::Keep(None)),
-                _ if kept(&found.key) => (Change::Keep, Ttl::Keep(None)),
-                _ => return None,
-            };
-            has_changes |= !matches!(change, Change::Keep);
-            let condition = match found.version {
-                Some(version) if had_value => Condition::Version(version),
-                _ => Condition::Absent,
-            };
+    pub(super) fn has_changes(&self) -> bool {
+        let mut keys = self.found.iter().zip(&self.entries);
+        keys.any(|(found, entry)| found.differs_from(entry))
+    }
+
+    /// All keys. Those that have changed come first.
+    pub(super) fn keys(&self) -> Vec<Key> {
+        let mut keys: Vec<_> = self.found.iter().zip(&self.entries).collect();
+        keys.sort_by_key(|(found, entry)| !found.differs_from(entry));
+        keys.into_iter()
+            .map(|(found, _)| found.key.clone())
+            .collect()
+    }
+
+    /// The changes to store.
+    pub(super) fn into_changes(self) -> Vec<PendingChange> {
+        let keys = self.found.into_iter().zip(self.entries);
+        let changed = keys.filter(|(found, entry)| found.differs_from(entry));
+        let changes = changed.filter_map(|(found, entry)| {
             Some(PendingChange {
+                read: found.state(),
+                keeps_expiry: entry.expires_at() == found.entry.expires_at(),
+                shrinks: entry.raw().map(Bytes::len) < found.entry.raw().map(Bytes::len),
+                new: entry.into_change()?,
                 key: found.key,
-                condition,
-                change,
-                ttl,
-                shrinks,
             })
         });
-        let changes = changes.collect();
-        if has_changes { changes } else { Vec::new() }
+        changes.collect()
     }
 }

@@ -304,6 +304,8 @@ labels! {
         Unsettled = "unsettled",
         /// The owner lacked the value to which a patch applies. The write is sent again with the whole value.
         NoBase = "no_base",
+        /// A Redis transaction on several keys holds the lease of the key. The request is sent again.
+        Leased = "leased",
         /// The deadline had passed when the request arrived.
         Expired = "expired",
         /// The link to the owner was down, broke or had a full queue.

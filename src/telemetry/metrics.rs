@@ -123,7 +123,7 @@ metrics! {
     restamps: Counter,
     /// Atomic updates that this node executed, or forwarded to the first owner of the key that it could reach.
     updates_served: Counter,
-    /// Times that this node repeated atomic updates, usually because another node had updated the same key at the same
+    /// Times that this node repeated atomic updates or Redis transactions, usually because another node had updated the same key at the same
     /// time. Queued updates of one key run as a batch, which counts once.
     update_retries: Counter,
     /// Atomic updates that this node rejected, because too many updates of the same key were waiting.

@@ -54,7 +54,7 @@ figures! {
         pub ghosts_forgotten: u64 => counter,
         /// Keys for which this node, as an owner, has promised an unfinished atomic update to store no older version.
         pub promises: u64 => gauge,
-        /// Atomic updates at this node that wait for earlier updates of the same key.
+        /// Atomic updates and Redis transactions at this node that wait for earlier ones on the same key.
         pub updates_waiting: u64 => gauge,
 
         /// Members that this node considers alive, including itself.

@@ -630,6 +630,7 @@ pub(super) const fn outcome_of(reply: &OperationReply) -> ReplicaOutcome {
             Failure::Drift | Failure::Ahead => ReplicaOutcome::Drift,
             Failure::Shed => ReplicaOutcome::Shed,
             Failure::NoBase => ReplicaOutcome::NoBase,
+            Failure::Leased => ReplicaOutcome::Leased,
             Failure::Expired => ReplicaOutcome::Expired,
             Failure::NotFull | Failure::Unsettled => ReplicaOutcome::Unsettled,
             Failure::NotSent | Failure::Broken => ReplicaOutcome::Unreachable,

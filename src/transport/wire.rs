@@ -143,6 +143,7 @@ pub(crate) fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             Failure::Expired => Outcome::Expired,
             Failure::NotFull => Outcome::NotFull,
             Failure::NoBase => Outcome::NoBase,
+            Failure::Leased => Outcome::Leased,
             Failure::Unsettled => Outcome::Unsettled,
             Failure::NotSent | Failure::Broken => Outcome::Invalid,
         },
@@ -187,6 +188,7 @@ pub(crate) fn decode_reply(reply: peer::Reply) -> Result<(u64, OperationReply), 
         Outcome::NotFull => OperationReply::Failed(Failure::NotFull),
         Outcome::Unsettled => OperationReply::Failed(Failure::Unsettled),
         Outcome::NoBase => OperationReply::Failed(Failure::NoBase),
+        Outcome::Leased => OperationReply::Failed(Failure::Leased),
         Outcome::Taken => OperationReply::Accepted,
         Outcome::Miss => OperationReply::Read(ReadReply::Miss {
             absence: reply

@@ -2,6 +2,7 @@
 
 mod large_values;
 mod pipelines;
+mod several_keys;
 
 use serde_json::json;
 use shard_cache_client::{CallOptions, Ttl, Value};
@@ -30,6 +31,18 @@ impl Connection {
         let text = String::from_utf8_lossy;
         assert_eq!(text(&response), text(expected));
         assert!(answered, "the connection ended, or the answer is shorter");
+    }
+
+    /// Sends a command whose reply has one line, and returns this line without its end.
+    async fn line(&mut self, command: &str) -> String {
+        let sent = format!("{command}\r\n");
+        self.0.write_all(sent.as_bytes()).await.expect("it is sent");
+        let mut line = Vec::new();
+        while !line.ends_with(b"\r\n") {
+            let read = tokio::time::timeout(PATIENCE, self.0.read_buf(&mut line)).await;
+            assert!(matches!(read, Ok(Ok(1..))), "no reply to {command}");
+        }
+        String::from_utf8_lossy(&line).trim_end().to_owned()
     }
 
     async fn expect_end(&mut self) {

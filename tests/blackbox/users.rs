@@ -225,6 +225,7 @@ async fn redis_clients_must_authenticate_and_lose_access_with_their_user() {
         ("MSET shop:1 v other v", "-NOPERM"),
         ("DBSIZE", "-NOPERM"),
         ("FLUSHALL", "-NOPERM"),
+        ("SCRIPT FLUSH", "-NOPERM"),
         ("KEYS *", "-NOPERM"),
         ("KEYS shop:*", "*1"),
         ("PING", "+PONG"),

@@ -108,9 +108,17 @@ pub struct Read {
     /// version. The receiver refuses if it already has a version that is as new, or if it is not a full owner.
     #[prost(message, optional, tag = "5")]
     pub ballot: ::core::option::Option<Ballot>,
+    /// The transaction to which this read belongs. While a transaction holds the lease of a key, the receiver refuses
+    /// other leases and promises for this key. With `ballot`, the transaction uses its lease. Without, it acquires the
+    /// lease. Since version 6 of the protocol between nodes.
+    #[prost(message, optional, tag = "6")]
+    pub lease_holder: ::core::option::Option<Ballot>,
+    /// The transaction releases its lease instead.
+    #[prost(bool, tag = "7")]
+    pub releases_lease: bool,
     /// An encoded Function that only reads. If the value is longer than `value_bytes_max`, the receiver returns the reply
     /// of the function with the version. Since version 6 of the protocol between nodes.
-    #[prost(bytes = "bytes", tag = "6")]
+    #[prost(bytes = "bytes", tag = "8")]
     pub function: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -528,6 +536,8 @@ pub mod reply {
         Taken = 12,
         /// The replica does not hold the version to which the patch applies, and has stored nothing.
         NoBase = 13,
+        /// Another transaction holds the lease of the key.
+        Leased = 14,
     }
     impl Outcome {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -550,6 +560,7 @@ pub mod reply {
                 Self::Unsettled => "UNSETTLED",
                 Self::Taken => "TAKEN",
                 Self::NoBase => "NO_BASE",
+                Self::Leased => "LEASED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -569,6 +580,7 @@ pub mod reply {
                 "UNSETTLED" => Some(Self::Unsettled),
                 "TAKEN" => Some(Self::Taken),
                 "NO_BASE" => Some(Self::NoBase),
+                "LEASED" => Some(Self::Leased),
                 _ => None,
             }
         }

@@ -109,10 +109,7 @@ fn tamper(
             operation.kind = Some(Kind::Read(peer::Read {
                 key: write.key.clone(),
                 version_only: true,
-                value_bytes_max: 0,
-                ballot: None,
-                explain: false,
-                function: Bytes::new(),
+                ..peer::Read::default()
             }));
             on(&[Outcome::Ok, Outcome::Miss], |_, reply| {
                 claim_stored(reply)

@@ -220,6 +220,7 @@ impl WriteTally {
                     | Failure::Expired
                     | Failure::NotSent
                     | Failure::NoBase
+                    | Failure::Leased
                     | Failure::NotFull
                     | Failure::Unsettled,
                 ) => false,

@@ -29,7 +29,7 @@ use super::{
 use crate::resp::reply::Reply;
 
 /// Instructions between two checks of the time limit.
-const INSTRUCTIONS: u32 = 5000;
+const INSTRUCTIONS: u32 = 1000;
 /// Maximum number of compiled scripts that an interpreter caches, and maximum total size of their texts in bytes.
 const COMPILED_MAX: usize = 500;
 const COMPILED_BYTES_MAX: usize = 1 << 20;

@@ -13,8 +13,8 @@ use super::{Host, failure::Failure, fields::Fields};
 use crate::resp::reply::Protocol;
 
 /// Units of work that Rust functions do between two checks of a script's time and memory limits. This work takes about
-/// 100 microseconds. Lua code is checked at a similar interval.
-const UNITS: u32 = 25_000;
+/// 20 microseconds. Lua code is checked at a similar interval.
+const UNITS: u32 = 5_000;
 /// Cost in units of work of one searched byte, one converted value, and one command.
 pub(super) const BYTE: u32 = 1;
 pub(super) const VALUE: u32 = 25;

@@ -19,6 +19,8 @@ use crate::resp::{
 /// Scripts that a node remembers. If there are more, it forgets the one that was least recently loaded or called by its
 /// digest.
 const SCRIPTS_MAX: NonZeroUsize = NonZeroUsize::new(1000).expect("it is above 0");
+/// Maximum total size of these scripts in bytes.
+const TOTAL_BYTES_MAX: usize = 32 << 20;
 /// Maximum size of a script in bytes.
 const SCRIPT_BYTES_MAX: usize = 1024 * 1024;
 
@@ -30,6 +32,7 @@ struct Loaded {
     by_digest: LruCache<String, Arc<Script>>,
     /// The same scripts. EVAL finds them here without computing a digest.
     by_text: HashMap<Bytes, Arc<Script>, RandomState>,
+    text_bytes: usize,
 }
 
 impl Default for Loaded {
@@ -37,7 +40,31 @@ impl Default for Loaded {
         Self {
             by_digest: LruCache::new(SCRIPTS_MAX),
             by_text: HashMap::default(),
+            text_bytes: 0,
         }
+    }
+}
+
+impl Loaded {
+    fn insert(&mut self, script: &Arc<Script>) {
+        let replaced = self
+            .by_digest
+            .push(script.digest.clone(), Arc::clone(script));
+        if let Some((_, replaced)) = replaced {
+            self.forget_text(&replaced);
+        }
+        self.by_text.insert(script.text.clone(), Arc::clone(script));
+        self.text_bytes += script.text.len();
+        while self.text_bytes > TOTAL_BYTES_MAX
+            && let Some((_, oldest)) = self.by_digest.pop_lru()
+        {
+            self.forget_text(&oldest);
+        }
+    }
+
+    fn forget_text(&mut self, script: &Script) {
+        self.by_text.remove(&script.text);
+        self.text_bytes -= script.text.len();
     }
 }
 
@@ -57,17 +84,7 @@ impl Scripts {
             // A copy, because the text is a part of a command, which may have large arguments.
             text: Bytes::copy_from_slice(text),
         });
-        let mut loaded = self.lock();
-        let forgotten = loaded
-            .by_digest
-            .push(script.digest.clone(), Arc::clone(&script));
-        if let Some((_, forgotten)) = forgotten {
-            loaded.by_text.remove(&forgotten.text);
-        }
-        loaded
-            .by_text
-            .insert(script.text.clone(), Arc::clone(&script));
-        drop(loaded);
+        self.lock().insert(&script);
         Ok(script)
     }
 
@@ -87,5 +104,29 @@ impl Scripts {
 
     fn lock(&self) -> MutexGuard<'_, Loaded> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_scripts_displace_the_oldest_ones() {
+        let scripts = Scripts::default();
+        let load = |number: usize| {
+            let text = format!("return {number:02} --{}", "x".repeat(SCRIPT_BYTES_MAX - 12));
+            scripts
+                .load(text.as_bytes())
+                .expect("it is valid")
+                .digest
+                .clone()
+        };
+        let digests: Vec<String> = (0..33).map(load).collect();
+        let forgotten = digests
+            .iter()
+            .filter(|digest| scripts.find(digest).is_none());
+        assert_eq!(forgotten.collect::<Vec<_>>(), [&digests[0]]);
+        assert_eq!(scripts.lock().by_text.len(), 32);
     }
 }

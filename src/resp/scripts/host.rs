@@ -1,9 +1,10 @@
 //! Executes the commands that scripts call.
 
-use std::{cell::Cell, collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
+use super::work::ScriptWork;
 use crate::{
     api::ApiError,
     key::{Database, Key},
@@ -37,6 +38,20 @@ pub(in crate::resp) struct TransactionState {
     pub(in crate::resp) answers: BTreeMap<(Database, Vec<Bytes>), Reply>,
     /// The work of all scripts, also of those that were executed again.
     pub(in crate::resp) work: ScriptWork,
+    /// The system time that all commands see. It is set when the first keys are read.
+    pub(in crate::resp) now_millis: Option<u64>,
+    /// For RANDOMKEY, which must return the same key in each run of a script.
+    seed: u64,
+}
+
+impl TransactionState {
+    pub(in crate::resp) fn new(caller: &Caller) -> Self {
+        Self {
+            work: ScriptWork::new(caller),
+            seed: caller.seed,
+            ..Self::default()
+        }
+    }
 }
 
 /// Keys and replies that a script needed, but that had not been read yet. The node reads them and runs the script
@@ -55,70 +70,6 @@ impl Missing {
     pub(in crate::resp) fn add(&mut self, other: Self) {
         self.keys.extend(other.keys);
         self.questions.extend(other.questions);
-    }
-}
-
-/// An estimate of the run time of scripts. Its unit is the time that copying one byte takes. Unlike a measured time,
-/// the estimate is the same on every node and under any load.
-#[derive(Default)]
-pub(in crate::resp) struct ScriptWork {
-    done: Cell<u64>,
-    /// The limit for one script.
-    script_max: u64,
-}
-
-impl ScriptWork {
-    /// The work that takes about one millisecond.
-    const PER_MILLISECOND: u64 = 10 << 20;
-    /// All scripts of a transaction may do this many times the work of one script.
-    const SCRIPTS_PER_TRANSACTION: u64 = 10;
-    /// The work between two calls of [`Host::is_over`].
-    const CHECK: u64 = 1 << 20;
-    /// A read costs the size of its values divided by this number, because most reads use an index and access only a
-    /// part of a value.
-    const READ_SHARE: u64 = 16;
-
-    pub(in crate::resp) fn new(caller: &Caller) -> Self {
-        Self {
-            done: Cell::new(0),
-            script_max: u64::from(caller.script_timeout_millis) * Self::PER_MILLISECOND,
-        }
-    }
-
-    /// A new counter for the next script of a transaction. It starts at 0 and has the same limit.
-    pub(super) const fn of_next_script(&self) -> Self {
-        Self {
-            done: Cell::new(0),
-            script_max: self.script_max,
-        }
-    }
-
-    fn spend(&self, work: u64) {
-        self.done.set(self.done.get() + work);
-    }
-
-    fn is_over(&self) -> bool {
-        self.spend(Self::CHECK);
-        self.done.get() > self.script_max
-    }
-
-    /// Counts a command on values with this total size.
-    fn note_command(&self, command: &Call, value_bytes: usize) {
-        let share = if command.is_write {
-            1
-        } else {
-            Self::READ_SHARE
-        };
-        self.spend(value_bytes as u64 / share);
-    }
-
-    pub(super) fn add(&self, other: &Self) {
-        self.spend(other.done.get());
-    }
-
-    /// Whether the scripts of a transaction have exceeded their limit.
-    pub(in crate::resp) fn is_exceeded(&self) -> bool {
-        self.done.get() > self.script_max * Self::SCRIPTS_PER_TRANSACTION
     }
 }
 
@@ -189,6 +140,8 @@ pub(super) struct Keyspace {
     pub(super) is_read_only: bool,
     pub(super) state: TransactionState,
     pub(super) missing: Missing,
+    /// Number of questions that this run has had answered.
+    pub(super) questions: u64,
     pub(super) work: ScriptWork,
 }
 
@@ -216,7 +169,10 @@ impl Keyspace {
         let asked = (self.database, command.bytes_from(0));
         if let Some(answer) = self.state.answers.get(&asked) {
             let changes = self.state.workspace.changed_keys(self.database);
-            return pending_keys::adapt(&question, answer.clone(), changes, self.port.next_seeds());
+            self.questions += 1;
+            let seed = self.state.seed.wrapping_add(self.questions);
+            let seed = xxhash_rust::xxh3::xxh3_64(&seed.to_le_bytes());
+            return pending_keys::adapt(&question, answer.clone(), changes, seed);
         }
         let placeholder = match question {
             Question::Scan(_) => Reply::Array(vec![Reply::text("0"), Reply::Array(Vec::new())]),
@@ -245,6 +201,9 @@ impl Host for Keyspace {
                     Ok(()) => self.ask(question, &command),
                     Err(denied) => refused(&self.port.guard.refused(denied)),
                 }
+            }
+            Ok(ParsedCommand::Node(About::Time)) => {
+                about::time(self.state.now_millis.unwrap_or_default())
             }
             Ok(ParsedCommand::Node(question)) => about::answer(&self.port, question),
             Ok(ParsedCommand::Session(SessionCommand::Select(database))) => {

@@ -45,6 +45,7 @@ fn operation(token: u64, key_bytes: usize) -> Operation {
             is_explained: false,
             ballot: None,
             function: None,
+            lease: None,
         },
     }
 }

@@ -15,7 +15,7 @@ use super::{Malformed, budget_micros, decode_record, encode_record, updates};
 use crate::{
     clock::Monotonic,
     key::{Key, Slot},
-    operation::{Kind, Operation, Origin, Projection},
+    operation::{Kind, Lease, Operation, Origin, Projection},
     patch::Patch,
     ring::SlotConfiguration,
     trace::TraceParent,
@@ -155,8 +155,9 @@ pub(crate) fn put_operation(operation: Operation, now: Monotonic, out: &mut Byte
             is_explained,
             ballot,
             function,
+            lease,
         } => {
-            let mut end = Head::<40>::new();
+            let mut end = Head::<64>::new();
             end.varint(2, u64::from(projection == Projection::Version));
             end.varint(3, u64::from(is_explained));
             if let Projection::RecordUpTo(bytes) = projection {
@@ -165,8 +166,12 @@ pub(crate) fn put_operation(operation: Operation, now: Monotonic, out: &mut Byte
             if let Some(version) = ballot {
                 end.version(5, version);
             }
+            if let Some(lease) = lease {
+                end.version(6, lease.holder);
+                end.varint(7, u64::from(lease.is_released));
+            }
             let function = function.as_ref().map_or(&[][..], |function| function);
-            end.length_unless_empty(6, function.len());
+            end.length_unless_empty(8, function.len());
             put_parts(7, &key, &[end.bytes(), function], out);
         }
         Kind::Updates(updates) => {
@@ -264,8 +269,9 @@ fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         (false, bytes) => Projection::RecordUpTo(bytes),
     };
     let ballot = fields.version(5)?;
+    let (holder, is_released) = (fields.version(6)?, fields.varint(7)? > 0);
     let function = fields
-        .message(6)?
+        .message(8)?
         .map(|it| Box::new(it.frame.slice_ref(it.rest)));
     fields.end()?;
     Ok(Kind::Read {
@@ -274,6 +280,12 @@ fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         is_explained: explain,
         ballot,
         function,
+        lease: holder.map(|holder| {
+            Box::new(Lease {
+                holder,
+                is_released,
+            })
+        }),
     })
 }
 

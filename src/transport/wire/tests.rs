@@ -5,7 +5,7 @@ use prost::{Message as _, encoding};
 use super::*;
 use crate::{
     key::{Key, Slot},
-    operation::{Kind, Operation, Origin, Projection},
+    operation::{Kind, Lease, Operation, Origin, Projection},
     trace::TraceParent,
 };
 
@@ -65,7 +65,11 @@ fn any_kind() -> impl Strategy<Value = Kind> {
             projection,
             is_explained,
             ballot,
-            function: is_explained.then(|| Box::new(Bytes::from_static(b"function")))
+            function: is_explained.then(|| Box::new(Bytes::from_static(b"function"))),
+            lease: ballot.map(|holder| Box::new(Lease {
+                holder,
+                is_released: is_explained
+            })),
         }),
     ]
 }
@@ -152,6 +156,7 @@ fn any_reply() -> impl Strategy<Value = OperationReply> {
             Failure::Expired,
             Failure::NotFull,
             Failure::Unsettled,
+            Failure::Leased,
         ])
         .prop_map(OperationReply::Failed),
         Just(OperationReply::Accepted),
@@ -276,6 +281,7 @@ fn read() -> Operation {
             is_explained: false,
             ballot: None,
             function: None,
+            lease: None,
         },
     }
 }
@@ -299,6 +305,10 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         is_explained: true,
         ballot: Some(version),
         function: Some(Box::new(Bytes::from_static(b"function"))),
+        lease: Some(Box::new(Lease {
+            holder: version,
+            is_released: true,
+        })),
     };
     let write_kind = |patch| Kind::Write {
         key: key.clone(),
@@ -316,6 +326,8 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         explain: true,
         value_bytes_max: 7,
         ballot: Some(encode_ballot(version)),
+        lease_holder: Some(encode_ballot(version)),
+        releases_lease: true,
         function: Bytes::from_static(b"function"),
     };
     let wire_write = peer::Write {

@@ -1,0 +1,216 @@
+//! Stores the changes of a transaction on several keys. Each change is an atomic update that checks whether its key is
+//! still as it was read.
+
+use std::{collections::HashSet, pin::pin, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use super::{CONCURRENT_REQUESTS, Transaction, Unfinished};
+use crate::{
+    api::ApiError,
+    coordinator::{CommandResult, Leases, RequestOptions},
+    key::Key,
+    resp::{
+        call::WatchedState,
+        fault::Fault,
+        requests::{Requests, refused},
+        workspace::PendingChange,
+    },
+    telemetry::{Api, Op},
+    update::{Effect, Function, Input, NewValue},
+};
+
+/// The reply of a [`ConditionalChange`] whose key is still as it was read.
+const STORED: Bytes = Bytes::from_static(b"stored");
+
+/// The change of one key, as a function of its present value.
+#[derive(Debug)]
+struct ConditionalChange {
+    read: WatchedState,
+    is_watched: bool,
+    /// Its expiry is in hybrid time.
+    new: NewValue,
+    keeps_expiry: bool,
+}
+
+impl Function for ConditionalChange {
+    fn apply(&self, input: &Input<'_>) -> Effect {
+        let has_value = input.value.is_some();
+        // Unless the key is watched, its value may have expired since, or a value may have come and gone.
+        let is_equivalent =
+            !has_value && (!self.read.has_value || input.newest == self.read.newest);
+        if !(self.read.holds(input.newest, has_value) || is_equivalent && !self.is_watched) {
+            return Effect {
+                new: None,
+                reply: Bytes::new(),
+            };
+        }
+        // The stored expiry is exact. The one that was read has been converted between clocks.
+        let kept = input.expires_at.filter(|_| self.keeps_expiry);
+        let new = NewValue {
+            value: self.new.value.clone(),
+            expires_at: kept.or(self.new.expires_at),
+        };
+        Effect {
+            new: Some(new),
+            reply: STORED,
+        }
+    }
+
+    /// [`Leases::update`] never forwards a function, so this one has no encoding.
+    fn encode(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn payload_bytes(&self) -> usize {
+        self.new.value.as_ref().map_or(0, |value| value.bytes.len())
+    }
+}
+
+impl Requests {
+    /// Stores all changes as one request, so that an overloaded node cannot shed some of them.
+    pub(super) async fn commit(
+        &self,
+        transaction: &Transaction,
+        mut changes: Vec<PendingChange>,
+        leases: &Leases<'_>,
+    ) -> Result<(), Unfinished> {
+        // Values that shrink come last: if LMOVE or RENAME fails in between, it leaves its element in both keys and not
+        // in neither.
+        changes.sort_by_key(|pending| pending.shrinks);
+        let watched: HashSet<&Key> = transaction.watched.iter().map(|it| &it.key).collect();
+        let to_hybrid = |at: u64| at.saturating_sub_signed(transaction.caller.system_offset);
+        let changes = changes.into_iter().map(|pending| {
+            let change = ConditionalChange {
+                read: pending.read,
+                is_watched: watched.contains(&pending.key),
+                new: NewValue {
+                    expires_at: pending.new.expires_at.map(to_hybrid),
+                    ..pending.new
+                },
+                keeps_expiry: pending.keeps_expiry,
+            };
+            (pending.key, Arc::new(change))
+        });
+        let changes: Vec<_> = changes.collect();
+        let guard = &self.route.guard;
+        let mut outcome = Err(Unfinished::Conflict);
+        let executed = {
+            let work = pin!(async {
+                outcome = self.store_all(&changes, leases).await?;
+                Ok(CommandResult::default())
+            });
+            let span = guard.begin_command_span(Op::Update);
+            guard
+                .execute(Api::Resp, Op::Update, guard.clock.monotonic(), span, work)
+                .await
+        };
+        executed.map_err(|refusal| Unfinished::Failed(refused(&refusal)))?;
+        outcome
+    }
+
+    /// Stores the first change alone, because its conflict can still restart the transaction, and then the others
+    /// concurrently. The outer error is that of the first change.
+    async fn store_all(
+        &self,
+        changes: &[(Key, Arc<ConditionalChange>)],
+        leases: &Leases<'_>,
+    ) -> Result<Result<(), Unfinished>, ApiError> {
+        let Some((first, others)) = changes.split_first() else {
+            return Ok(Ok(()));
+        };
+        if !self.store(first, leases).await? {
+            return Ok(Err(Unfinished::Conflict));
+        }
+        for some in others.chunks(CONCURRENT_REQUESTS) {
+            let outcomes = join_all(some.iter().map(|change| self.store(change, leases))).await;
+            if !outcomes.iter().all(|outcome| matches!(outcome, Ok(true))) {
+                return Ok(Err(Unfinished::Failed(Fault::PartlyStored.into())));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Returns whether the change was stored. It was not if the key has changed since it was read.
+    async fn store(
+        &self,
+        (key, change): &(Key, Arc<ConditionalChange>),
+        leases: &Leases<'_>,
+    ) -> Result<bool, ApiError> {
+        let turn = self.next_turn();
+        let options = RequestOptions::quorum(turn.arrived, turn.deadline(Op::Update)?);
+        let done = leases.update(key, Arc::clone(change) as _, options).await?;
+        Ok(done.updated.and_then(|updated| updated.reply) == Some(STORED))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        resp::entry::value_of,
+        version::{Stamp, Version},
+    };
+
+    /// A key with the newest version `number`, or without a known version if it is 0.
+    fn state(number: u64, has_value: bool) -> WatchedState {
+        let newest = (number > 0).then(|| Version::new(Stamp::from_raw(number), 1));
+        WatchedState { newest, has_value }
+    }
+
+    fn is_stored(read: WatchedState, present: WatchedState, is_watched: bool) -> bool {
+        let value = value_of(Bytes::from_static(b"v"));
+        let change = ConditionalChange {
+            read,
+            is_watched,
+            new: NewValue {
+                value: Some(value.clone()),
+                expires_at: None,
+            },
+            keeps_expiry: false,
+        };
+        let input = Input {
+            value: present.has_value.then_some(&value),
+            expires_at: None,
+            newest: present.newest,
+            now_millis: 0,
+            value_bytes_max: 1,
+        };
+        change.apply(&input).new.is_some()
+    }
+
+    #[test]
+    fn a_change_is_stored_only_if_its_key_is_as_it_was_read() {
+        for (what, read, present, expected) in [
+            ("unchanged", state(1, true), state(1, true), (true, true)),
+            (
+                "still absent",
+                state(0, false),
+                state(0, false),
+                (true, true),
+            ),
+            (
+                "overwritten",
+                state(1, true),
+                state(2, true),
+                (false, false),
+            ),
+            ("deleted", state(1, true), state(2, false), (false, false)),
+            ("created", state(0, false), state(2, true), (false, false)),
+            ("expired", state(1, true), state(1, false), (true, false)),
+            (
+                "created and deleted",
+                state(0, false),
+                state(2, false),
+                (true, false),
+            ),
+        ] {
+            let stored = (
+                is_stored(read, present, false),
+                is_stored(read, present, true),
+            );
+            assert_eq!(stored, expected, "{what}: without and with WATCH");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Scripts and commands on several keys, while other clients use the same keys.
+//!
+//! Leases expire if a node stalls, so tests of contention allow a few failures. Without leases, a quarter or more fail.
+
+use futures_util::future::join_all;
+
+use super::Connection;
+use crate::harness::Cluster;
+
+const ROUNDS: usize = 100;
+const FAILURES_MAX: usize = 5;
+
+#[tokio::test]
+async fn scripts_that_read_each_others_key_do_not_both_write() {
+    let cluster = Cluster::shared().await;
+    let mut first = Connection::to(&cluster[0]).await;
+    let mut second = Connection::to(&cluster[1]).await;
+    // The script declares neither key.
+    let script = "if redis.call('exists', ARGV[2]) == 1 then return 0 end return redis.call('incr', ARGV[1])";
+    let mut failures = 0;
+    for round in 0..ROUNDS {
+        let command =
+            |own, other| format!("EVAL \"{script}\" 0 skew:{round}:{own} skew:{round}:{other}");
+        let (a, b) = (command('a', 'b'), command('b', 'a'));
+        let mut replies: [String; 2] = tokio::join!(first.line(&a), second.line(&b)).into();
+        replies.sort();
+        failures += usize::from(replies != [":0", ":1"]);
+    }
+    assert!(failures <= FAILURES_MAX, "{failures} of {ROUNDS}");
+}
+
+#[tokio::test]
+async fn scripts_and_single_commands_share_their_keys_without_errors() {
+    let cluster = Cluster::shared().await;
+    let script = "EVAL \"redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])\" 2";
+    let commands = [
+        format!("{script} shared:a shared:b"),
+        format!("{script} shared:b shared:a"),
+        "INCR shared:a".to_owned(),
+        "INCR shared:b".to_owned(),
+    ];
+    let clients = commands.iter().zip(cluster.nodes().iter().cycle());
+    let clients = clients.map(|(command, node)| async move {
+        let (mut connection, mut failures) = (Connection::to(node).await, 0);
+        for _ in 0..ROUNDS {
+            failures += usize::from(!connection.line(command).await.starts_with(':'));
+        }
+        failures
+    });
+    let failures: usize = join_all(clients).await.into_iter().sum();
+    assert!(failures <= FAILURES_MAX, "{failures} errors");
+    let mut connection = Connection::to(&cluster[2]).await;
+    for key in ["shared:a", "shared:b"] {
+        let count = number(&connection.line(&format!("INCRBY {key} 0")).await);
+        assert!(
+            (3 * ROUNDS - failures..=3 * ROUNDS).contains(&count),
+            "{key} is {count}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_does_not_abort_others_that_watch_the_same_key() {
+    let cluster = Cluster::shared().await;
+    let mut first = Connection::to(&cluster[0]).await;
+    let mut second = Connection::to(&cluster[1]).await;
+    first.expect("SET watched:setting 1\r\n", "+OK\r\n").await;
+    for connection in [&mut first, &mut second] {
+        connection
+            .expect("WATCH watched:setting\r\n", "+OK\r\n")
+            .await;
+    }
+    for (connection, count) in [(&mut first, 1), (&mut second, 2)] {
+        let replies = format!("+OK\r\n+QUEUED\r\n*1\r\n:{count}\r\n");
+        connection
+            .expect("MULTI\r\nINCR watched:count\r\nEXEC\r\n", replies)
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn scripts_keep_the_expiry_of_the_keys_that_they_change() {
+    let cluster = Cluster::shared().await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    connection
+        .expect("SET expiring:a 0 EX 3600\r\n", "+OK\r\n")
+        .await;
+    let before = expiry(&mut connection).await;
+    let script = "EVAL \"redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])\" 2 expiring:a expiring:b";
+    for round in 1..=3 * ROUNDS {
+        assert_eq!(connection.line(script).await, format!(":{round}"));
+    }
+    let after = expiry(&mut connection).await;
+    assert!(before.abs_diff(after) < 20, "from {before} to {after}");
+}
+
+/// The lowest of several readings, because a node that stalls during a read reports a later expiry.
+async fn expiry(connection: &mut Connection) -> usize {
+    let mut lowest = usize::MAX;
+    for _ in 0..10 {
+        lowest = lowest.min(number(&connection.line("PEXPIRETIME expiring:a").await));
+    }
+    lowest
+}
+
+#[tokio::test]
+async fn a_script_cannot_write_more_than_the_limit_of_a_transaction() {
+    let cluster = Cluster::shared().await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    let script = "for i = 1, 70 do redis.call('setrange', 'large:' .. i, 1000000, 'x') end";
+    let reply = connection.line(&format!("EVAL \"{script}\" 0")).await;
+    assert!(reply.contains("at most 64 MiB"), "{reply}");
+    assert_eq!(connection.line("EXISTS large:1").await, ":0");
+}
+
+#[tokio::test]
+async fn a_script_that_joins_large_strings_forever_is_stopped() {
+    let cluster = Cluster::shared().await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    let script = "local a = string.rep('x', 1e6) while true do local b = a .. 'y' end";
+    let reply = connection.line(&format!("EVAL \"{script}\" 0")).await;
+    assert!(reply.contains("server.resp.script_timeout"), "{reply}");
+}
+
+fn number(reply: &str) -> usize {
+    let number = reply
+        .strip_prefix(':')
+        .and_then(|digits| digits.parse().ok());
+    number.unwrap_or_else(|| panic!("{reply} is no number"))
+}
