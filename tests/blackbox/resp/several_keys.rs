@@ -5,7 +5,7 @@
 use futures_util::future::join_all;
 
 use super::Connection;
-use crate::harness::Cluster;
+use crate::harness::{Cluster, LaunchOptions};
 
 const ROUNDS: usize = 100;
 const FAILURES_MAX: usize = 5;
@@ -105,7 +105,10 @@ async fn expiry(connection: &mut Connection) -> usize {
 
 #[tokio::test]
 async fn a_script_cannot_write_more_than_the_limit_of_a_transaction() {
-    let cluster = Cluster::shared().await;
+    // With the default timeout, an unoptimised build stops the script before it reaches the limit.
+    let node = LaunchOptions::new("large", 1).setting("server.resp.script_timeout", "5s");
+    let cluster = Cluster::launch([node]).await;
+    cluster.wait_until_ready().await;
     let mut connection = Connection::to(&cluster[0]).await;
     let script = "for i = 1, 70 do redis.call('setrange', 'large:' .. i, 1000000, 'x') end";
     let reply = connection.line(&format!("EVAL \"{script}\" 0")).await;
