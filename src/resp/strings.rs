@@ -106,7 +106,7 @@ pub(super) const GROUPS: &[Group] = &[
             })
             .keys(1, -1, 2),
         ],
-        differences: "Outside transactions and scripts, nodes handle each key of an `MGET` or `MSET` as a separate request. Another client can therefore see some of the new values of an `MSET` before the others. In transactions and scripts, the values that one `MGET` returns can have at most 8 MiB in all. An `MSET`, with all its keys and values, can have at most 8 MiB everywhere.",
+        differences: "Outside transactions and scripts, nodes handle each key of an `MGET` or `MSET` as a separate request. Another client can therefore see some of the new values of an `MSET` before the others. In transactions and scripts, the values that one `MGET` returns can have at most 8 MiB in all. The keys and values of one `MSET` can have at most 8 MiB in all, inside and outside of transactions and scripts.",
     },
 ];
 
