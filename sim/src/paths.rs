@@ -7,7 +7,8 @@ use shard_cache::telemetry::{
     BreakerState, HedgeOutcome, HintDropReason, Metrics, RepairMode, ReplicaOp, ReplicaOutcome,
 };
 
-/// Paths that nodes must take in a sweep with `--gate`. [`of`] defines the names.
+/// Names of the paths that nodes must take in a sweep (a series of runs with different seeds) with `--gate`. [`of`]
+/// defines the names.
 pub const GATED: [&str; 5] = [
     "re-stamp",
     "write-back",

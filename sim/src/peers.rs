@@ -1,10 +1,11 @@
 //! The peer port of a simulated node. Production codecs encode and decode the messages, and the simulated network
 //! transports them.
 //!
-//! The first byte of a connection contains its purpose and the node's secret. A node with another secret is rejected,
-//! as it would be with TLS. A *link*, the long-lived connection for reads and writes, then carries batches of
-//! operations in one direction, and batches of replies in the other. A call carries one request and one response, which
-//! starts with its status code.
+//! The first byte of a connection contains its purpose and the secret of the connecting node. If the secret differs
+//! from that of the listening node, the connection is rejected, as it would be with TLS. A *link*, the long-lived
+//! connection for reads and writes, then carries batches of operations in one direction, and batches of replies in the
+//! other. Every other connection is a *call*: it carries one request and one response. The response starts with its
+//! status code.
 
 use std::{
     collections::VecDeque,
@@ -39,7 +40,7 @@ use crate::{
     },
 };
 
-/// Position of the secret in the first byte.
+/// Bit offset of the secret in the first byte of a connection.
 const SECRET_SHIFT: u32 = 4;
 /// Purposes of connections, in the lower bits of the first byte.
 const LINK: u8 = 1;
@@ -57,7 +58,7 @@ const INTRODUCE: u8 = 9;
 pub struct SimDialer {
     pub world: World,
     pub host: HostId,
-    /// Secret of the node, below 16.
+    /// A number below 16 that stands for the node's cluster secret.
     pub secret: u8,
     pub repeats: Repeats,
 }
@@ -66,8 +67,9 @@ impl SimDialer {
     fn connect(&self, address: SocketAddr) -> BoxFuture<Result<Box<SimConnection>, CallError>> {
         let (dialer, connecting) = (self.clone(), self.world.connect(self.host, address));
         Box::pin(async move {
-            // A refused connection proves that the process of the peer has ended only if the peer runs on the same
-            // machine. Each simulated host is a separate machine, so the error only says that the peer is unreachable.
+            // In production, a refused connection proves that the peer's process has ended only if both nodes run on
+            // the same machine. Each simulated host is a separate machine, so the error only says that the peer is
+            // unreachable.
             let refused = || CallError::Unreachable {
                 reason: "connection refused".to_owned(),
             };
@@ -189,7 +191,7 @@ impl Stream for LinkReplies {
     }
 }
 
-/// Serves the peer port of a node with this secret, optionally with a planted bug.
+/// Serves the peer port of a node. Accepts only connections with `secret`. `plant` is the node's planted bug, if any.
 pub fn listener(parts: Arc<PeerParts>, secret: u8, plant: Option<PlantedBug>) -> Listener {
     Arc::new(move |duplex| Box::pin(serve(duplex, Arc::clone(&parts), secret, plant)))
 }

@@ -2,8 +2,8 @@
 //! some of its faults.
 //!
 //! The faults are divided into groups, called *hands*. The faults of one hand run in sequence and never overlap. One or
-//! two hands cause losses of memory, one breaks the network, one pauses processes and changes clocks, and an optional
-//! one lets nodes join and leave. Up to five faults therefore overlap.
+//! two hands make nodes lose their data, for example by killing them. One hand breaks the network, and one pauses
+//! processes and changes clocks. An optional hand lets nodes join and leave. Up to five faults therefore overlap.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -18,8 +18,8 @@ use crate::{
     span::Span,
 };
 
-/// In runs of at least this duration, a share `LONG_SHARE` of the partitions and pauses lasts `LONG` times as long: up
-/// to 160 s.
+/// Minimum duration of a run with long faults. In these runs, the share `LONG_SHARE` of the partitions and pauses lasts
+/// `LONG` times as long as usual: up to 160 s.
 const LONG_RUN: Duration = Duration::from_secs(120);
 const LONG: u32 = 4;
 const LONG_SHARE: f64 = 0.2;
@@ -81,8 +81,8 @@ pub fn of(options: &Options) -> Vec<Fault> {
     plan
 }
 
-/// New nodes join at a fixed interval. For each of them the oldest node leaves, even if earlier changes are not
-/// complete.
+/// Plans a rolling replacement of nodes. New nodes join at the interval `every`. After each join the oldest node
+/// leaves, even if earlier changes are not complete.
 fn succession(options: &Options, every: Duration) -> Vec<Fault> {
     let mut rng = SmallRng::seed_from_u64(options.seed ^ 0x636f_6d65_5f67_6f21);
     let seeds = options.topology.seeds();
@@ -92,7 +92,7 @@ fn succession(options: &Options, every: Duration) -> Vec<Fault> {
     for new in options.first_nodes()..options.topology.nodes {
         plan.push(Fault::new(at, FaultKind::Join, vec![new], Duration::ZERO));
         members.push_back(new);
-        // If all seeds have left, a new node cannot find the cluster.
+        // The last seed node never leaves, because new nodes need it to find the cluster.
         let mut seeds = seeds.iter().filter(|seed| members.contains(seed));
         let last_seed = seeds.next().filter(|_| seeds.next().is_none());
         let oldest = members.iter().position(|member| Some(member) != last_seed);
@@ -106,7 +106,7 @@ fn succession(options: &Options, every: Duration) -> Vec<Fault> {
     plan
 }
 
-/// The faults of a plan, grouped by hand. A fault without a hand gets one of its own.
+/// The faults of a plan with their indexes, grouped by hand. A fault without a hand forms a group of its own.
 pub fn by_hand(plan: Vec<Fault>) -> Vec<Vec<(usize, Fault)>> {
     let mut hands: BTreeMap<(u8, usize), Vec<(usize, Fault)>> = BTreeMap::new();
     for (place, fault) in plan.into_iter().enumerate() {
@@ -170,7 +170,7 @@ impl PlanBuilder<'_> {
     fn one(&mut self, kind: FaultKind, at: Duration) -> Option<Fault> {
         let node = self.rng.random_range(0..self.options.topology.nodes);
         let lasts = match kind {
-            // The node restarts either before its peers notice the loss, or later.
+            // In these 30 % of the cases, the node restarts before its peers notice the loss.
             _ if kind.loses_memory() && self.rng.random_bool(0.3) => millis(&mut self.rng, 1, 200),
             _ if kind.loses_memory() => millis(&mut self.rng, 10, 30_000),
             _ => millis(&mut self.rng, 10, 40_000),
@@ -191,7 +191,8 @@ impl PlanBuilder<'_> {
         Some(fault)
     }
 
-    /// Chooses the nodes that a fault affects. `node` is a random one. Returns `None` if no node can join or leave.
+    /// Chooses the nodes that a fault affects. `node` is a node that the caller has drawn at random. Returns `None` if
+    /// the fault is a join or a leave, and no node can join or leave.
     fn concerned(&mut self, kind: FaultKind, node: u16) -> Option<Vec<u16>> {
         let nodes = self.options.topology.nodes;
         let is_pair = match kind {
@@ -247,7 +248,7 @@ impl PlanBuilder<'_> {
         }
     }
 
-    /// Seed of the random moments within a fault.
+    /// Draws the seed that determines the random times of the events within a fault.
     fn draws(&mut self) -> u64 {
         u64::from(self.rng.random::<u32>())
     }
@@ -269,7 +270,8 @@ impl PlanBuilder<'_> {
         }
         let members: Vec<u16> = self.members.iter().copied().collect();
         let node = members.choose(&mut self.rng).copied()?;
-        // If all seeds have left, a new node cannot find the cluster. No guarantee covers this case.
+        // The last seed node never leaves, because new nodes need it to find the cluster. No guarantee covers a cluster
+        // without seed nodes.
         let seeds = topology.seeds();
         let mut present = self.members.intersection(&seeds);
         if present.next() == Some(&node) && present.next().is_none() {
@@ -280,8 +282,8 @@ impl PlanBuilder<'_> {
     }
 }
 
-/// Minimum number of members that remain when nodes leave. It is 2 if all nodes own all keys, and otherwise enough for
-/// N copies.
+/// Minimum number of members that remain when nodes leave. It is 2 if all nodes own all keys. Otherwise it is the
+/// replication factor, but at least 2.
 pub fn least_members(topology: &Topology) -> usize {
     if topology.owners_are_fixed() {
         2
@@ -290,7 +292,7 @@ pub fn least_members(topology: &Topology) -> usize {
     }
 }
 
-/// A random duration between two limits, in milliseconds. All orders of magnitude are equally likely.
+/// Draws a duration from `least` to `most` milliseconds. All orders of magnitude are equally likely.
 pub fn millis(rng: &mut SmallRng, least: u64, most: u64) -> Duration {
     let doublings = (most / least).ilog2();
     let least = least << rng.random_range(0..=doublings);

@@ -178,7 +178,8 @@ async fn update(
     })
 }
 
-/// The ids in the value before an update, as far as the response includes them, and their number.
+/// Returns the ids in the value before an update, and their number. Values consist of the ids of the operations that
+/// wrote them. After an append, the response may reveal only the number, and the list is then empty.
 fn before(
     ask: &ClientRequest,
     change: Change,

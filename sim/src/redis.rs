@@ -1,12 +1,13 @@
-//! Clients that change keys with Redis commands. The module `updates` has clients that send atomic updates over gRPC.
-//! The clients here send a share of these updates instead, on the same keys, and the checker judges all updates of a
-//! key together.
+//! Clients that change keys with Redis commands. The module `updates` generates atomic updates, and sends most or all
+//! of them over gRPC. It passes the percentage `load.redis` to this module instead. Both protocols use the same keys,
+//! and the checker judges all updates of a key together.
 //!
 //! A request is either a single command or a transaction. A transaction sends WATCH for one or two keys, reads and
 //! changes them, and ends with EXEC. It is recorded as one update of each key:
 //!
-//! - If EXEC succeeds, the key still had the value that the client had read, and had not changed since WATCH.
-//! - If EXEC returns null, the updates have failed, so they must have no effect.
+//! - If EXEC succeeds, the checker requires that the key still had the value that the client had read, and had not
+//!   changed since WATCH.
+//! - If EXEC returns null, the updates are recorded as failed. The checker requires that they have no effect.
 
 use std::{sync::Arc, time::Duration};
 
@@ -45,7 +46,7 @@ pub(crate) struct RedisRequest {
     pub(crate) back: Duration,
 }
 
-/// Appends an id to a list of ids, or adds to a number.
+/// A change of one key. Depending on the key, it appends `value` to a list of ids, or adds `value` to a number.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyChange {
     /// Id of the operation in the history.
@@ -178,7 +179,7 @@ async fn transact(
     }
 }
 
-/// `None` if the reply is malformed.
+/// Sends a command and returns its reply. Returns `None` if the reply is malformed.
 async fn ask(client: &mut InProcessClient, command: &[Bytes]) -> Option<Reply> {
     Reply::decode(&mut client.execute(command).await)
 }
@@ -214,9 +215,11 @@ impl KeyChange {
         }
     }
 
-    /// The outcome of the change. `read` contains the ids that a transaction has read. If it has read none, the value
-    /// before the change is derived from the reply instead, because a read can miss a value that only some owners have
-    /// evicted.
+    /// Converts the reply to this change into the outcome for the history, which includes the value before the change.
+    ///
+    /// In a transaction, `read` contains the ids that GET returned. If it is `None` or empty, the previous value is
+    /// derived from `reply` instead. An empty result of GET does not prove that the key had no value, because a read
+    /// can miss a value that only some owners have evicted.
     fn outcome(self, reply: Option<Reply>, read: Option<Vec<ValueId>>) -> Outcome {
         match reply {
             Some(Reply::Integer(result)) => {
@@ -244,7 +247,9 @@ impl KeyChange {
         }
     }
 
-    /// The number of ids in the value before a command, and the ids if the result of the command determines them.
+    /// Derives the previous value from `result`, the integer that INCRBY or APPEND returned. Returns the number of ids
+    /// in that value, and the ids. A number counts as one id. APPEND returns only a length, so its list of ids is
+    /// empty.
     fn before(self, result: i64) -> (usize, Vec<ValueId>) {
         match Content::of(self.key) {
             Content::Number => {

@@ -17,8 +17,8 @@ use crate::{
     world::{HostId, Nanos, nanos},
 };
 
-/// Number of times that a node may send the same message between two samples, however short the time between them is.
-/// The backoff starts with short pauses, and responses may be lost.
+/// Base limit on how often a node may send the same message between two samples (calls of `Repeats::take`). It does not
+/// depend on the time between them. It allows for lost responses, and for the short pauses at the start of a backoff.
 const SENDS_MAX: u64 = 20;
 /// In addition to [`SENDS_MAX`], a node may send the same message once per this interval.
 const SEND_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,8 +33,8 @@ pub struct Repeats {
 struct Sent {
     /// Time of the last sample.
     since: Nanos,
-    /// Number of sends by node and kind of message, then by a hash of the message and the boot ids of its sender and
-    /// receiver.
+    /// Number of times that each message was sent. The outer key is the sending host and the kind of message. The inner
+    /// key is a hash of the message and of the boot ids of its sender and receiver.
     counts: BTreeMap<(HostId, Resource), BTreeMap<u64, u64>>,
 }
 
@@ -77,7 +77,8 @@ impl Repeats {
         *of_node.entry(hash.digest()).or_default() += 1;
     }
 
-    /// The most frequent messages since the last call.
+    /// Takes a sample: returns the most frequent message of each node and kind since the last call, and resets the
+    /// counts.
     pub fn take(&self, now: Nanos) -> Vec<MostSent> {
         let mut sent = self.sent();
         let limit = SENDS_MAX + (now - sent.since) / nanos(SEND_INTERVAL);

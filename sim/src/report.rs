@@ -1,5 +1,5 @@
-//! Formats a verdict as text or JSON. Both contain the seed, each violation with the relevant operations in the order
-//! of time, and the command that repeats the run.
+//! Formats a verdict as text or JSON. Both formats contain the seed, the violations, and the command that repeats the
+//! run. Each violation lists the relevant operations in chronological order.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -26,9 +26,11 @@ pub struct Report {
     /// Number of violations by invariant.
     pub violated: BTreeMap<Invariant, u64>,
     pub violations: Vec<ViolationReport>,
-    /// The counts that are too low for a verdict. Empty if the history is not vacuous.
+    /// The counts that are below their required minimum. If there are any, the history is *vacuous*: too little
+    /// happened for a verdict.
     pub vacuous: Vec<Shortfall>,
-    /// Number of operations, faults and excused results in the history.
+    /// Numbers of operations, faults and excused reads in the history. A read is excused if its unexpected result has a
+    /// legitimate cause, such as an eviction.
     pub counts: Counts,
 }
 

@@ -22,7 +22,8 @@ use crate::{
     world::{HostId, HostState, Nanos, World, clock::EPOCH_MILLIS, nanos},
 };
 
-/// If nodes keep fewer ghosts (versions of expired and evicted values) than this, they may forget some during a run.
+/// If a node's limit on ghosts (versions of expired and evicted values) is below this number, the node may drop ghosts
+/// during a run.
 const GHOSTS_MIN: usize = 10_000;
 /// Time limit for the first ring.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,19 +37,19 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum time from the planned end of the faults until they have all ended. By then, lost nodes must be back in the
 /// ring, and departed nodes no longer in it.
 const INJECTORS_TIMEOUT: Duration = Duration::from_secs(600);
-/// Maximum number of tasks of an idle node, without those for its peers.
+/// Maximum number of tasks of an idle node, not counting the tasks per peer.
 const TASKS_MAX: usize = 18;
 /// Maximum number of tasks per peer: a link, its writer, the server side of the peer's link, and a call from the peer.
 const TASKS_PER_PEER_MAX: usize = 4;
-/// Times after the last fault at which the nodes' views are recorded: just after the time limits by which all nodes
-/// must agree on the members (6 s) and on the ring (10 s).
+/// Times after the last fault at which the nodes' views are recorded. All nodes must agree on the members within 6 s,
+/// and on the ring within 10 s. Each time is just after one of these limits.
 const AGREE_TIMES: [Duration; 2] = [Duration::from_millis(6_050), Duration::from_millis(10_050)];
-/// Number of the first client that reads after the faults.
+/// Client id of the first client that reads after the faults have ended.
 const OBSERVER: u32 = 1 << 30;
 /// Interval at which resource usage is recorded.
 const USAGE_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum clock error of a node that the checker assumes. It includes the effects of faults: small steps of the wall
-/// clock, which nodes adopt, and gradual corrections (slewing) during a fault.
+/// The checker assumes that no node's clock is wrong by more than this. The bound includes the effects of faults: small
+/// steps of the wall clock, which nodes adopt, and gradual corrections (slewing) during a fault.
 const CLOCK_BOUND: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Debug)]
@@ -95,7 +96,7 @@ pub fn run(options: &Options, print: bool) -> Outcome {
         paths: cluster.rare_paths(),
         failures: cluster.failures(),
     };
-    // Tasks keep references to the world. Ending them frees it.
+    // Tasks keep references to the world. Ending the tasks lets the world be dropped.
     for index in 0..=nodes {
         world.crash(HostId(index), HostState::Gone);
     }
@@ -146,7 +147,7 @@ async fn disturb(cluster: &Cluster) {
     if cluster.options().has_turnover {
         working.push(begin(cluster, turnover::run(cluster.clone(), until)));
     }
-    // Runs without flushes do not even start this task, because it would change their traces.
+    // Runs without flushes do not start this task, because even an idle task would change their trace hashes.
     if cluster.options().load.flushed > 0 {
         working.push(begin(cluster, keyspace::run(cluster.clone(), until)));
     }
@@ -170,7 +171,7 @@ async fn disturb(cluster: &Cluster) {
         }
     }
     for client in working {
-        // The sender is dropped when the client ends, so this waits for the end.
+        // `client` is a receiver that completes when the client's task ends.
         drop(client.await);
     }
 }
@@ -285,7 +286,8 @@ fn header(options: &Options) -> Header {
             uncertainty_ns: 0,
             bound_ns: nanos(CLOCK_BOUND),
             epoch_millis: Some(EPOCH_MILLIS),
-            // There is no time limit, because a paused node assigns versions to waiting requests only when it resumes.
+            // No limit on the time until a write gets its version, because a paused node assigns versions to waiting
+            // requests only when it resumes.
             stamps_within_ns: None,
         },
         tombstone_life_ns: Some(nanos(options.topology.tombstone_life.0)),

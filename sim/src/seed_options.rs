@@ -17,12 +17,12 @@ use crate::{
 
 /// Maximum number of operations per second. A higher rate takes longer and reveals little more.
 const RATE_MAX: u32 = 200;
-/// Usual number of seed nodes: the first ones.
+/// Usual number of seed nodes. The nodes with the lowest numbers are then the seed nodes.
 const SEED_NODES: u16 = 3;
 /// Rate limit of background copies, in bytes per second, in runs in which copies should take long. It is the minimum
 /// that the configuration accepts.
 const COPIED_BYTES_MIN: usize = 64 << 10;
-/// Minimum difference between a queue's limit and the largest entry, in bytes. The configuration requires it.
+/// The configuration requires that a queue's size limit exceeds the largest entry by at least this many bytes.
 const QUEUE_SLACK_BYTES: usize = 64 << 10;
 
 const fn seconds(seconds: u64) -> Span {
@@ -50,8 +50,8 @@ impl Options {
         if nodes == 3 && rng.random_bool(0.5) {
             topology.min_members = Some(2);
         }
-        // If there are no more nodes than owners per slot, the ring never drops a failed member, and this option has no
-        // effect.
+        // If there are no more nodes than owners per slot, the ring never drops a failed member, so `ring_down_grace`
+        // has no effect.
         topology.ring_down_grace = seconds([0, 1, 20][rng.random_range(0..3)]);
         let losses = if rng.random_bool(0.15) { 2 } else { 1 };
         topology.slots = slots(rng.random_range(0..4), nodes);
@@ -98,8 +98,8 @@ impl Options {
     }
 }
 
-/// Number of nodes, N, R and W. In some runs all nodes own all keys, so the loss of a node does not change the owners.
-/// In most others the ring has more nodes than owners.
+/// Draws the number of nodes, the replication factor and the quorums. In some runs all nodes own all keys, so the loss
+/// of a node does not change the owners. In most other runs the ring has more nodes than a slot has owners.
 fn owners(rng: &mut SmallRng) -> Topology {
     let nodes = if rng.random_bool(0.25) {
         3
@@ -120,7 +120,8 @@ fn owners(rng: &mut SmallRng) -> Topology {
     }
 }
 
-/// R and W. Usually majorities, otherwise any values that the configuration accepts.
+/// Draws the read quorum and the write quorum. Usually both are majorities, otherwise any values that the configuration
+/// accepts.
 fn quorums(rng: &mut SmallRng, replication_factor: u8) -> (u8, u8) {
     let majority = replication_factor / 2 + 1;
     if rng.random_bool(0.85) {
@@ -200,7 +201,7 @@ const fn slots(drawn: usize, nodes: u16) -> u16 {
     }
 }
 
-/// Number of zones. Mostly none.
+/// Draws the number of zones. It is 0 in most runs.
 fn zones(seed: u64) -> u16 {
     let mut rng = option_rng(seed, *b"zones_of");
     if rng.random_bool(0.3) {
@@ -210,7 +211,7 @@ fn zones(seed: u64) -> u16 {
     }
 }
 
-/// Maximum number of ghosts. Usually more than needed.
+/// Draws the limit on ghosts: below 100 in one run of ten, and otherwise `usual`, which is more than a run needs.
 fn ghosts(seed: u64, usual: usize) -> usize {
     let mut rng = option_rng(seed, *b"ghosts_o");
     if rng.random_bool(0.1) {
@@ -220,13 +221,13 @@ fn ghosts(seed: u64, usual: usize) -> usize {
     }
 }
 
-/// Request rate on the database that is scanned and flushed. 0 in runs without it.
+/// Draws the requests per second on a separate database, which clients also scan and flush. It is 0 in most runs.
 fn flushed(seed: u64) -> u32 {
     let mut rng = option_rng(seed, *b"flushed_");
     if rng.random_bool(0.3) { 12 } else { 0 }
 }
 
-/// Percentage of the atomic updates that are sent as Redis commands. 0 in runs without them.
+/// Draws the percentage of the atomic updates that are sent as Redis commands. It is 0 in most runs.
 fn redis(seed: u64) -> u32 {
     let mut rng = option_rng(seed, *b"redis_cl");
     if rng.random_bool(0.3) { 50 } else { 0 }

@@ -2,15 +2,15 @@
 //!
 //! Implements `ddmin`, the minimising delta debugging algorithm of Zeller and Hildebrandt, "Simplifying and isolating
 //! failure-inducing input" (IEEE Transactions on Software Engineering 28(2), 2002), figure 2. It splits the list into n
-//! parts. It continues with one part if that part fails alone, or with the list without one part if that fails.
-//! Otherwise it splits the list into smaller parts. When it completes, no single event can be removed: the result is
-//! *1-minimal*. This takes O(n^2) runs in the worst case. The number of runs is limited, because each one is a complete
-//! simulation.
+//! parts. If the run fails with one part alone, the search continues with that part. If the run fails with one part
+//! removed, the search continues with the rest. Otherwise it splits the list into smaller parts. When the search
+//! completes, no single event can be removed: the result is *1-minimal*. This takes O(n^2) runs in the worst case. The
+//! number of runs is limited, because each run is a complete simulation.
 
 /// The reduced list, and the cost of the search.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShrinkResult<T> {
-    /// The remaining events, in their original order. They still fail.
+    /// The remaining events, in their original order. A run with only these events still fails.
     pub events: Vec<T>,
     /// Number of runs.
     pub runs: usize,
@@ -40,7 +40,7 @@ pub fn shrink<T: Clone>(
         let bound = |part: usize| part * events.len() / parts;
         let bounds = (0..parts).map(|part| (bound(part), bound(part + 1)));
         let alone = bounds.clone().map(|(from, to)| events[from..to].to_vec());
-        // With two parts, each complement is the other part.
+        // With two parts, removing one part leaves the other part, which `alone` already covers.
         let complements = bounds.filter(|_| parts > 2);
         let complements = complements.map(|(from, to)| [&events[..from], &events[to..]].concat());
         let candidates = alone.map(|rest| (rest, 2));

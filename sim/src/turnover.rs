@@ -1,9 +1,10 @@
-//! Runs in which keys are updated while their owners change. An atomic update takes two rounds: the owners first
-//! promise to reject older versions, and then store the result. In the critical moments, one owner has stored the
-//! result of an unfinished second round, another owner has an older write, and a new node replaces the first one.
+//! Turnover runs, in which keys are updated while their owners change. An atomic update takes two rounds: the owners
+//! first promise to reject older versions, and then store the result. These runs test one critical situation: owner A
+//! has stored the result of an unfinished second round, owner B has an older write, and a new node replaces A.
 //!
-//! Random faults rarely cause this situation. Therefore this module arranges it for one key after the other, by pausing
-//! nodes and by cutting or delaying network paths. Each such arrangement is a *turn*. Only its exact times are random.
+//! Random faults rarely cause this situation. Therefore this module arranges it for one key at a time, by pausing nodes
+//! and by cutting or delaying network paths. One arrangement for one key is a *turn*. The steps of a turn are fixed,
+//! and their exact times are random.
 
 use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
@@ -26,7 +27,7 @@ use crate::{
     world::{HostId, Nanos, nanos, network::Path},
 };
 
-/// One seed in this many has such a run.
+/// One seed in this many produces a turnover run.
 const SEEDS: u64 = 6;
 /// Number of the client that sends the requests. Higher than those of the usual clients.
 const CLIENT: u32 = 1 << 17;
@@ -35,12 +36,14 @@ const CLIENT: u32 = 1 << 17;
 const KEYS: u32 = 120;
 /// Client timeout. Longer than a complete turn.
 const PATIENCE: Duration = Duration::from_secs(12);
-/// How long the coordinators of the two writes are paused, so that they cannot complete them.
+/// How long the coordinators of the older write and of the update are paused, so that they cannot complete these
+/// requests.
 const STILL: Duration = Duration::from_secs(10);
 /// Maximum pause of the owner that is replaced. The other nodes need about two seconds to notice the pause. The owner
-/// resumes soon after that, before the other nodes complete unfinished updates.
+/// resumes soon after they have noticed it, and before they complete unfinished updates.
 const AWAY_MAX: Duration = Duration::from_secs(4);
-/// Delay of the reply of one owner to the first round of an update, so that the second round can be interrupted.
+/// Extra delay between the update's coordinator and one owner in the first round. It leaves time to cut this path
+/// before the second round.
 const LATE: Duration = Duration::from_millis(100);
 /// Delay of replies to reads while the new owner still copies its slots, in milliseconds.
 const LATER_MILLIS: RangeInclusive<u64> = 1..=200;
@@ -53,7 +56,7 @@ pub(crate) const fn is_drawn_by(seed: u64) -> bool {
     seed % SEEDS == SEEDS - 1
 }
 
-/// The options of such a run.
+/// The options of a turnover run.
 pub(crate) fn options(seed: u64, duration: Duration) -> Options {
     let mut rng = option_rng(seed, *b"turnover");
     Options {
@@ -216,8 +219,8 @@ impl TurnoverClient {
         world.spawn(self.cluster.outside(), written);
         world.sleep(self.drawn(2..=20)).await;
         pause(roles.writer, STILL);
-        // In the first round of the update, the other two owners promise to reject older versions. The result of the
-        // update then reaches only one of them.
+        // The owners `first` and `second` answer the first round of the update, and promise to reject older versions.
+        // The second round, with the result, reaches only `first`.
         set(roles.updater, roles.third, cut);
         set(roles.updater, roles.second, late);
         let change = Change::Append(ValueId(self.client.next_id()));
@@ -229,21 +232,21 @@ impl TurnoverClient {
         pause(roles.updater, STILL);
         pause(roles.first, AWAY_MAX);
         let resumes = world.now() + nanos(AWAY_MAX);
-        // Wait until the owner is replaced. Clients then read the key, either while the new owner still copies the data
-        // or after that.
+        // Wait until the owner `first` is replaced. With `is_early`, clients then read the key without waiting until
+        // the remaining owners have copied all data.
         let is_early = self.rng.random_bool(0.5);
         while world.now() < resumes && !self.is_replaced(roles, is_early) {
             world.sleep(Duration::from_millis(1)).await;
         }
         let read_until = resumes.min(world.now() + nanos(self.drawn(READ_MILLIS)));
-        // The second owner has given a promise to the update. Delay the messages between this owner and the readers.
-        // Its reply then either arrives after the read has ended, or reports what it held before the promise.
+        // The owner `second` has given a promise to the update. Delay the messages between this owner and the readers.
+        // Its reply then either arrives after the read has ended, or is outdated when it arrives.
         let absent = [roles.first, roles.second, roles.writer, roles.updater];
         let readers = self.cluster.running().into_iter();
         let readers: Vec<u16> = readers.filter(|node| !absent.contains(node)).collect();
         for reader in &readers {
             if is_early {
-                // Other owners learn of the update before the readers receive these older replies.
+                // While these replies are delayed, other owners learn of the update.
                 let delay = usual.delay + self.drawn(LATER_MILLIS);
                 set(roles.second, *reader, Path { delay, ..usual });
                 let asked = self.ask(roles, *reader, Request::Get);
@@ -262,8 +265,8 @@ impl TurnoverClient {
         pause(roles.first, Duration::ZERO);
     }
 
-    /// Whether the configurations of the two remaining owners no longer name the first one. Unless `is_early` is set,
-    /// both must also have copied all data.
+    /// Whether the owners `second` and `third` are both in a configuration without `first`. Unless `is_early` is set,
+    /// both must also be full.
     fn is_replaced(&self, roles: &Roles, is_early: bool) -> bool {
         let gone = NodeId::of_name(&node::name(roles.first));
         let is_full = |index: u16| {

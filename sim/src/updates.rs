@@ -1,7 +1,7 @@
 //! Clients of atomic updates. Usually several of them update the same key at the same time.
 //!
 //! Each operation sets or appends its own id, so that a value shows the order of the operations. In some runs, a share
-//! of them are Redis commands, see `redis`.
+//! of the updates are sent as Redis commands: see the module `redis`.
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +30,8 @@ const WAY_NANOS: Range<Nanos> = 30_000..3_000_000;
 /// How long clients update the same keys. After a longer time, a key would have too many operations with an unknown
 /// outcome, and the checker would have to search too many possible orders.
 const SAME_KEYS: Duration = Duration::from_secs(20);
-/// Range of the random numbers that clients add. The numbers are so large that a sum shows which of them it contains.
+/// Range of the random numbers that clients add. The range is so large that different combinations of these numbers are
+/// unlikely to have the same sum. A sum therefore shows which additions were applied.
 const ADDED: Range<u64> = 1..1 << 40;
 
 struct Updater {
@@ -143,7 +144,8 @@ impl Updater {
         }
     }
 
-    /// Whether the next update is sent as a Redis command. Draws nothing in runs without such commands.
+    /// Whether the next update is sent as a Redis command. In runs without Redis commands, it does not advance the
+    /// random generator.
     fn uses_redis(&mut self) -> bool {
         let share = self.cluster.options().load.redis;
         share > 0 && self.rng.random_range(0..100) < share

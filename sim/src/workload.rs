@@ -18,11 +18,11 @@ use crate::{
 const TTL_MILLIS: Range<u64> = 1_000..20_000;
 const TTL_MILLIS_SHORT: Range<u64> = 1..1_000;
 const TTL_MILLIS_LONG: std::ops::RangeInclusive<u64> = 3_600_000..=10 * 365 * 86_400_000;
-/// One in this many times to live is very short, and one is very long.
+/// A time to live is very short with a probability of one in this many, and very long with the same probability.
 const TTL_ODD: u32 = 6;
 /// One in this many sets uses the nodes' default time to live.
 const TTL_DEFAULT: u32 = 10;
-/// One in `EMPTY` sets has an empty value, and one in `HUGE` sets a huge one.
+/// One in `EMPTY` set requests has an empty value. Of the remaining ones, one in `HUGE` has a huge value.
 const EMPTY: u32 = 40;
 const HUGE: u32 = 400;
 /// How much longer than its deadline a client waits for the response.
@@ -128,12 +128,12 @@ impl Client {
         }
     }
 
-    /// Id of the next request.
+    /// The id that the next request will get. Does not consume the id.
     pub(crate) fn next_id(&self) -> u64 {
         u64::from(self.id) << 32 | u64::from(self.asked + 1)
     }
 
-    /// Returns the id for the next request.
+    /// Consumes and returns the id for the next request.
     pub(crate) fn take_id(&mut self) -> u64 {
         let id = self.next_id();
         self.asked += 1;

@@ -10,8 +10,8 @@ use shard_cache_sim::{
 /// The duration of a graceful shutdown in seconds, and whether it was clean.
 type ShutdownResult = (f64, bool);
 
-/// Runs five nodes that own all keys with these faults, and requires that no invariant is violated. Returns the result
-/// of each graceful shutdown, by node.
+/// Runs five nodes, each of which owns all keys, with the given `load` and `faults`. Asserts that no invariant is
+/// violated. Returns the result of each graceful shutdown, by node.
 fn left(name: &str, load: &str, faults: &str) -> BTreeMap<u32, ShutdownResult> {
     let text = format!(
         "seconds: 120\ntopology: {{nodes: 5, replication_factor: 5}}\nload: {load}\nfloors: {{}}\nfaults:\n{faults}"
@@ -79,9 +79,9 @@ fn a_shutdown_is_clean_once_the_other_nodes_confirm_it() {
             true,
             30.0..45.0,
         ),
-        // Node 4 leaves while it cannot reach node 3, which learns of the shutdown from other nodes. A request from
-        // node 4 to node 3 first times out after two seconds. Only then does another node confirm that all slots have
-        // been taken over.
+        // Node 4 leaves while it cannot reach node 3, which learns of the shutdown from other nodes. The shutdown takes
+        // longer because node 4 waits two seconds until a request to node 3 times out. Only then does another node
+        // confirm that all slots have been taken over.
         (
             "link",
             READS,

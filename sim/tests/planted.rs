@@ -1,5 +1,6 @@
-//! The checker finds planted bugs. Each bug has a seed that reveals it. Without the bug, a run of this seed has no
-//! violation. Two of the bugs are part of `make test`, so that a checker that finds nothing is noticed at once.
+//! Tests that the checker finds planted bugs. For each bug there is a seed whose run reveals it. Without the bug, the
+//! same run has no violation. `make test` covers two of the bugs, so it fails at once if the checker no longer finds
+//! anything.
 
 use std::{thread, time::Duration};
 
@@ -20,9 +21,11 @@ struct Case {
     seconds: u64,
     /// Kinds of faults to inject. If empty, the seed selects them.
     faults: &'static [FaultKind],
-    /// Rate of scans and flushes. 0 for most bugs, because these clients would change the rest of the run.
+    /// Requests per second on the database that clients scan and flush. 0 for most bugs, because these requests would
+    /// change the rest of the run.
     flushed: u32,
-    /// Percentage of the atomic updates that are sent as Redis commands. 0 for most bugs, for the same reason.
+    /// Percentage of the atomic updates that are sent as Redis commands. 0 for most bugs, because these commands would
+    /// change the rest of the run.
     redis: u32,
 }
 
@@ -81,8 +84,8 @@ const OTHERS: &[Case] = &[
         redis: 50,
         ..case(PlantedBug::AbortedExecApplied, 0, 30)
     },
-    // In these runs, some nodes own no copy of a key. This is necessary because the bugs modify messages, and a
-    // coordinator sends no messages to itself.
+    // The next two runs need coordinators that are not owners of a key. The bugs modify messages, and a coordinator
+    // that is an owner sends no messages to itself.
     Case {
         faults: &[Pause],
         flushed: 12,

@@ -83,7 +83,7 @@ fn a_run_of_a_seed_is_the_same_from_its_file() {
         assert_eq!(again, scenario);
         let given = again.options(String::new());
         assert_eq!(plan::of(&given), plan::of(&options));
-        // Runs with equal options are equal. One seed is enough to check that.
+        // Equal options produce equal runs. One seed is enough to check that.
         if seed == 4 {
             let [drawn, read] = [&options, &given].map(|options| run::run(options, false));
             assert_eq!(drawn.trace, read.trace, "seed {seed}");

@@ -1,4 +1,5 @@
-//! Authentication and authorisation of clients, with their metrics and log lines.
+//! Applies access control to client connections and requests, and records rejections in metrics and logs. The rules
+//! themselves (users, tokens and permissions) are in `src/security/access.rs`.
 
 use http::HeaderMap;
 use tokio::net::TcpStream;
@@ -55,8 +56,8 @@ impl RequestGuard {
         Ok(access)
     }
 
-    /// Counts a request without credentials, if the node is configured to expect credentials but not yet to require
-    /// them.
+    /// Counts a request that is served although it lacks a token or a client certificate. This happens if the node is
+    /// configured to check credentials but does not require them yet.
     pub(crate) fn note_tolerated(&self, is_certified: bool, access: &Access) {
         if self.accounts.tolerates(is_certified, access) {
             self.metrics
@@ -71,7 +72,7 @@ impl RequestGuard {
         let (reads, changes) = match op {
             Op::Get | Op::Exists | Op::Scan => (true, false),
             Op::Set | Op::Delete | Op::Flush => (false, true),
-            // Updates can return the previous value.
+            // Updates need the `read` permission as well, because they can return the previous value.
             Op::Update => (true, true),
         };
         for (is_applicable, is_change) in [(reads, false), (changes, true)] {
@@ -83,7 +84,7 @@ impl RequestGuard {
         Ok(())
     }
 
-    /// Counts a request that was rejected because of missing credentials or rights, and logs it at a limited rate.
+    /// Counts a request that was rejected because of missing credentials or permissions, and logs it at a limited rate.
     /// Returns the error for the client.
     pub(crate) fn refused(&self, denied: Denied) -> ApiError {
         let reason = match denied {

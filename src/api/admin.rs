@@ -76,7 +76,8 @@ pub enum AdminError {
     /// No member has this name or id, and there are no hints for a former member with this name.
     #[error("no member is named `{node}`: `node hints list` shows the members with pending hints")]
     NoHintTarget { node: String },
-    /// A request to drop hints must select one member or all members. This one selects neither, or both.
+    /// The request to drop hints selects either both a member and all members, or neither. It must select exactly one
+    /// of the two.
     #[error("specify either a member or all")]
     AmbiguousTarget,
     /// The member to remove is still alive. A live node must be shut down with a drain instead.
@@ -134,7 +135,8 @@ pub(super) fn progress_reports(
     })
 }
 
-/// Requires the rights of an operator. Without configured users, clients on a loopback address have them.
+/// Checks that the client may run operator commands. A user needs the `admin` permission. If no users are configured,
+/// the client needs a loopback address.
 pub(super) fn expect_operator(access: &Access, from: Option<SocketAddr>) -> Result<(), Status> {
     if access.is_operator(from.is_some_and(is_local)) {
         return Ok(());

@@ -50,7 +50,7 @@ impl CacheApi {
         Self { guard, access }
     }
 
-    /// The same service with the rights of one client.
+    /// The same service with the permissions of one client.
     pub(super) fn for_caller(&self, access: &Access) -> Cow<'_, Self> {
         match access {
             Access::Open => Cow::Borrowed(self),
@@ -279,7 +279,7 @@ impl CacheApi {
         let metadata = &MetadataMap::from_headers(std::mem::take(&mut call.headers));
         let answer = match path {
             "/cache.CacheService/GetMany" => {
-                // Reserves room for the values in the response.
+                // `with_room` reserves memory for the response in the transit budget.
                 let caller = Arc::clone(&call.caller);
                 let answer =
                     |request| async move { Ok(batch::get(self, metadata, request).await?) };

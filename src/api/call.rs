@@ -1,7 +1,7 @@
 //! gRPC calls, and the checks of their headers before the node reads a request message.
 //!
-//! A request must use gRPC over `POST`, with a supported compression and a limited amount of metadata. Errors also have
-//! a suitable HTTP status for clients that do not use gRPC.
+//! A request must use gRPC over `POST`, with a supported compression and a limited amount of metadata. A wrong content
+//! type or method is also reported in the HTTP status, so that clients that do not use gRPC see the error.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ const METADATA_BYTES_MAX: usize = 66 * 1024;
 /// Checks the headers of a call. Returns the compression of its messages, and the size of its metadata in bytes.
 ///
 /// # Errors
-/// The response, if the request is not a valid call.
+/// Returns the error response for the client if the request is not a valid call.
 pub(super) fn check(request: &Parts) -> Result<(Encoding, usize), Box<GrpcResponse>> {
     let headers = &request.headers;
     if !is_grpc(headers) {

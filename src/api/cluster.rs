@@ -32,10 +32,10 @@ pub struct NodeHealth {
     /// no problem.
     pub reason: String,
     /// Whether the node can serve requests: its clock agrees with those of its peers, and at least one slot has a
-    /// quorum of reachable owners. After the node has started, it serves only when it knows the owners of all slots,
-    /// and at most 10 % of the slots lack a quorum because their owners are still copying the data.
+    /// quorum of reachable owners. A node that has just started must meet two more conditions. It must know the owners
+    /// of all slots, and at most 10 % of the slots may lack a quorum because their owners are still copying the data.
     pub serves: bool,
-    /// Whether the node has at least once had a full copy of every slot that it owned.
+    /// Whether there has been a moment at which the node had a full copy of every slot that it owned.
     pub has_copied: bool,
     pub node: String,
     pub version: &'static str,

@@ -144,7 +144,8 @@ pub(super) fn http2<E: Clone>(calls: E) -> http2::Builder<E> {
         .auto_date_header(false)
         .max_concurrent_streams(None)
         // hyper counts the streams that the node has reset because of an error, over the whole life of a connection. A
-        // limit would eventually close long-lived connections that sometimes open too many streams.
+        // limit on this count would eventually close a long-lived connection whose client sometimes opens too many
+        // streams.
         .max_local_error_reset_streams(None);
     http2
 }

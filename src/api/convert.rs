@@ -29,7 +29,8 @@ use crate::{
 /// Longest time to live: ten years of 365 days.
 pub const TTL_SECONDS_MAX: u64 = 10 * 365 * 24 * 3600;
 
-/// Converts a collection of a Redis client to JSON. Returns other values as they are.
+/// If the value is a Redis collection (hash, list, set or sorted set), converts it to JSON. Returns other values as
+/// they are.
 #[must_use]
 pub fn readable(value: Value) -> Value {
     match collections::to_json(&value.bytes) {
@@ -83,7 +84,7 @@ pub enum Invalid {
         "no change: one of set, set_bytes, delete, add, append, append_bytes and touch is required"
     )]
     NoChange,
-    /// A condition or change that is only valid as `true`.
+    /// A boolean condition or change, such as `if_absent` or `delete`, is set to `false`. Only `true` is valid.
     #[error("{field} is false: set it to true, or omit it")]
     NotTrue { field: &'static str },
     /// `if_version` is not a version that a value can have.

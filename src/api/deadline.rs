@@ -6,7 +6,7 @@ use tonic::metadata::MetadataMap;
 
 use super::{convert::Invalid, limits::Limits};
 
-/// Maximum time between the node's deadline and the later deadline of the client.
+/// The node's deadline for a request precedes the client's deadline by 5 % of the timeout, but by at most this time.
 const HEAD_START_MAX: Duration = Duration::from_millis(10);
 
 /// The value of the header `grpc-timeout`.

@@ -131,7 +131,8 @@ impl Scope<'_> {
 
     fn enumeration(&mut self, parent: &str, one: &Group) {
         let name = self.declare(parent, &one.name, false);
-        // protobuf declares enum values in the scope of the enum's parent. Some tools look them up in the enum itself.
+        // protobuf declares enum values in the scope of the enum's parent. Some tools look them up in the enum itself,
+        // so they are added to both scopes.
         self.members(parent, &one.members);
         self.members(&name, &one.members);
     }

@@ -128,7 +128,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns the service with a switch for its readiness.
+    /// Returns the service, and a flag that sets its readiness.
     fn health(other_services: &'static [&'static str]) -> (Health, Arc<AtomicBool>) {
         let switch = Arc::new(AtomicBool::new(false));
         let is_on = Arc::clone(&switch);

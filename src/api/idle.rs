@@ -1,8 +1,9 @@
 //! Limits on open connections: idle timeouts, connections per address, and open files.
 //!
-//! Every connection needs a file descriptor. Without a limit, connections that clients have forgotten could use all of
-//! them, and the node could no longer accept its health probes. The limit follows the process's limit on open files,
-//! which can change at run time. At the limit, the node closes the connections that have been idle longest.
+//! Every connection needs a file descriptor. Without a limit, connections that clients have forgotten could use all
+//! descriptors, and the node could no longer accept its health probes. The limit on connections is derived from the
+//! process's limit on open files, which can change at run time. At the limit, the node closes the connections that have
+//! been idle longest.
 
 use std::{
     collections::{BTreeMap, HashMap, hash_map},
@@ -32,8 +33,8 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const EVICTION_GRACE: Duration = Duration::from_secs(2);
 /// Time between checks for idle connections, and the resolution of idle times.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Number of open files that are reserved for purposes other than connections: an eighth (`OTHER_FILES_SHARE`) of the
-/// process's limit, but at least this many.
+/// Minimum number of file descriptors that are reserved for purposes other than connections. The reserve is an eighth
+/// (`OTHER_FILES_SHARE`) of the process's limit on open files if that is more.
 const OTHER_FILES_MIN: usize = 64;
 const OTHER_FILES_SHARE: usize = 8;
 /// At the limit, the node closes about one in this many connections at once. It does not close them one by one, because
@@ -46,8 +47,8 @@ pub struct OpenConnections(Arc<Shared>);
 
 struct Shared {
     clock: Arc<dyn Clock>,
-    /// Time of the last check for idle connections, or of the last new connection. Connections use it as the time of
-    /// their traffic, so that they need not read the clock.
+    /// Cached time, updated at each check for idle connections and for each new connection. Connections record it as
+    /// the time of their last traffic, so that they need not read the clock.
     now_millis: AtomicU64,
     registry: Mutex<Registry>,
     per_address_max: usize,
@@ -211,17 +212,17 @@ impl OpenConnection {
         self.has_sent_request.load(Relaxed)
     }
 
-    /// Completes when the caller must drop the connection, although it has not ended by itself. When the node closes a
-    /// connection to free its file descriptor, the connection has [`EVICTION_GRACE`] to finish its requests. If it has
-    /// never sent a request, it is dropped at once.
+    /// Completes when the caller must drop a connection that the node is closing and that has not ended by itself. If
+    /// the node closes the connection because of a limit or an idle timeout, the connection has [`EVICTION_GRACE`] to
+    /// finish its requests. It gets no grace period if it has never sent a request.
     pub(super) async fn overdue(&self) {
         self.end.cancelled().await;
         if !self.has_traffic.load(Relaxed) {
             return;
         }
         if !self.is_ending() {
-            // The connection closes because the port is stopping. The port waits for requests in progress without this
-            // time limit.
+            // The connection closes because the port is stopping. In this case, `EVICTION_GRACE` does not limit the
+            // wait for requests in progress.
             std::future::pending::<()>().await;
         }
         if self.has_sent_request() {

@@ -1,7 +1,7 @@
 //! Scans and flushes for gRPC and HTTP clients, with the same validation, admission and metrics as other requests.
 //!
-//! They cover database 0 of the Redis protocol, which is the only one that gRPC and HTTP clients can use. Scans return
-//! only keys that are valid UTF-8.
+//! Scans and flushes apply to database 0 of the Redis protocol, which is the only database that gRPC and HTTP clients
+//! can use. Scans return only keys that are valid UTF-8.
 
 use std::{pin::pin, time::Duration};
 
@@ -27,7 +27,7 @@ pub(crate) struct RequestContext {
     pub(crate) access: Access,
     pub(crate) at: Monotonic,
     pub(crate) deadline: Result<Monotonic, ApiError>,
-    /// `None` if the request is not sampled.
+    /// The tracing span. `None` if the request is not sampled.
     pub(crate) span: Option<Box<Span>>,
 }
 

@@ -22,7 +22,8 @@ pub struct Limits {
     pub request_timeout: Duration,
     /// Longest time budget. Longer timeouts are reduced to it.
     pub max_request_timeout: Duration,
-    /// Whether requests that do not set `degrade` may be served by fewer owners than their consistency level requires.
+    /// Default for requests that do not set `degrade`: whether fewer owners may serve them than their consistency level
+    /// requires.
     pub degrade: Degrade,
     /// Maximum number of items in a batch.
     pub max_batch_items: usize,
@@ -33,8 +34,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Maximum number of bytes that the node reads of an HTTP body. This is more than the largest valid value, so that
-    /// the node can read a slightly larger one to its end and name its size in the error.
+    /// Maximum number of bytes that the node reads of an HTTP body. The limit exceeds the largest valid value, so that
+    /// the node can read a moderately oversized value to its end and name its size in the error.
     #[must_use]
     pub fn message_size_max(&self) -> usize {
         self.max_value_size

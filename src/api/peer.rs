@@ -59,8 +59,8 @@ pub trait PeerQueries: Send + Sync + 'static {
     /// Merges the member state that a peer has sent, and returns this node's own member state.
     fn push_pull(&self, offer: PushPull) -> BoxFuture<Result<PushPull, String>>;
 
-    /// Records the lowest valid sequence number of a peer's encrypted gossip datagrams, and returns the corresponding
-    /// number for this node's datagrams. Nodes reject datagrams with lower numbers, which protects against replay
+    /// Exchanges the lowest valid sequence numbers of encrypted gossip datagrams with a peer. Records the peer's
+    /// number, and returns this node's number. Nodes reject datagrams with lower numbers, which protects against replay
     /// attacks.
     fn introduce(&self, theirs: Introduction) -> BoxFuture<Result<Introduction, String>>;
 
@@ -159,9 +159,9 @@ impl peer_server::Peer for PeerApi {
         }
         parts.observe(request.clock);
         // The travel time of the request is unknown, so its timestamp shows the peer's clock only roughly. If the
-        // clocks seem to differ too much, this node ignores the ring in the request. It receives the ring with the
-        // response to its own next push-pull (exchange of member states), for which it knows the round-trip time and
-        // can compare the clocks precisely.
+        // clocks seem to differ too much, this node ignores the ring in the request. The ring arrives again in the
+        // response when this node starts a push-pull itself. This node then knows the round-trip time, and can compare
+        // the clocks precisely.
         let peer_millis = Stamp::from_raw(request.clock).millis();
         let clock = Sample::of_reply(peer_millis, parts.clock.now(), Duration::ZERO);
         let offer = PushPull {
@@ -349,8 +349,8 @@ impl PeerParts {
         self.hybrid.now(self.clock.wall_millis()).raw()
     }
 
-    /// Rejects requests that are meant for a previous boot id of this node. After a restart this node is empty, and its
-    /// empty answer would look as if the slot had no records.
+    /// Rejects requests that are meant for a previous boot id of this node. This node has lost the data that it had
+    /// under that boot id, and the sender would mistake an empty answer for a slot without records.
     fn expect_boot(&self, receiver: u64) -> Result<(), Status> {
         let boot = self.queries.boot();
         if receiver != boot {

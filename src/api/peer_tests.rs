@@ -135,7 +135,8 @@ fn an_empty_batch_returns_only_the_clock() {
     }
 }
 
-/// Nodes with an older release call `Link` or `Operate` if their `server.peer.link` is `stream` or `unary`.
+/// Nodes of an older version call the gRPC methods `Link` or `Operate` if their setting `server.peer.link` is `stream`
+/// or `unary`.
 #[tokio::test]
 async fn operations_that_arrive_by_grpc_are_answered() {
     let (api, _) = api(SingleNode::default());

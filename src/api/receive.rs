@@ -23,11 +23,11 @@ use super::{
 };
 use crate::clock::Clock;
 
-/// Time between checks of a message that makes no progress. If requests of other connections wait for room in the
-/// transit budget at that time, the message is rejected.
+/// Time between checks of a message of which no more data arrives. If requests of other connections wait for room in
+/// the transit budget at a check, the stalled message is rejected.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of checks without progress after which a message is also rejected if only requests of its own connection wait
-/// for room. The node waits longer in this case, because the client may just be sending another message over a slow
+/// Number of checks after which a stalled message is rejected even if all requests that wait for room belong to its own
+/// connection. The node waits longer in this case, because the client may just be sending another message over a slow
 /// uplink.
 const CONNECTION_CHECKS: u32 = 10;
 
@@ -229,14 +229,15 @@ fn malformed(reason: String) -> Status {
     invalid(Invalid::Malformed { reason })
 }
 
-/// The gRPC specification requires the status `UNIMPLEMENTED`.
+/// The error for a call with no message or with several. The gRPC specification requires the status `UNIMPLEMENTED`.
 fn wrong_message_count(count: &str) -> Status {
     Status::unimplemented(format!(
         "this method takes one message, but the client has sent {count}: nothing was done"
     ))
 }
 
-/// The gRPC specification requires the status `INTERNAL`, although the error is the client's.
+/// The error for a compressed message without `grpc-encoding`. The gRPC specification requires the status `INTERNAL`,
+/// although the client has caused the error.
 fn unknown_compression() -> Status {
     Status::internal("the message is compressed, but grpc-encoding does not name the compression")
 }

@@ -1,4 +1,4 @@
-//! Responses to shed requests, encoded once.
+//! A cache of the encoded responses to requests that the node sheds (rejects because of overload).
 //!
 //! An overloaded node sheds many requests. Building the details and headers of each response would take CPU time from
 //! the requests that it serves.
@@ -10,7 +10,8 @@ use tonic::{Code, Status};
 
 use crate::overload::Overloaded;
 
-/// Maximum number of different responses. There are few, unless the limits change.
+/// Maximum number of cached responses per thread. At the limit, the cache is cleared. There are only a few different
+/// responses, unless the node's load limits change.
 const RESPONSES_MAX: usize = 256;
 
 /// The headers of a response with a gRPC error and no message.
@@ -29,7 +30,7 @@ thread_local! {
     static RESPONSES: RefCell<HashMap<Overloaded, Status>> = RefCell::default();
 }
 
-/// The status of a shed request. `build` creates it the first time.
+/// The status of a shed request. Calls `build` if the status is not cached yet.
 pub(super) fn status(overloaded: Overloaded, build: impl FnOnce() -> Status) -> Status {
     RESPONSES.with_borrow_mut(|responses| {
         if responses.len() >= RESPONSES_MAX {

@@ -46,7 +46,7 @@ pub struct RequestGuard {
     pub transit: Transit,
     /// Accepts client connections, with or without TLS.
     pub ports: Arc<ClientPorts>,
-    /// Authenticates clients, and knows their rights.
+    /// Authenticates clients, and knows their permissions.
     pub accounts: Arc<Accounts>,
     /// Limits the log lines about rejected clients.
     pub log_limiter: LogLimiter,
@@ -86,7 +86,8 @@ impl RequestGuard {
         outcome
     }
 
-    /// Sheds a request before its message is read, if too many requests are in flight. `span` begins its span.
+    /// Sheds a request before its message is read, if too many requests are in flight. Returns the error if the request
+    /// is shed. Only then is `span` called, to start the request's tracing span.
     pub(crate) fn shed_if_full(
         &self,
         (api, op): (Api, Op),
@@ -100,7 +101,8 @@ impl RequestGuard {
         rejected.err()
     }
 
-    /// Admits requests. Every client request passes here, so a limit per user belongs here too.
+    /// Admits requests. Every client request passes through this method, so it would also be the place for a limit per
+    /// user.
     ///
     /// # Errors
     /// The node is overloaded or draining.
@@ -121,8 +123,8 @@ impl RequestGuard {
                 permit.ok_or(Unavailable::Overloaded)?
             }
         };
-        // The order matters: a node that shuts down first makes this check fail, and then waits for all requests that
-        // hold a permit. It therefore either rejects a request here or waits for it.
+        // The permit must be taken before this check. A node that shuts down first makes the check fail, and then waits
+        // for all requests that hold a permit. Every request is therefore either rejected here or waited for.
         self.coordinator.check_admitting()?;
         Ok(permit)
     }
@@ -165,8 +167,9 @@ impl RequestGuard {
 /// Requests that share a permit.
 enum Requests {
     Single(Op),
-    /// Requests that are executed together. They are admitted only while the node sheds nothing. Otherwise the caller
-    /// submits each of them as `Single`. Only the rejections of single requests count in the metrics.
+    /// Requests that are executed together. A group is admitted only while the node is not shedding load. If it is
+    /// rejected, the caller submits each of its requests as `Single`. Only the rejections of single requests count in
+    /// the metrics.
     Group {
         /// The group counts as this many requests in flight.
         places: usize,
@@ -187,7 +190,8 @@ struct Recorder<'a> {
     api: Api,
     op: Op,
     arrived: Monotonic,
-    /// Number of requests that are not recorded yet. [`Self::fail_one`] records failed ones before the others.
+    /// Number of requests that are not recorded yet. [`Self::fail_one`] records a failed request at once and decrements
+    /// this number. The remaining requests are recorded on drop.
     count: u64,
     /// The result of the requests. [`Code::Cancelled`] until they have ended.
     code: Code,

@@ -31,9 +31,10 @@ const FRAME_BYTES_MAX: usize = 1000;
 /// Length of a message's prefix: one byte for the compression flag, and four for the length.
 const PREFIX_BYTES: usize = 5;
 
-/// Upper bound for the encoded number and length of a field, in bytes.
+/// Upper bound for the size of a protobuf field's header (field number and length), in bytes.
 const FIELD_BYTES_MAX: usize = 16;
-/// Smaller values are copied, which is cheaper than sharing their memory.
+/// Minimum size of a value that is sent without a copy, in bytes. Copying a smaller value is cheaper than sharing its
+/// memory.
 const SHARED_BYTES_MIN: usize = 4 * 1024;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -60,7 +61,7 @@ pub(super) fn respond_encoded(answer: Result<Bytes, Status>, sent: &Count) -> Gr
     }
 }
 
-/// Like [`respond`], for a message with a reservation.
+/// Like [`respond`], for a message that has reserved memory in the transit budget (see `transit`).
 pub(super) fn respond_reserved<M: Message>(
     answer: Result<(M, Reservation), Status>,
     sent: &Count,
@@ -145,8 +146,8 @@ fn put_prefix(bytes: &mut BytesMut, length: usize) {
     bytes.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
 }
 
-/// Encodes a response around a value, without copying the value. The fields of a protobuf message may have any order,
-/// so the value can come first.
+/// Encodes a response without copying its value. Returns three parts: the bytes before the value, the value, and the
+/// remaining fields. The fields of a protobuf message may have any order, so the value can come first.
 fn shared(value: Value, rest: GetResponse) -> [Bytes; 3] {
     // Values that are not valid UTF-8 are sent as bytes, because many clients cannot decode a string field with them.
     let is_text = value.form == Form::Text && std::str::from_utf8(&value.bytes).is_ok();
@@ -169,7 +170,7 @@ pub struct EncodedGetResponse {
 }
 
 impl EncodedGetResponse {
-    /// Size of the value, which determines the reservation.
+    /// Size of the value in bytes. The response reserves this much in the transit budget.
     pub(super) fn bytes(&self) -> usize {
         self.value.as_ref().map_or(0, |value| value.bytes.len())
     }
@@ -197,7 +198,7 @@ pub(super) fn text_or_bytes(value: Value) -> Result<String, Bytes> {
 
 /// The body of a response. It consists of small frames.
 pub(super) enum ResponseBody {
-    /// One message, in several parts, of which the sent bytes have been removed. The status `OK` follows.
+    /// One message in up to three parts. Bytes are removed from the parts as they are sent. The status `OK` follows.
     Message([Bytes; 3]),
     /// A stream of messages, then its status.
     Stream {

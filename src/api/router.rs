@@ -46,13 +46,14 @@ pub struct Router {
     pub(super) health: Health,
     /// `None` if reflection is disabled.
     pub(super) reflected: Option<Reflected>,
-    /// Time limit for receiving a message, and for the response of services other than the cache.
+    /// Time limit for receiving a request message. For services other than the cache, it also limits the time until the
+    /// response.
     pub(super) message_timeout: Duration,
 }
 
 type ResponseFuture = BoxFuture<Result<GrpcResponse, Infallible>>;
 
-/// The method and operation of a path, if it is that of a Get, a Set, a Delete or an Exists.
+/// The method and operation of a path. Returns `None` unless the method is Get, Set, Delete or Exists.
 fn key_method(path: &str) -> Option<(&'static str, Op)> {
     let methods = [
         (pb::GetRequest::METHOD, Op::Get),

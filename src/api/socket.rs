@@ -1,10 +1,11 @@
 //! Client and peer connections that carry HTTP/2, tuned for few write system calls.
 //!
-//! `h2` sends every frame above 256 bytes with a write of its own if the socket supports vectored writes. Otherwise it
-//! copies frames of up to 1024 bytes into one buffer, so that many responses share a write. Larger frames would still
-//! be written separately, and would first flush the buffer. Client connections therefore disable vectored writes and
-//! also split responses into small frames ([`super::respond`]). With only one of these two measures, responses of about
-//! 1 KiB would be slower than with none.
+//! If the socket supports vectored writes, `h2` sends every frame above 256 bytes with a separate write. Without
+//! vectored writes, it copies frames of up to 1024 bytes into one buffer, so that many responses share a write. A
+//! larger frame still needs a separate write, and flushes the buffer first.
+//!
+//! Client connections therefore disable vectored writes, and also split responses into small frames
+//! ([`super::respond`]). Both measures are needed: either one alone would make responses of about 1 KiB slower.
 
 use std::{
     io,
@@ -24,7 +25,7 @@ pub(super) struct Socket {
     pub(super) entry: Entry,
     /// Data that was read before HTTP/2 started.
     pub(super) first: BytesMut,
-    /// `false` for clients and `true` for peers.
+    /// Whether the socket tells `h2` that it supports vectored writes: `false` for clients and `true` for peers.
     pub(super) is_write_vectored: bool,
 }
 

@@ -3,7 +3,7 @@
 //! | error | gRPC | HTTP | applied? |
 //! |---|---|---|---|
 //! | missing or invalid credentials | `UNAUTHENTICATED` | 401 | no |
-//! | the user lacks the right | `PERMISSION_DENIED` | 403 | no |
+//! | the user lacks the permission | `PERMISSION_DENIED` | 403 | no |
 //! | invalid request | `INVALID_ARGUMENT` | 400; 413 for a value over the limit | no |
 //! | load shedding | `RESOURCE_EXHAUSTED`, `grpc-retry-pushback-ms` | 429, `Retry-After` | no |
 //! | `no_quorum`, `joining`, `draining`, `clock`: nothing was sent | `UNAVAILABLE` | 503, `Retry-After` | no |
@@ -12,9 +12,11 @@
 //! | a write was sent, but too few owners can still store it | `UNKNOWN` | 502 | unknown |
 //! | deadline exceeded | `DEADLINE_EXCEEDED` | 504 | unknown for writes |
 //!
-//! If the outcome is unknown, the HTTP status is 502 or 504, because clients may retry after 503 and 429 without further
-//! checks, and a retry could apply the write twice. A miss is not an error: `OK` in gRPC, and 404 in HTTP. Neither is
-//! an update that does not apply: `OK` in gRPC, and in HTTP 412 if its condition is not met, or 409 if the change is
+//! If the outcome is unknown, the HTTP status is 502 or 504. It must not be 503 or 429, because clients may retry after
+//! those without further checks, and a retry could apply the write twice.
+//!
+//! A miss is not an error: its status is `OK` in gRPC, and 404 in HTTP. An update that is not applied is not an error
+//! either. Its gRPC status is `OK`. Its HTTP status is 412 if the condition is not met, or 409 if the change is
 //! impossible for the value.
 
 use std::{collections::HashMap, time::Duration};
@@ -35,8 +37,8 @@ use crate::{
     update::UnchangedReason,
 };
 
-/// Most requests to owners in the explanation of an error; the last ones are kept. The explanation is sent in a header,
-/// whose size is limited.
+/// Maximum number of requests to owners that the explanation of an error lists. Only the last requests are kept,
+/// because the explanation is sent in a header, whose size is limited.
 const REQUESTS_MAX: usize = 24;
 
 /// Domain of the error details.
@@ -48,7 +50,7 @@ pub enum ApiError {
     /// The request is invalid. Nothing was done, and a retry is useless.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// The client lacks credentials or rights. Nothing was done.
+    /// The client lacks credentials or permissions. Nothing was done.
     #[error(transparent)]
     Denied(#[from] Denied),
     /// The request was shed under load. Nothing was done, and a retry is safe.
@@ -60,7 +62,8 @@ pub enum ApiError {
     /// The deadline had passed when the request arrived. Nothing was done, and a retry is safe.
     #[error("deadline exceeded: it had already passed when the request arrived; nothing was done")]
     Expired,
-    /// An update was applied, but there was no room for its response. A retry could apply it twice.
+    /// An update was applied, but the memory budget for responses had no room for its response. A retry could apply the
+    /// update twice.
     #[error(
         "the update was applied, but there was no room for the response with the previous value"
     )]
@@ -153,8 +156,8 @@ impl ApiError {
         }
     }
 
-    /// The numbers in the error details: how many owners were reachable or have replied and how many are needed, or the
-    /// offset of the node's clock and its limit.
+    /// The numbers in the error details. For a missing quorum or a timeout, these are the owners that were reachable or
+    /// have replied, and the owners needed. For a wrong clock, they are the offset of the node's clock and its limit.
     fn numbers(&self) -> HashMap<String, String> {
         let Self::Request(error) = self else {
             return HashMap::new();

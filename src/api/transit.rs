@@ -32,15 +32,18 @@ pub const TRANSIT_BYTES_MAX: usize = 24 * 1024 * 1024;
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Share of the budget that one connection may use.
 pub const CONNECTION_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Largest transfer that needs no reservation. The limit on requests in flight bounds their total.
+/// Largest transfer that needs no reservation, in bytes. The limit on requests in flight bounds the total size of these
+/// small transfers.
 pub const SMALL_BYTES: usize = PART_BYTES;
-/// Maximum total of received bytes of all messages that wait for a reservation. A message that would exceed it is
-/// rejected at once.
+/// Limit on the bytes that the node has already received of messages that still wait for a reservation. A message that
+/// would exceed the limit is rejected at once.
 pub const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// On nodes with little memory, the limit is `server.cache.max_memory` divided by this number instead of
-/// [`WAITING_BYTES_MAX`], because entries may be evicted for these bytes.
+/// Waiting messages may use at most `server.cache.max_memory` divided by this number, even if [`WAITING_BYTES_MAX`] is
+/// higher. This protects nodes with little memory, because the memory guard may evict entries to make room for waiting
+/// messages.
 const WAITING_SHARE: u64 = 8;
-/// Part of [`WAITING_BYTES_MAX`] that does not cause evictions.
+/// The memory guard ignores this many bytes of waiting messages, so they cause no evictions. They count towards
+/// [`WAITING_BYTES_MAX`].
 pub const WAITING_EXEMPT_MAX: i64 = 8 * 1024 * 1024;
 /// HTTP/2 window of a stream: the bytes that a client may send before the node reads them. A message that waits for a
 /// reservation has received up to this much. A larger window allows more throughput over long distances.
@@ -50,8 +53,8 @@ pub const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 pub const CONNECTION_WINDOW_BYTES: u32 = 2 * (WAITING_BYTES_MAX + CONNECTION_BYTES_MAX) as u32;
 /// Longest wait for room in the whole budget.
 pub const ROOM_WAIT: Duration = Duration::from_secs(2);
-/// Longest wait for room in the share of requests or of a connection. A client with a slow uplink needs this time to
-/// send its earlier messages.
+/// Longest wait for room within `MESSAGE_BYTES_MAX` or `CONNECTION_BYTES_MAX`. It is long enough for a client with a
+/// slow uplink to finish sending its earlier messages.
 pub const MESSAGE_WAIT: Duration = Duration::from_secs(30);
 
 /// Unit of reservations, in bytes.
@@ -68,7 +71,8 @@ pub struct Transit {
     /// The part of the budget that one connection may use. `None` if this is not the budget of a connection.
     connection: Option<ConnectionShare>,
     waiting: Arc<AtomicUsize>,
-    /// Responses that Redis clients have not read. They have a separate limit.
+    /// Bytes of responses that Redis clients have not read. They are not part of this budget, and have a separate
+    /// limit.
     unread_bytes: Gauge,
     clock: Arc<dyn Clock>,
     waits: Counter,
@@ -82,7 +86,7 @@ struct ConnectionShare {
     waiting: Arc<AtomicUsize>,
 }
 
-/// A semaphore with one permit for each unit, and a gauge of the reserved bytes.
+/// A semaphore with one permit per `PART_BYTES` bytes, and a gauge of the reserved bytes.
 #[derive(Clone)]
 struct ByteSemaphore {
     parts: Arc<Semaphore>,
@@ -99,7 +103,7 @@ struct Permits {
     shares: Shares,
 }
 
-/// Permits for the parts of the budget that the connection and all requests may use.
+/// Permits for the share of the connection and for the share of requests, in this order.
 type Shares = [Option<OwnedSemaphorePermit>; 2];
 
 /// Bytes with the reservation for them.
@@ -170,8 +174,9 @@ impl Transit {
     /// received. Cancel-safe.
     ///
     /// # Errors
-    /// [`Overloaded::Transit`] after [`MESSAGE_WAIT`] without room in the share of requests or of the connection, after
-    /// `ROOM_WAIT` without room in the whole budget, or at once if waiting messages have received too many bytes.
+    /// [`Overloaded::Transit`] after [`MESSAGE_WAIT`] without room in the share of requests or of the connection, or
+    /// after `ROOM_WAIT` without room in the whole budget. The error is immediate if the messages that already wait
+    /// have received too many bytes.
     pub async fn admit(
         &self,
         bytes: usize,
@@ -218,7 +223,7 @@ impl Transit {
         u64::try_from(bytes).unwrap_or_default()
     }
 
-    /// Whether requests wait for room. Transfers without progress should then release theirs.
+    /// Whether any request waits for room. If so, stalled transfers should release their reservations.
     #[must_use]
     pub fn has_waiters(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
@@ -242,7 +247,8 @@ impl Transit {
         }
     }
 
-    /// `messages` limits the part of the budget that requests may use. It is `None` for responses.
+    /// Takes the permits for `bytes` if they are available now. For a request, `messages` is the share of the budget
+    /// that requests may use. For a response, it is `None`.
     fn try_acquire(&self, bytes: usize, messages: Option<&Arc<Semaphore>>) -> Option<Permits> {
         let connection_share = match &self.connection {
             Some(connection) => {
@@ -273,7 +279,8 @@ impl Transit {
         messages: Option<&Arc<Semaphore>>,
     ) -> Result<Permits, Overloaded> {
         self.waits.inc();
-        // The connection's share comes first, so that a request that waits for it does not block other connections.
+        // Acquires the connection's share first. While a request waits for that share, it then holds no permits that
+        // other connections need.
         let connection_share = match &self.connection {
             Some(connection) => {
                 let _waiting = Waiter::new(&connection.waiting);
@@ -311,7 +318,7 @@ impl Transit {
     }
 }
 
-/// Number of units for a transfer of `bytes`, limited to the units of `max` bytes.
+/// Number of permits (of `PART_BYTES` each) for a transfer of `bytes`. A transfer above `max` counts as `max` bytes.
 fn parts(bytes: usize, max: usize) -> u32 {
     u32::try_from(bytes.min(max).div_ceil(PART_BYTES)).unwrap_or(u32::MAX)
 }

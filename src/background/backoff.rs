@@ -1,6 +1,7 @@
 //! Exponential backoff with equal jitter (Brooker, "Exponential Backoff and Jitter", AWS Architecture Blog, 2015). The
-//! maximum pause doubles with each failure, up to a limit. Each pause is drawn from the upper half of the range, so
-//! that nodes that fail together do not retry together. Pure: time and randomness are parameters.
+//! maximum pause doubles with each failure, up to a limit. Each pause is drawn at random between half of the maximum
+//! and the maximum, so that nodes that fail together do not retry together. The caller passes in the time and the
+//! random generator.
 
 use std::time::Duration;
 
@@ -56,8 +57,8 @@ impl Backoff {
 
 #[cfg(all(test, not(feature = "race")))]
 impl Backoff {
-    /// Upper limit for the number of attempts in a time. Each pause is at least half of its maximum, and the first ones
-    /// are shorter.
+    /// Upper bound for the number of attempts within `time`. Once the backoff has reached `pause_max`, each pause is at
+    /// least half of it. The 10 extra attempts allow for the shorter pauses before that.
     pub(crate) fn attempts_within(time: Duration, pause_max: Duration) -> u64 {
         10 + time.div_duration_f64(pause_max / 2) as u64
     }

@@ -1,7 +1,7 @@
 //! Pacing of background work: hints, slot copies and repair.
 //!
 //! - `rate_limiter`: transfer rates.
-//! - `backoff`: pauses between failed attempts. Pure.
+//! - `backoff`: pauses between failed attempts.
 
 mod backoff;
 mod rate_limiter;

@@ -1,9 +1,12 @@
-//! Limits the rates of slot copies and hint delivery, and reduces them under load. Time is a parameter.
+//! Limits the bytes per second that slot copies and hint delivery transfer, and reduces these rates under load. The
+//! caller passes in the time. In contrast, `src/pacer.rs` limits operations per second, such as TLS handshakes, and
+//! does not adapt to load.
 //!
 //! A transfer is a page of a slot copy or a batch of hints. The load of the other node and of the network is estimated
-//! from the time that transfers take, so the other node need not report it. If a transfer takes more than twice as long
-//! per byte as the fastest recent one, plus 20 ms, the rate is halved. Otherwise it recovers in steps. Delay-based
-//! control of background transfers follows LEDBAT (RFC 6817, section 2).
+//! from the time that transfers take, so the other node need not report it. The expected duration of a transfer follows
+//! from its size and the speed of the fastest recent transfer. If it takes longer than twice the expected duration plus
+//! 20 ms, the rate is halved. Otherwise the rate recovers in steps. Delay-based control of background transfers follows
+//! LEDBAT (RFC 6817, section 2).
 //!
 //! All background work of a node shares one [`Budget`].
 //!
@@ -19,12 +22,13 @@ use crate::{
     sync::{Mutex, lock},
 };
 
-/// The rate never falls below its maximum divided by this, so that every copy ends.
+/// The rate of a copy never falls below its maximum divided by this number, so that the copy finishes even under
+/// constant load.
 const SLOWEST_SHARE: u64 = 8;
 /// A transfer may take this much longer than expected without indicating load.
 const JITTER_MAX: Duration = Duration::from_millis(20);
-/// Maximum age of the fastest transfer with which others are compared. Older ones may have had better conditions, such
-/// as an unused network.
+/// How long the fastest transfer serves as the baseline for later transfers. An older baseline may have been measured
+/// under better conditions, such as an idle network.
 const FASTEST_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// Initial rate of deliveries to a target, in bytes per second.
@@ -33,7 +37,8 @@ const RAMP_START: u64 = 1024 * 1024;
 const RAMP_MIN: u64 = RAMP_START / 16;
 /// Highest rate of deliveries, in bytes per second.
 const RAMP_MAX: u64 = 32 * RAMP_START;
-/// How often the rate of deliveries grows by a quarter, if it is used up and there is no sign of load.
+/// Interval at which the rate of deliveries grows by a quarter. It grows only if the rate is what limits the
+/// deliveries, and there is no sign of load.
 const RAMP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The transfer rate that all background work of a node shares: hints, repair and slot copies. Clones share it.
@@ -48,8 +53,8 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// At most `bytes_per_second_max` bytes of keys and values per second, at least 1. `waits` counts how often the
-    /// budget delayed a transfer.
+    /// Creates a budget of `bytes_per_second_max` bytes of keys and values per second. 0 counts as 1. `waits` counts
+    /// how often the budget delayed a transfer.
     pub fn new(bytes_per_second_max: u64, waits: Counter) -> Self {
         Self {
             rate: bytes_per_second_max.max(1),
@@ -92,7 +97,8 @@ pub(crate) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// At most `bytes_per_second_max` bytes per second, at least 1, within the budget.
+    /// Creates a limiter for `bytes_per_second_max` bytes per second. 0 counts as 1. The shared `budget` applies in
+    /// addition.
     pub(crate) fn new(bytes_per_second_max: u64, budget: Budget) -> Self {
         let rate_max = bytes_per_second_max.max(1);
         Self {
@@ -117,8 +123,8 @@ impl RateLimiter {
     }
 }
 
-/// When the next transfer may begin after `bytes` at `rate`. The duration of the transfer counts towards the pause.
-/// Unused time does not accumulate.
+/// When the next transfer may begin, after a transfer of `bytes` at the limit `rate`. The duration of that transfer,
+/// `took`, counts towards the pause. Idle time before it does not allow a later burst.
 fn next_due(due: Monotonic, bytes: usize, rate: u64, took: Duration, now: Monotonic) -> Monotonic {
     let nanos = (bytes as u64).saturating_mul(1_000_000_000) / rate;
     due.max(now.saturating_sub(took)) + Duration::from_nanos(nanos)
@@ -166,7 +172,7 @@ impl Ramp {
         }
         self.due = next_due(self.due, bytes, self.rate, took, now);
         let changed = *self.changed.get_or_insert(now);
-        // The rate only grows if deliveries have used it up.
+        // The rate grows only if it limits the deliveries, that is, if the next batch has to wait.
         let is_tried = self.due > now && now.saturating_sub(changed) >= RAMP_INTERVAL;
         if is_tried && !is_loaded {
             self.rate = (self.rate + self.rate / 4).min(RAMP_MAX);
@@ -182,7 +188,8 @@ impl Ramp {
         self.changed = Some(now);
     }
 
-    /// Resets the rate after a failed call, so that delivery starts slowly when the target returns.
+    /// Lowers the rate to at most `RAMP_START` after a failed call, so that delivery starts slowly when the target
+    /// returns.
     pub(crate) fn start_over(&mut self) {
         self.rate = self.rate.min(RAMP_START);
         self.changed = None;

@@ -16,7 +16,7 @@ const LEGEND: &str = "\
 State: U up  S suspect  D down  /  N normal  J joining  L leaving  X draining
 RING and VIEW are hashes, equal on nodes that agree. OWNS is a node's share of all slots, each of which has RF owners.";
 
-/// A hot key is shown if at least this share of a node's requests is for it.
+/// A key is shown as hot if it receives at least this share of a node's requests.
 const HOT_SHARE_MIN: f64 = 0.05;
 
 /// Number of characters to show of a hash.
@@ -139,7 +139,7 @@ fn render(status: &StatusResponse) -> String {
             None => format!("no report: {}", node.error),
             Some(report) => {
                 let condition = Some(condition(report)).filter(|condition| condition != "ok");
-                // The reason of a degraded node already includes these numbers.
+                // Omits the number of unsettled slots if the node's `reason` already includes it.
                 let moving = moving(report).filter(|_| !report.reason.contains("not settled"));
                 let parts = [condition, moving];
                 let parts: Vec<_> = parts.into_iter().flatten().collect();

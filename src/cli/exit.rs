@@ -30,7 +30,7 @@ pub(super) enum Exit {
 }
 
 impl Exit {
-    /// For `serve` and `node`: the shutdown was not clean, or the node cannot stop without risk.
+    /// Exit code 3 of the commands `serve` and `node`: the shutdown was not clean, or the node is not safe to stop.
     pub(super) const UNSAFE: Self = Self::Absent;
 }
 

@@ -101,7 +101,7 @@ fn stages(explain: &Explain) -> String {
     let columns = ["STAGE", ">TIME", ">SHARE"];
     let total = explain.total_micros;
     let row = |name: &str, taken: u64| {
-        // The loss of precision is not visible.
+        // The conversion to `f64` can lose precision, but not in the printed digits.
         let share = taken as f64 * 100.0 / total.max(1) as f64;
         vec![name.to_owned(), micros(taken), format!("{share:.1}%")]
     };
@@ -122,7 +122,7 @@ const fn yes_or_no(value: Option<bool>) -> &'static str {
 fn micros(micros: u64) -> String {
     match micros {
         0..10_000 => format!("{micros} us"),
-        // The loss of precision is not visible.
+        // The conversion to `f64` can lose precision, but not in the printed digits.
         10_000..10_000_000 => format!("{:.1} ms", micros as f64 / 1e3),
         _ => format!("{:.1} s", micros as f64 / 1e6),
     }

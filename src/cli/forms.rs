@@ -9,7 +9,8 @@ use clap::{
 
 use crate::config::environment;
 
-/// Makes a command and its subcommands case-insensitive, and hides blank environment variables from them.
+/// Makes a command and its subcommands ignore the case of argument values, and treat blank environment variables as
+/// absent.
 pub(super) fn lenient(command: Command) -> Command {
     let argument = |argument: Arg| {
         let is_blank = argument.get_env().is_some_and(environment::is_blank);
@@ -48,7 +49,7 @@ pub(super) fn keyword<T: ValueEnum + Clone + Send + Sync + 'static>() -> Trimmed
     Trimmed(EnumValueParser::new())
 }
 
-/// Removes whitespace around a value before it passes it to another parser.
+/// A parser that removes whitespace around a value, and passes the rest to the inner parser.
 #[derive(Clone, Debug)]
 pub(super) struct Trimmed<P>(pub(super) P);
 

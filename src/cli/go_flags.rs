@@ -1,4 +1,4 @@
-//! Accepts Go-style flags with one dash, such as `-grpc-port=8080`, and `serve` as the default command.
+//! Accepts Go-style flags with one dash, such as `-grpc-port=8080`. Also makes `serve` the default command.
 
 use std::ffi::OsString;
 

@@ -146,9 +146,9 @@ fn resolve(host: &str, timeout: Duration) -> Result<Vec<SocketAddr>, Failure> {
     block_on(async { lookup.await.map_err(to_failure) })
 }
 
-/// Loads the configuration, which has the address of the node. If the configuration is invalid, only the address
-/// settings are read from it. A running node still uses its previous configuration, which probably has the same
-/// address.
+/// Loads the configuration, which contains the address of the node. If the configuration is invalid, only the address
+/// settings are read from it. The node may be running nevertheless, with an earlier configuration that probably has the
+/// same address.
 fn load_config() -> Config {
     match config::load_system(None, Vec::new()) {
         Ok(loaded) => loaded.config,
@@ -172,7 +172,7 @@ fn http_addresses(config: &Config) -> Result<Vec<SocketAddr>, Failure> {
         ));
     }
     let ips: Vec<IpAddr> = match config.server.bind.first() {
-        // Containers often have no IPv6 loopback address.
+        // Tries IPv4 first, because containers often have no IPv6 loopback address.
         Some(IpAddr::V6(ip)) if ip.is_unspecified() => {
             vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]
         }

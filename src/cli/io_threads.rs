@@ -8,15 +8,15 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{exit::Failure, yield_before_park};
 
-/// The running threads. Dropping this stops them without waiting for them.
+/// The running threads. Dropping this value tells the threads to stop, and does not wait until they have ended.
 pub(super) struct IoThreads {
     runtimes: Vec<Handle>,
     _stop: DropGuard,
 }
 
 impl IoThreads {
-    /// Starts `threads` threads. With 1 it starts none, because the main thread then serves all connections, and no
-    /// request moves between threads.
+    /// Starts `threads` threads. If `threads` is 1, it starts none: the main thread then serves all connections, so
+    /// that no request moves between threads.
     pub(super) fn start(threads: usize) -> Result<Self, Failure> {
         let stop = CancellationToken::new();
         let threads = if threads > 1 { threads } else { 0 };

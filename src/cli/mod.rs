@@ -2,7 +2,7 @@
 //!
 //! Results go to stdout, and diagnostics and progress to stderr. `-o table|json|jsonl` selects the format of results.
 //! Most flags have an environment variable. Exit codes are in [`exit::Exit`]. Commands return an exit code or a
-//! [`exit::Failure`], which only [`run`] prints.
+//! [`exit::Failure`]. They do not print the failure themselves: [`run`] does.
 
 mod bench;
 mod cluster;
@@ -183,7 +183,7 @@ fn format(matches: &ArgMatches) -> Format {
 /// Prints a parse error and returns the exit code. Help and version count as success.
 fn print_parse_error(error: &clap::Error) -> ExitCode {
     if !error.use_stderr() || io::stderr().is_terminal() {
-        // Printing fails if the stream is closed.
+        // Ignores errors, which occur if the stream is closed.
         let _ = error.print();
     } else {
         let text = error.render().to_string();

@@ -41,7 +41,8 @@ pub(super) struct OutputArguments {
 }
 
 impl OutputArguments {
-    /// Prints a result: `text` with escaped control characters, or `document`.
+    /// Prints a result. With the format `table`, prints `text` with escaped control characters. With a JSON format,
+    /// prints `document`.
     pub(super) fn print(self, text: &str, document: &Value) -> Result<(), Failure> {
         match self.format {
             Format::Table => write_line(&printable(text)),
@@ -61,12 +62,12 @@ pub(super) fn write(bytes: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Writes a line.
 pub(super) fn write_line(text: &str) -> Result<(), Failure> {
     write(format!("{text}\n").as_bytes())
 }
 
-/// Writes JSON: one indented document for `json`, one line per document or item of a list for `jsonl`.
+/// Writes JSON. The format `json` produces one indented document. The format `jsonl` produces one line per item if
+/// `document` is an array, and otherwise a single line.
 pub(super) fn write_json(format: Format, document: &Value) -> Result<(), Failure> {
     match (format, document) {
         (Format::Jsonl, Value::Array(items)) => items
@@ -129,7 +130,6 @@ fn colours() -> bool {
     io::stderr().is_terminal() && environment::variable("NO_COLOR").is_none()
 }
 
-/// Whether stdout is a terminal.
 pub(super) fn stdout_is_terminal() -> bool {
     io::stdout().is_terminal()
 }

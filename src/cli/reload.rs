@@ -5,8 +5,8 @@
 //! code, and the text to print.
 //!
 //! systemd runs the command with the current environment of the service, but the node still has the environment that it
-//! started with. The command therefore sends its own variables. The node uses them if the command and the node belong
-//! to the same run of a systemd service.
+//! started with. The command therefore sends its own environment variables. The node uses them if both processes belong
+//! to the same run of a systemd service, which means that they have the same `INVOCATION_ID`.
 
 use std::{
     collections::BTreeMap,
@@ -32,11 +32,12 @@ use crate::{clock::Clock, config::environment, node::ReloadError};
 
 /// Timeout for the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Largest response. It fits into the buffer of the socket.
+/// Maximum size of the text in a response, in bytes. Longer text is truncated, so that it fits into the buffer of the
+/// socket.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// Timeout for a request after its connection was accepted.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// Largest request: it contains the environment variables.
+/// Maximum size of a request, in bytes. A request contains the command's environment variables.
 const REQUEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
@@ -109,7 +110,8 @@ fn with_peer(stream: UnixStream) -> io::Result<(Option<i32>, net::UnixStream)> {
 
 /// Address of the socket of a process.
 fn address(process: Pid) -> io::Result<net::SocketAddr> {
-    // It includes the start time, because containers can share a network namespace and have the same process ids.
+    // The name includes the start time of the process, because processes in different containers can share a network
+    // namespace and have the same process id.
     let process = ProcessId::of(process);
     net::SocketAddr::from_abstract_name(format!("shard-cache reload {process}"))
 }
@@ -154,7 +156,7 @@ fn is_allowed(stream: &UnixStream) -> bool {
     peer.is_ok_and(|peer| [ROOT, getuid().as_raw()].contains(&peer.uid()))
 }
 
-/// A request whose command waits for the response.
+/// An accepted reload request. The `shard-cache reload` command that sent it waits for the response.
 pub(super) struct ReloadRequest(UnixStream);
 
 impl ReloadRequest {
@@ -193,7 +195,8 @@ fn reload_config(
         Ok(reloaded) => return (Exit::Ok, render_reload(&reloaded)),
         Err(error) => error,
     };
-    // The node keeps the whole previous configuration, including its variables.
+    // After a failed reload, the node keeps its previous configuration, so the previous environment variables are
+    // restored as well.
     if let Some(previous) = previous {
         environment::replace_variables(previous);
     }

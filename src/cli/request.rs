@@ -24,8 +24,8 @@ pub(super) struct RequestArguments {
 }
 
 impl RequestArguments {
-    /// Sends the request with `plain`, or with `explained` for `--explain`. If a request with `--explain` fails, prints
-    /// its explanation before it returns the error.
+    /// Sends the request by calling `plain`, or `explained` if `--explain` is set. If a request with `--explain` fails,
+    /// prints its explanation before returning the error.
     pub(super) fn execute<T>(
         &self,
         key: &str,

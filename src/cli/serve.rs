@@ -167,12 +167,12 @@ pub(super) fn run(
     result
 }
 
-/// The node warns if its limit on open files is below this number, because clients with connection pools soon reach
-/// such a limit.
+/// The node warns if its limit on open files is below this number, because clients with connection pools soon exhaust a
+/// lower limit.
 const FILES_LOW: u64 = 4096;
 
-/// Raises the soft limit to the hard limit. Shells and containers often set the soft limit to 1024 for programs that
-/// use select(2). Returns a warning if the limit is still below [`FILES_LOW`].
+/// Raises the soft limit on open files to the hard limit. Shells and containers often set the soft limit to 1024 for
+/// programs that use select(2). Returns a warning if the limit is still below [`FILES_LOW`].
 fn raise_file_limit() -> Option<String> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = if current == maximum {
@@ -269,7 +269,7 @@ async fn serve(
     if print_addresses {
         output::write_line(&addresses_line(addresses))?;
     }
-    // systemd can send a reload request as soon as it knows that the node is ready.
+    // Listens before notifying systemd, which can send a reload request as soon as it knows that the node is ready.
     let requests = ReloadRequests::listen();
     let supervisor = Supervisor::from_environment();
     supervisor.notify(&format!(
@@ -288,7 +288,7 @@ async fn serve(
             duplicate = node.superseded() => {
                 return Err(Failure::failed(format!("the node ended: {duplicate}")));
             }
-            // The result is logged.
+            // `reload` logs its own result.
             _ = reload.recv() => drop(node.reload()),
             request = requests.next(&*clock) => request.response(|| node.reload()),
         }

@@ -72,7 +72,8 @@ pub(crate) async fn transact(
     reply
 }
 
-/// Acknowledges a set if any owner has stored the value, although the other owners have yet to receive it as a hint.
+/// Implements the bug `HintCounted`. If any owner has stored the value of a set, reports success, although the other
+/// owners have yet to receive the value as a hint.
 fn counted(cluster: &Cluster, ask: ClientRequest, reason: NoResponse) -> Outcome {
     let stored = match ask.request {
         Request::Set { value, .. } => version_of(cluster, ask.key, value),

@@ -2,8 +2,8 @@
 //! switches for them. Instead, this module modifies the messages, replies and configuration of a node. Neither the
 //! checker nor the recorder knows of the bugs. `docs/internals/architecture.md` has a glossary of the terms.
 //!
-//! `shard-cache-sim run --seed 0 --plant no_tombstone` plants one bug in all nodes. `sim/tests/planted.rs` has a seed
-//! for each bug that reveals it.
+//! `shard-cache-sim run --seed 0 --plant no_tombstone` plants one bug in all nodes. For each bug,
+//! `sim/tests/planted.rs` has a seed whose run reveals the bug.
 //!
 //! - `wire`: messages from peers, including promises to atomic updates
 //! - `slots`: replies about slots
@@ -22,8 +22,8 @@ use shard_cache::config::Config;
 
 use crate::history::Invariant;
 
-/// Life of tombstones with the bug [`PlantedBug::TombstonePurgedEarly`]. Hints with older writes may stay pending for
-/// much longer.
+/// How long nodes with the bug [`PlantedBug::TombstonePurgedEarly`] keep tombstones. Hints with older writes may stay
+/// pending for much longer.
 const SHORT_TOMBSTONE_LIFE: Duration = Duration::from_secs(1);
 
 /// A bug. [`PlantedBug::invariant`] returns the invariant that it violates.
@@ -134,8 +134,8 @@ impl PlantedBug {
         }
     }
 
-    /// The start count from which the simulator derives a node's boot id. It is the real count, `life`, unless the bug
-    /// keeps the boot id of the first start.
+    /// The start count from which the simulator derives a node's boot id. `life` is the real number of starts. With the
+    /// bug `BootKept` the result is always 1, so that the node keeps its first boot id.
     pub(crate) fn boots_as(self, life: u32) -> u32 {
         if self == Self::BootKept { 1 } else { life }
     }

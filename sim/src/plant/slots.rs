@@ -22,7 +22,8 @@ pub(crate) fn tamper(
     }
 }
 
-/// Answers every copy request as if the source were in the requested configuration and not full in it.
+/// Changes the replies to pulls that the node has declined. They then claim that the node is in the requested
+/// configuration and is not full in it.
 fn unseal(request: &ExchangeSlotsRequest, response: &mut ExchangeSlotsResponse) {
     let pulls = request.questions.iter().filter(|question| question.pull);
     for question in pulls {

@@ -15,9 +15,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::PlantedBug;
 
-/// One of this many writes is acknowledged without being stored.
+/// With the bug `AckBeforeStore`, one in this many writes is acknowledged without being stored.
 const FORGOTTEN_ONE_IN: u64 = 4;
-/// Maximum size of the page that is searched for a key, in bytes.
+/// Size limit of the slot scan by which `look_up` finds a key, in bytes.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 
 /// Executes a batch on a node with the planted bug.
@@ -33,7 +33,8 @@ pub(crate) fn handle_batch(
     };
     if plant == PlantedBug::DriftMerged {
         let stamp = Stamp::from_raw(batch.clock);
-        // The peer's own time is used as the current time, so the hybrid clock never rejects it.
+        // Passes the peer's timestamp as the current time as well, so that the hybrid clock never rejects it as too far
+        // ahead.
         let _merged = parts.hybrid.observe(stamp, stamp.millis());
     }
     let (sender, clock) = (batch.sender, batch.clock);
@@ -66,7 +67,7 @@ pub(crate) fn handle_batch(
 /// Changes the reply to an operation.
 type ReplyChange = Box<dyn FnOnce(&PeerParts, &mut peer::Reply)>;
 
-/// Changes a reply if it has one of these outcomes.
+/// Returns a `ReplyChange` that applies `change` only if the reply has one of `outcomes`.
 fn on(
     outcomes: &'static [Outcome],
     change: impl FnOnce(&PeerParts, &mut peer::Reply) + 'static,
@@ -78,7 +79,7 @@ fn on(
     }))
 }
 
-/// Changes an operation before the node executes it. Returns how its reply is changed.
+/// Changes an operation before the node executes it. Returns the change to apply to its reply, if any.
 fn tamper(
     plant: PlantedBug,
     parts: &PeerParts,
@@ -91,7 +92,7 @@ fn tamper(
         Kind::Read(read) => tamper_read(plant, parts, slot, root, read),
         Kind::Write(write) | Kind::Patch(write) => {
             let record = write.record.as_mut()?;
-            // A record from a node that did not write it is a repair.
+            // If the sender is not the original writer of the record, the write is a repair.
             let is_repair = record.writer != sender;
             let is_forgotten = match plant {
                 PlantedBug::NoTombstone => record.kind() == peer::record::Kind::Tombstone,
@@ -105,7 +106,8 @@ fn tamper(
             if !is_forgotten {
                 return change_of_write(plant, slot, write);
             }
-            // Reads the version instead, and reports the write as stored.
+            // Replaces the write with a read of the version, which stores nothing. The reply claims that the write was
+            // stored.
             operation.kind = Some(Kind::Read(peer::Read {
                 key: write.key.clone(),
                 version_only: true,
@@ -189,7 +191,7 @@ fn claim_stored(reply: &mut peer::Reply) {
     reply.full = true;
 }
 
-/// Whether a write is one of those that are not stored.
+/// Whether the bug `AckBeforeStore` drops the write with this stamp.
 fn is_chosen(parts: &PeerParts, stamp: u64) -> bool {
     let chance = xxh3_64_with_seed(&stamp.to_le_bytes(), parts.queries.boot());
     chance.is_multiple_of(FORGOTTEN_ONE_IN)
@@ -236,7 +238,8 @@ fn on_the_wire(record: Record, version_only: bool) -> peer::Record {
     }
 }
 
-/// A message that planted bugs may change when the node receives it, or before its reply is sent.
+/// A request or response that planted bugs may change. A request is changed after the node has received it, and a
+/// response before the node sends it.
 pub(crate) trait Tamper {
     fn tamper(&mut self, _plant: PlantedBug) {}
 }
@@ -280,8 +283,8 @@ impl Tamper for peer::DeliverRequest {
 
 impl Tamper for peer::CompareSlotsRequest {
     fn tamper(&mut self, plant: PlantedBug) {
-        // Claims that the sender has all records of this node, including future ones. This node then purges tombstones
-        // that the sender may lack.
+        // Makes the request claim that its sender has all records of this node, including future ones. This node then
+        // purges tombstones that the sender may lack.
         if plant == PlantedBug::TombstonePurgedEarly && self.agreed_millis > 0 {
             self.agreed_millis = u64::MAX;
         }

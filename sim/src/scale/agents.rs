@@ -24,7 +24,7 @@ pub fn node_id(node: u16) -> NodeId {
 /// A production agent, and its outputs so far.
 pub struct Production {
     agent: Agent,
-    /// Addresses that the agent was told to check for a duplicate of itself.
+    /// Addresses at which the agent suspected a duplicate: another process with its name or address.
     duplicates: Vec<SocketAddr>,
     own: u16,
     /// Whether the agent considers each node present.
@@ -90,7 +90,7 @@ impl Network<Production> {
         &self.peer(node).expect("the node runs").agent
     }
 
-    /// Addresses that the agent was told to check for a duplicate of itself.
+    /// Addresses at which the node's agent suspected a duplicate: another process with its name or address.
     pub fn duplicates_of(&self, node: u16) -> &[SocketAddr] {
         &self.peer(node).expect("the node runs").duplicates
     }

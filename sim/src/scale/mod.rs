@@ -70,7 +70,8 @@ impl Variant {
 pub enum PhaseTime {
     /// The phase completed.
     Time(Duration),
-    /// The phase exceeded this limit. Then this share of the views, from 0 to 1, was still wrong.
+    /// The phase exceeded its time limit. Contains the limit, and the share of the views (0 to 1) that were still wrong
+    /// at the limit.
     Beyond(Duration, f64),
 }
 
@@ -97,7 +98,7 @@ pub struct UnderLoss {
     pub false_downs: f64,
     /// Datagrams sent per node and second.
     pub datagrams: f64,
-    /// Bytes in these datagrams per node and second.
+    /// Bytes of datagrams sent per node and second.
     pub bytes: f64,
     /// Bytes of full state exchanges per node and second.
     pub state_bytes: f64,
@@ -108,7 +109,7 @@ pub struct UnderLoss {
 pub struct VariantResults {
     /// From the first start until every node knows all nodes.
     pub join: PhaseTime,
-    /// From a crash until half, 99 % and all of the other nodes have marked the node as down.
+    /// Times from a crash until half, 99 % and all of the other nodes have marked the crashed node as down.
     pub crash: [PhaseTime; 3],
     /// From a partition into two halves until each half knows only itself.
     pub split: PhaseTime,
@@ -236,13 +237,13 @@ fn under_loss<P: Peer>(network: &mut Network<P>, nodes: u16) -> UnderLoss {
     }
 }
 
-/// Stops a node without a graceful shutdown. Waits until half, 99 % and all of the nodes that knew it have marked it as
-/// down.
+/// Stops `victim` without a graceful shutdown. Returns the times until half, 99 % and all of the nodes that knew it
+/// have marked it as down.
 fn crash<P: Peer>(network: &mut Network<P>, victim: u16) -> [PhaseTime; 3] {
     network.kill(victim);
     let knew = network.seen_by(victim);
     let mut taken = Duration::ZERO;
-    // Number of nodes that still consider it present.
+    // `left` is the number of nodes that may still consider the victim present.
     [knew / 2, knew / 100, 0].map(|left| {
         let limit = CRASH_LIMIT.saturating_sub(taken);
         let wrong = |network: &Network<P>| network.seen_by(victim).saturating_sub(left);

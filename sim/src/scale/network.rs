@@ -1,6 +1,6 @@
 //! A simulated network for membership alone, in virtual time. It has one event heap, random latency and loss,
 //! partitions, and paused processes. It needs much less memory and time than a [`crate::world`] of complete nodes, so
-//! it can simulate a thousand of them.
+//! it can simulate a thousand nodes.
 
 use std::{cmp::Reverse, collections::BinaryHeap, net::SocketAddr, ops::Range, time::Duration};
 
@@ -20,12 +20,12 @@ const SLICE: Duration = Duration::from_millis(10);
 pub struct Traffic {
     /// Datagrams sent, including lost ones.
     pub datagrams: u64,
-    /// Size of these datagrams in bytes, without UDP and IP headers.
+    /// Total size of the datagrams sent, in bytes, without UDP and IP headers.
     pub bytes: u64,
     /// Size of full state exchanges, in bytes.
     pub state_bytes: u64,
-    /// Number of false positives: another node marked a live, reachable node as down. Counted only if no node
-    /// considered it down already.
+    /// Number of false positives: a live, reachable node was marked as down. A case counts only if no other node
+    /// considered that node down already.
     pub false_downs: u64,
 }
 
@@ -193,7 +193,7 @@ impl<P: Peer> Network<P> {
         }
     }
 
-    /// Number of pairs of running nodes in which the first does not consider the second present.
+    /// Number of pairs of a running node and another node that it does not consider present.
     pub fn unseen(&self) -> usize {
         let running = self.nodes.iter().filter(|node| node.peer.is_some());
         running
@@ -209,7 +209,8 @@ impl<P: Peer> Network<P> {
             .count()
     }
 
-    /// Number of pairs of nodes on different sides of `middle` in which the first considers the second present.
+    /// Splits the nodes into those with an index below `middle` and the rest. Returns the number of pairs in which a
+    /// node considers a node of the other group present.
     pub fn seen_across(&self, middle: u16) -> usize {
         let middle = usize::from(middle);
         let seen = self.nodes.iter().enumerate().map(|(index, node)| {

@@ -23,8 +23,8 @@ use super::{
 /// Interval between announcements to the seeds while no other node is known.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The identity of a node, as in the examples of foca: its number as address, and how often it has renewed its
-/// identity. A node renews its identity to rejoin after it was marked as down.
+/// The identity of a node, as in the examples of foca. `node` serves as its address. `life` counts how often the node
+/// has renewed its identity, which it does to rejoin after it was marked as down.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct PlainIdentity {
     node: u16,
@@ -121,7 +121,7 @@ pub struct Plain {
 }
 
 impl Plain {
-    /// Node `own` of `nodes`, with a configuration of foca.
+    /// Creates the node with the index `own`, in a cluster of `nodes` nodes.
     pub fn new(own: u16, nodes: u16, config: foca::Config, rng: SmallRng, now: Now) -> Self {
         let identity = PlainIdentity { node: own, life: 0 };
         let mut plain = Self {

@@ -47,12 +47,12 @@ pub struct Scenario {
     pub faults: Vec<Fault>,
     /// The invariants to check: `all`, or a list of names.
     pub promises: CheckedInvariants,
-    /// Minimum counts for a verdict. A run below one of them is vacuous. If absent, they are computed from `load.rate`
-    /// and the duration.
+    /// Minimum counts for a verdict, such as the number of operations. If a run stays below one of them, its verdict is
+    /// `vacuous`. If this key is absent, the minimums are computed from `load.rate` and the duration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub floors: Option<Floors>,
-    /// The expected verdict: `kept`, `violated` or `vacuous`. If the verdict of the run differs from it, the command
-    /// `scenario` prints a message. Its exit code depends only on the verdict.
+    /// The expected verdict: `kept`, `violated` or `vacuous`. If the actual verdict differs, the command `scenario`
+    /// prints a message. The exit code of the command depends only on the actual verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expect: Option<Summary>,
     /// Hash of all events of an earlier run of this scenario. `replay` fails if its run has another hash.

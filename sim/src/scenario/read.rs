@@ -99,7 +99,8 @@ impl Source<'_> {
     }
 }
 
-/// Describes the expected number, where the parser only names a Rust type.
+/// Rewrites parser messages that only name a Rust type, such as "invalid u8", so that they describe the expected
+/// number.
 fn plainly(message: &str) -> String {
     let form = match message.strip_prefix("invalid ") {
         Some("u8") => "a whole number from 0 to 255",

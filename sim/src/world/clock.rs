@@ -40,7 +40,7 @@ impl HostClock {
     fn monotonic(&self, now: Nanos) -> Nanos {
         let elapsed = now.saturating_sub(self.origin.load(Ordering::Relaxed));
         let drift = i128::from(elapsed) * i128::from(self.drift_ppm.load(Ordering::Relaxed));
-        // Rounded towards zero. The clock remains monotonic, because the drift is far below 1.
+        // The division rounds towards zero. The clock remains monotonic, because the drift is far below 100 %.
         u64::try_from(i128::from(elapsed) + drift / i128::from(MILLION)).unwrap_or(0)
     }
 
@@ -70,8 +70,8 @@ impl World {
         clock.drift_ppm.store(drift_ppm, Ordering::Relaxed);
     }
 
-    /// Sets how far a host's wall clock is ahead of true time, apart from its drift. If the process runs, its wall
-    /// clock steps.
+    /// Sets how far a host's wall clock is ahead of true time, apart from its drift. A running process sees the change
+    /// as a step of its wall clock.
     pub fn set_wall_offset(&self, host: HostId, offset_millis: i64) {
         let state = self.shared.state();
         let offset = &state.host(host).clock.wall_offset_nanos;

@@ -331,7 +331,7 @@ impl State {
         }
     }
 
-    /// Closes an end and notifies the other one.
+    /// Closes one end of a connection, and notifies the opposite end.
     pub(super) fn end(&mut self, now: Nanos, id: ConnectionId, side: Side) -> [Option<Waker>; 2] {
         let Some(connection) = self.connections.get(id) else {
             return [None, None];
@@ -348,7 +348,8 @@ impl State {
         wakers
     }
 
-    /// Closes an end that has no process. Notifies the other end, unless the segment was already its [`Segment::End`].
+    /// Closes an end that has no process, in response to a segment. Notifies the opposite end, unless that segment was
+    /// a [`Segment::End`] (`is_end`).
     fn refuse(&mut self, now: Nanos, id: ConnectionId, side: Side, is_end: bool) {
         if let Some(connection) = self.connections.get(id) {
             connection.end(side).phase = EndPhase::Ended;

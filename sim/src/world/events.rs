@@ -85,8 +85,8 @@ impl Events {
     }
 }
 
-/// The timers of sleeping tasks. If a timer is dropped, its event stays in the heap. It has no effect, because its
-/// generation is outdated.
+/// The timers of sleeping tasks. If a timer is dropped, its event stays in the heap. The event then has no effect,
+/// because its generation no longer matches that of the timer's slot.
 #[derive(Default)]
 pub(crate) struct Timers {
     slots: Vec<TimerSlot>,

@@ -68,7 +68,7 @@ struct TaskSlot {
 
 struct Task {
     host: HostId,
-    /// Whether the task ends with the node's workers.
+    /// Whether this is a background task of the node, which ends when the node stops its `Workers`.
     is_worker: bool,
     /// `None` while the task runs.
     future: Option<BoxFuture<()>>,
@@ -130,7 +130,7 @@ impl Shared {
     pub(crate) fn spawn(&self, host: HostId, is_worker: bool, future: BoxFuture<()>) {
         let mut state = self.state();
         if !state.host(host).is_running() {
-            // Dropped without holding the lock.
+            // Releases the lock first, because dropping the future may need the lock.
             drop(state);
             drop(future);
             return;
@@ -149,8 +149,8 @@ impl Shared {
         self.ready.push(id);
     }
 
-    /// Runs tasks until none is ready. The seed determines the order of tasks that became ready at the same time. They
-    /// are sorted by id first, so that the order of their wakers does not matter.
+    /// Runs tasks until none is ready. Tasks that became ready at the same time are shuffled with a seeded generator.
+    /// They are sorted by id before that, so that the order in which they were woken does not matter.
     pub(crate) fn run_ready(&self) {
         let mut batch = Vec::new();
         loop {

@@ -50,7 +50,7 @@ use network::Network;
 use streams::Listener;
 use trace::Trace;
 
-/// Makes the seed of the task order differ from that of the network.
+/// Mixed into the seed of the generator for the task order, so that it differs from the generator for the network.
 const ORDER: u64 = 0x6f72_6465_7221_2121;
 
 /// Nanoseconds since the start of the world.
@@ -99,8 +99,8 @@ pub(crate) struct State {
     connections: Connections,
     trace: Trace,
     rng: SmallRng,
-    /// Determines the order of tasks that became ready at the same time. Separate from `rng`, so that the network does
-    /// not depend on the number of tasks.
+    /// Determines the order of tasks that became ready at the same time. Separate from `rng`, so that the random delays
+    /// and losses of the network do not depend on the number of tasks.
     order: SmallRng,
 }
 
@@ -220,7 +220,7 @@ impl World {
         self.shared.state().trace.note(now, what());
     }
 
-    /// As [`World::note`], but adds numbers to the trace. The text is only created if it is printed.
+    /// Like [`World::note`], but hashes `words` instead of the text. `what` is only called if events are printed.
     pub fn note_words(&self, words: &[u64], what: impl FnOnce() -> String) {
         let now = self.now();
         self.shared.state().trace.note_words(now, words, what);

@@ -65,7 +65,8 @@ impl Path {
         passing
     }
 
-    /// Delays until a datagram and its duplicate arrive. `None` for a lost datagram, or if there is no duplicate.
+    /// Returns the delay until a datagram arrives, and the delay of its duplicate. Both are `None` if the datagram is
+    /// lost. The second is `None` if there is no duplicate.
     pub(crate) fn datagram(&self, rng: &mut SmallRng) -> [Option<Nanos>; 2] {
         if self.cut || happens(rng, self.loss_ppm) {
             return [None, None];

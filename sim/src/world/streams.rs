@@ -1,10 +1,13 @@
 //! Connections: ordered bytes in both directions.
 //!
-//! The behaviour of kernels and HTTP/2 is simulated as far as nodes can observe it. A segment to an ended process
-//! causes a reset, and a segment to a machine that is gone is lost. Data that is sent during a cut waits. Each end
-//! sends a keep-alive ping when it has received nothing for a while, and closes the connection if there is no response,
-//! with the timeouts of production. A paused process accepts no connections and does not respond to pings, but its
-//! kernel still buffers data. Flow control limits the unread bytes, so that a writer waits for a slow reader.
+//! The behaviour of kernels and HTTP/2 is simulated as far as nodes can observe it.
+//!
+//! If the receiving process has ended, its machine answers a segment with a reset. If the whole machine is offline, the
+//! segment is lost. Data that is sent while the network path is cut arrives after the cut has ended.
+//!
+//! Each end sends a keep-alive ping when it has received nothing for a while, and closes the connection if there is no
+//! response. The timeouts are those of production. A paused process does not serve new connections or respond to pings,
+//! but its kernel still buffers data. Flow control limits the unread bytes, so that a writer waits for a slow reader.
 
 use std::{
     future::poll_fn,
@@ -84,12 +87,13 @@ impl Duplex {
         self.half.writable().await
     }
 
-    /// The next bytes, in the segments in which they were sent. `None` if the connection is closed.
+    /// Waits for the bytes of the next `send` call of the other end. The bytes of a call are never split or merged with
+    /// others. Returns `None` if the connection is closed and all received bytes have been read.
     pub async fn receive(&self) -> Option<Bytes> {
         poll_fn(|context| self.poll_receive(context)).await
     }
 
-    /// As [`Duplex::receive`].
+    /// The polling form of [`Duplex::receive`].
     pub fn poll_receive(&self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let SendHalf {
             shared,

@@ -1,5 +1,5 @@
-//! Two processes with the same name or the same address, in virtual time. The tests check which of them has to verify
-//! whether the other one is a duplicate.
+//! Two processes with the same name or the same address, in virtual time. An agent that suspects a duplicate of itself
+//! reports an address that its node must check. The tests assert which agent reports which address.
 
 use rand::{SeedableRng as _, rngs::SmallRng};
 use shard_cache_membership::{agent::Input, identity::BootId};
@@ -95,7 +95,7 @@ fn a_node_checks_its_own_address_if_another_boot_id_claims_it() {
     let mut network = Network::new(1, 2);
     start_all(&mut network, 0..2, &config());
     network.run_for(seconds(5));
-    // The state that node 1 would export if it had the address of node 0.
+    // The exported state of a third agent, which has the address of node 0 but another name and boot id.
     let (rng, now) = (SmallRng::seed_from_u64(1), network.clock(0));
     let stranger = agent(&config(), 0, "stranger", BootId(77), rng, now);
     let stranger = stranger.unwrap().export_state();

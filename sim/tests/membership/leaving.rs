@@ -67,8 +67,8 @@ fn an_isolated_node_leaves_unconfirmed_after_its_time_limit() {
     for before in [0, 20] {
         let mut network = joined(1, 5, &config()).0;
         network.set_group(4, 1);
-        // If node 4 leaves at once, the other members still consider it present. After 20 s, they have marked it as
-        // down.
+        // In the first case, the other members still consider node 4 present when it leaves. In the second case, they
+        // have marked it as down during the 20 s.
         network.run_for(seconds(before));
         leave(&mut network, 4);
         let (outcome, took) = parted(&mut network, 4);
@@ -111,7 +111,7 @@ fn gossip_alone_does_not_confirm_a_departure() {
 #[test]
 fn a_paused_node_learns_of_a_departure_from_other_members() {
     let mut network = joined(4, 5, &config()).0;
-    // The pause is too short for node 3 to be marked as down before enough other members confirm.
+    // The other members confirm the departure before they mark the paused node 3 as down.
     network.stall(3, seconds(20));
     leave(&mut network, 4);
     let (outcome, took) = parted(&mut network, 4);
@@ -205,7 +205,7 @@ fn a_single_node_and_the_last_node_leave_at_once() {
 #[test]
 fn nodes_that_leave_at_the_same_time_confirm_each_other() {
     let mut network = joined(12, 4, &config()).0;
-    // Node 1 is marked as down after this time.
+    // Within the following 10 s, the other nodes mark node 1 as down.
     network.kill(1);
     network.run_for(seconds(10));
     for index in [0, 2, 3] {
@@ -227,7 +227,8 @@ fn a_departed_member_is_forgotten_after_an_hour() {
     let left = node_id(2);
     network.run_for(seconds(3300));
     assert!(network.views().all(|view| view.member(left).is_some()));
-    // Every node forgets the member independently. Records are kept slightly longer than members.
+    // Every node forgets the member independently. It keeps the member's record slightly longer than its entry in the
+    // view.
     network.run_for(seconds(600));
     assert!(network.views().all(|view| view.member(left).is_none()));
     let sizes = [0, 1].map(|index| network.agent(index).export_state().len());

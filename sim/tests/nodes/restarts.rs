@@ -9,8 +9,8 @@ use shard_cache_sim::{
 
 use super::run_for;
 
-/// Time until the restarted seed must be in the ring: the maximum backoff of a peer that still tries to connect to the
-/// previous process, and the time to rejoin.
+/// Time limit for the restarted seed to be in the ring again. It is the sum of the maximum backoff of a peer that still
+/// tries to connect to the previous process, and the time to rejoin.
 const MET: Duration = Duration::from_millis(1200);
 /// How long the seed is offline, in milliseconds. With low values its peers have hardly begun to retry, and with high
 /// ones their backoff has grown.

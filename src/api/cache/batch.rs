@@ -145,7 +145,8 @@ pub(super) async fn delete(
     Ok(pb::DeleteManyResponse { results })
 }
 
-/// Executes the items of a batch, and converts their results with `result`. `size` is the size of the message in bytes.
+/// Executes the items of a batch, and converts the outcome of each with `result`. `size` is the size of the whole
+/// request message, in bytes.
 async fn each<M: KeyMessage, R>(
     api: &CacheApi,
     metadata: &MetadataMap,

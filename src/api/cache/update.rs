@@ -113,8 +113,9 @@ impl CacheApi {
     /// Executes an update and reserves room for its response in the transit budget ([`crate::api::transit`]). The
     /// response can contain the previous value.
     ///
-    /// If there is no room for the response, an update that was not applied is executed again later. An update that was
-    /// applied must not run twice, so its response is kept until there is room.
+    /// If there is no room for the response, the next step depends on the result. If the update was not applied, the
+    /// response is dropped, and the update is executed again when there is room. If the update was applied, it must not
+    /// run twice, so its response is kept while it waits for room.
     pub(in crate::api) async fn update_reserved(
         &self,
         caller: &Caller,

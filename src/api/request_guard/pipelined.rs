@@ -1,12 +1,12 @@
-//! Faster execution for consecutive requests of one connection. They share one admission permit, and one measurement of
-//! their duration.
+//! Two fast paths for consecutive requests of one connection. On both paths, the requests share one admission permit
+//! and one measurement of their duration.
 //!
 //! - Inline execution, if this node is the only owner of the keys. The requests complete without waiting for other
 //!   nodes.
 //! - Batches of Sets. They are sent to the owners together, and share one deadline.
 //!
-//! Requests that are rejected, sampled or logged take the full path: [`RequestGuard::execute`] executes each on its
-//! own.
+//! Requests that are rejected, sampled for tracing or logged take the full path instead: [`RequestGuard::execute`]
+//! executes each of them separately.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::{
 /// The operations that can be executed inline.
 const OPS: [Op; 4] = [Op::Get, Op::Set, Op::Exists, Op::Update];
 
-/// How long scripts of one connection may be executed inline, one after the other.
+/// Time limit for a series of inline requests of one connection. After it, the next Lua script takes the full path.
 const INLINE_MAX: Duration = Duration::from_millis(1);
 
 pub(crate) struct InlineRequests<'a> {
@@ -91,8 +91,8 @@ impl RequestGuard {
     /// Executes a batch. Returns the results in the order of `sets`.
     ///
     /// # Errors
-    /// Returns `sets` if each must be executed on its own, because the node might reject some of them. Nothing was
-    /// done.
+    /// Returns `sets` unexecuted if the node cannot admit them as a group. The caller must then execute each Set
+    /// separately.
     pub(crate) async fn set_batch(
         &self,
         api: Api,
@@ -168,7 +168,7 @@ impl Drop for InlineRequests<'_> {
     fn drop(&mut self) {
         let (guard, api) = (self.guard, self.api);
         guard.metrics.requests_in_flight.get(api).dec();
-        // All requests are answered at the same time.
+        // The client receives all responses at the same time, so the requests have the same duration.
         let duration = guard.clock.monotonic().saturating_sub(self.arrived);
         for (op, count) in OPS.into_iter().zip(self.counts) {
             if count > 0 {

@@ -15,7 +15,7 @@ use crate::{
 
 /// Rejections that are sent without delay, per second.
 const IMMEDIATE_PER_SECOND: u32 = 1000;
-/// Interval at which delayed rejections are sent, so that many of them share one write.
+/// Delayed rejections are sent at multiples of this interval, so that many of them share one write.
 const INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Default, Debug)]
@@ -40,8 +40,8 @@ impl Refusals {
         self.delayed.load(Ordering::Relaxed) > 0
     }
 
-    /// Delays a rejection until [`IMMEDIATE_PER_SECOND`] permits it, but for at most three quarters of the time until
-    /// the client's deadline.
+    /// Delays a rejection to keep the rate of rejections within [`IMMEDIATE_PER_SECOND`]. The delay is at most three
+    /// quarters of the time that remains until `deadline`.
     pub(crate) async fn delay(&self, clock: &dyn Clock, deadline: Monotonic) {
         let now = clock.monotonic();
         let left = deadline.saturating_sub(now) * 3 / 4;

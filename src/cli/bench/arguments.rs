@@ -18,9 +18,10 @@ use super::{
 };
 use crate::config::{parse_boolean, parse_duration, parse_size, parse_timeout};
 
-/// Default of `--outstanding` in a closed loop.
+/// Default of `--outstanding` in a closed loop, which sends the next request when one is answered.
 const OUTSTANDING_CLOSED: usize = 16;
-/// Default of `--outstanding` in an open loop. High, so that slow answers do not delay the schedule.
+/// Default of `--outstanding` in an open loop, which sends requests at a fixed rate. It is high, so that slow answers
+/// do not delay further requests.
 const OUTSTANDING_OPEN: usize = 1024;
 /// Time between two lines of progress.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -138,7 +138,7 @@ impl Progress {
 
     fn show(&self, unmet: &[String]) {
         if let (true, Some(first)) = (self.terminal, unmet.first()) {
-            // Writing fails if stderr is closed.
+            // Ignores errors, which occur if stderr is closed.
             let _ = write!(io::stderr(), "\r\x1b[Kwaiting: {first}");
             let _ = io::stderr().flush();
         }
@@ -148,7 +148,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.terminal {
-            // Writing fails if stderr is closed.
+            // Ignores errors, which occur if stderr is closed.
             let _ = write!(io::stderr(), "\r\x1b[K");
         }
     }

@@ -21,7 +21,7 @@ use super::process::{self, ProcessId, ProcessState};
 use crate::cli::exit::{Exit, Failure};
 
 const CLUSTER_FILE: &str = "cluster.json";
-/// Secret of the cluster, with `local up --secure`.
+/// File with the secret of the cluster. Only `local up --secure` creates it.
 const SECRET_FILE: &str = "cluster.secret";
 /// Number of bytes to read from the end of a log.
 const LOG_TAIL_BYTES_MAX: u64 = 1024 * 1024;
@@ -51,13 +51,13 @@ impl LocalNode {
         Client::connect(&self.endpoint(), options).await
     }
 
-    /// Queries its health over HTTP, which needs no token.
+    /// Queries the node's health over HTTP, which needs no token.
     pub(super) async fn health(&self, timeout: Duration) -> Result<Health, String> {
         Health::of((Ipv4Addr::LOCALHOST, self.ports.http).into(), timeout).await
     }
 }
 
-/// Whether the node has rejected a request without a token.
+/// Whether the error says that the node requires a token.
 pub(super) const fn requires_token(error: &ClientError) -> bool {
     matches!(
         error,
@@ -82,7 +82,7 @@ impl LocalCluster {
             |error| Failure::system(&format!("cannot use {}", directory.display()), &error);
         fs::create_dir_all(directory).map_err(failed)?;
         let text = serde_json::to_string_pretty(&nodes).map_err(|error| failed(error.into()))?;
-        // If two commands run at the same time, only one succeeds.
+        // `create_new` ensures that only one of two concurrent commands succeeds.
         let mut file = match File::create_new(directory.join(CLUSTER_FILE)) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 return Err(already_running(directory));

@@ -1,4 +1,5 @@
-//! `shard-cache local demo`, which `make run-local` runs at its end.
+//! `shard-cache local demo`: writes a key through the first node, and reads it through the last. It is the final step
+//! of `make run-local`.
 
 use std::{env, time::Duration};
 
@@ -58,7 +59,8 @@ pub(super) fn run(cluster: &LocalCluster) -> Result<Exit, Failure> {
 }
 
 fn next_steps(first: &LocalNode, last: &LocalNode) -> String {
-    // The program as it was called, because it may be in this directory or in the PATH.
+    // The suggested commands name the program as the user called it, because it may be in the current directory or in
+    // the `PATH`.
     let program = env::args_os().next().unwrap_or_default();
     let program = program.to_string_lossy();
     format!(

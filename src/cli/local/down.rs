@@ -32,7 +32,7 @@ pub(super) fn run(directory: &Path, timeout: Duration) -> Result<Exit, Failure> 
     Ok(Exit::Ok)
 }
 
-/// Ends all nodes, and removes the directory. After `timeout` or Ctrl-C, it kills the remaining ones.
+/// Ends all nodes, and removes the directory. After `timeout` or Ctrl-C, it kills the nodes that are still running.
 pub(super) fn end(cluster: &LocalCluster, timeout: Duration) -> Result<(), Failure> {
     signal_all(cluster, Signal::TERM)?;
     // Paused processes handle SIGTERM only after SIGCONT.

@@ -14,7 +14,7 @@ use shard_cache_launcher::process as launcher;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::cli) struct ProcessId {
     pid: Pid,
-    /// In clock ticks of the kernel since the machine started. `None` without /proc.
+    /// Start time of the process, in clock ticks of the kernel since the machine started. `None` without /proc.
     started: Option<u64>,
 }
 
@@ -56,7 +56,7 @@ impl ProcessId {
         match (Stat::of(self.pid), self.started) {
             (Some(stat), Some(started)) if stat.started != started => ProcessState::Gone,
             (Some(stat), _) => stat.state(),
-            // Without /proc, the start time is unknown.
+            // Without /proc, the only possible check is whether a process with this id exists.
             (None, None) if test_kill_process(self.pid).is_ok() => ProcessState::Running,
             (None, _) => ProcessState::Gone,
         }
@@ -111,7 +111,8 @@ impl Stat {
         Self::parse(&fs::read_to_string(format!("/proc/{number}/stat")).ok()?)
     }
 
-    /// Skips the program name, which is in brackets and can itself contain brackets and blanks.
+    /// Parses the content of the file. Skips the program name, which is in parentheses and can itself contain
+    /// parentheses and spaces.
     fn parse(text: &str) -> Option<Self> {
         let mut fields = text.rsplit_once(')')?.1.split_whitespace();
         let letter = fields.next()?.chars().next()?;
@@ -129,8 +130,8 @@ impl Stat {
     }
 }
 
-/// Starts a process of this program that outlives the command and does not receive signals of its terminal. Appends the
-/// output to `log`.
+/// Starts this program as a new process, and appends its output to `log`. The process outlives the current command, and
+/// does not receive signals from the terminal, such as Ctrl-C.
 pub(super) fn spawn(arguments: &[String], log: &Path) -> io::Result<ProcessId> {
     let mut command = Command::new(std::env::current_exe()?);
     let child = launcher::spawn(command.args(arguments).process_group(0), log)?;

@@ -135,7 +135,7 @@ fn nodes(
 ) -> Vec<LocalNode> {
     let is_unset = |field| !is_set_by_user(field, flags, variables);
     let threshold = is_unset("cpu_threshold").then(|| NO_CPU_SHEDDING.to_owned());
-    // By default, each node would use half of the machine's memory.
+    // The nodes share half of the machine's memory. By default, each node would use that much on its own.
     let memory = (is_unset("max_memory") && ports.len() > 1).then(|| {
         let share = machine::memory_bytes() / 2 / ports.len() as u64;
         format!("{MAX_MEMORY}{share}")
