@@ -1,5 +1,5 @@
-//! Nodes for unit tests, which communicate within the process. Tests set how a peer behaves. Their clock advances only
-//! when a task sleeps.
+//! Nodes for unit tests, which communicate within the process. Tests set how a peer behaves. The nodes' clock is
+//! simulated, and advances only when a task sleeps.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,7 +51,7 @@ use crate::{
     workers::Workers,
 };
 
-/// The node under test and its peers. `OWN`, `PEER` and `OTHER` own all slots, and `FORMER` is not in the ring.
+/// The node under test. In `TestCluster`, `OWN`, `PEER` and `OTHER` own all slots, and `FORMER` is not in the ring.
 pub(crate) const OWN: NodeId = NodeId(1);
 pub(crate) const PEER: NodeId = NodeId(2);
 pub(crate) const OTHER: NodeId = NodeId(3);
@@ -108,7 +108,7 @@ pub(crate) fn record(ahead: Duration) -> Record {
     }
 }
 
-/// A member of a view, with its first boot id.
+/// Creates the entry of a node in a membership view, with the node's initial boot id.
 pub(crate) fn shown(node_id: NodeId, liveness: Liveness, phase: Phase) -> Member {
     let address = SocketAddr::from(([10, 0, 0, node_id.0 as u8], 7946));
     let record = NodeRecord {
@@ -134,14 +134,15 @@ pub(crate) enum Behaviour {
     Answers,
     /// Applies the operation, but the link breaks before it answers.
     Breaks,
-    /// As `Breaks`, but only for flushes.
+    /// Behaves like `Breaks` for flushes, and like `Answers` for everything else.
     BreaksFlushes,
     /// Never answers.
     Silent,
-    /// Applies the operation, and answers when the test completes it from `Peers::late`.
+    /// Applies the operation, but holds the answer in `Peers::late` until the test delivers it.
     Late,
     Unreachable,
-    /// The link has just broken. At `until` it works again if `returns` is true. Otherwise the peer is unreachable.
+    /// The link has just broken. From the time `until` on, the peer answers again if `returns` is true, and is
+    /// unreachable otherwise.
     Connecting {
         until: Duration,
         returns: bool,
@@ -182,7 +183,7 @@ impl NodeState {
 /// All nodes, and the transport between them.
 pub(crate) struct Peers {
     pub(crate) clock: Arc<LeapClock>,
-    /// The view of all nodes.
+    /// The membership view, which all nodes share.
     view: watch::Sender<Arc<View>>,
     nodes: BTreeMap<NodeId, NodeState>,
     /// The slot state of each node that answers `exchange_slots` calls.
@@ -193,7 +194,7 @@ pub(crate) struct Peers {
     pub(crate) completions: OnceLock<Arc<dyn Completions>>,
     /// Pending answers of peers with `Behaviour::Late`.
     pub(crate) late: Mutex<Vec<(u64, OperationReply)>>,
-    /// Peers that received operations for which no request waits.
+    /// The receiver of each operation that was submitted with `is_awaited` set to false.
     pub(crate) deferrable: Mutex<Vec<NodeId>>,
     /// How far the clocks of all peers are ahead of the node under test, in milliseconds.
     offset: AtomicI64,
@@ -201,7 +202,7 @@ pub(crate) struct Peers {
     broken: Mutex<BTreeSet<NodeId>>,
     delivered: Mutex<Vec<(Monotonic, NodeId, Vec<String>)>>,
     page_requests: Mutex<Vec<(Monotonic, NodeId, u64)>>,
-    /// Callback after the next page has been read.
+    /// A callback that runs once, after a peer has read the next page of a slot copy.
     after_page: Mutex<Option<Box<dyn FnOnce() + Send>>>,
     repairs: Mutex<Vec<(NodeId, SlotSet)>>,
     agreed: Mutex<Vec<(NodeId, u64)>>,
@@ -212,7 +213,7 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Nodes without a ring that see each other. The first one is under test.
+    /// Creates nodes that see each other alive, but have no ring yet. The first of `nodes` is the node under test.
     pub(crate) fn new(
         slots: u16,
         nodes: &[NodeId],
@@ -294,7 +295,7 @@ impl Peers {
             .send_modify(|view| Arc::make_mut(view).members = members);
     }
 
-    /// Creates the slots of a node, and lets other nodes ask about them.
+    /// Creates the slot state of a node from `table`, and makes the node answer `exchange_slots` calls.
     pub(crate) fn serve_slots(&self, context: &NodeContext, table: SlotTable) -> Arc<Slots> {
         let hints = hints_of(context, table.snapshot().slots().count() as u16);
         let slots = Arc::new(Slots::new(table, context, hints, OnLoss::Auto));
@@ -337,7 +338,7 @@ impl Peers {
         }
     }
 
-    /// Sets the clocks of all peers.
+    /// Sets how far the clocks of all peers are ahead of the node under test.
     pub(crate) fn set_clocks(&self, ahead_millis: i64) {
         self.offset.store(ahead_millis, Ordering::SeqCst);
     }
@@ -385,8 +386,8 @@ impl Peers {
             .collect()
     }
 
-    /// The reports that peers have received, in order. Each has the peer and a time in milliseconds, and says that the
-    /// sender has copied everything that the peer held at that time.
+    /// The anti-entropy reports that peers have received, in order. Each entry has the receiving peer and a time in
+    /// milliseconds. The report says that the sender has copied everything that the peer held at that time.
     pub(crate) fn agreed(&self) -> Vec<(NodeId, u64)> {
         lock(&self.agreed).clone()
     }
@@ -431,7 +432,8 @@ impl PeerTransport for Peers {
             .completions
             .get()
             .expect("set before the first request");
-        // Peers do not coordinate requests.
+        // Operations without a key are forwarded updates or their results. Test peers do not coordinate, so they reject
+        // these operations.
         if operation.kind.key().is_none() {
             return Err(NotSent::Disconnected);
         }
@@ -656,7 +658,7 @@ pub(crate) fn coordinator_with(
     Coordinator::new(context, in_flight, policy, tuning, updates)
 }
 
-/// Hints with high limits.
+/// Creates an empty store for pending hints, with high limits.
 pub(crate) fn hints_of(context: &NodeContext, slots: u16) -> Arc<PendingHints> {
     let limits = HintLimits {
         target_bytes_max: 1 << 24,
@@ -693,7 +695,7 @@ impl TestCluster {
         }
     }
 
-    /// The slots of the node under test. Only those in `unsettled` are unsettled.
+    /// Creates the slot state of the node under test. All slots are settled, except for those in `unsettled`.
     pub(crate) fn slots(&self, unsettled: &SlotSet) -> Arc<Slots> {
         let mut table = SlotTable::new(SLOTS, member(OWN), QUORUMS);
         table.form(&ring_of(&[OWN, PEER, OTHER]));

@@ -1,5 +1,5 @@
-//! Trace context: the W3C headers `traceparent` and `tracestate` of clients, and the same text in messages between
-//! nodes. Anything malformed is ignored, so that tracing never fails a request.
+//! Trace context. Clients send it in the W3C headers `traceparent` and `tracestate`, and nodes pass the same text to
+//! each other in their messages. Anything malformed is ignored, so that tracing never fails a request.
 //!
 //! Format: [W3C Trace Context, level 1](https://www.w3.org/TR/trace-context/).
 

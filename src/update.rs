@@ -45,7 +45,7 @@ pub enum Change {
     Append(Value),
     /// Changes only the expiry of an existing value.
     Touch,
-    /// Stores the existing value again. This settles the key: it completes an update that a failed coordinator left
+    /// Stores the existing value again. This *settles* the key: it completes an update that a failed coordinator left
     /// unfinished.
     Keep,
     /// Computes the new value and a reply. The condition and the expiry of the update are not used.
@@ -71,9 +71,9 @@ impl PartialEq for dyn Function {
     }
 }
 
-/// Computes the new value of a key on the node that received the client's request, so neither the function nor its
-/// reply has to be encoded. Returns `None` if the value stays the same. It is called again if another thread changes
-/// the key meanwhile.
+/// A closure that computes the new value of a key, or returns `None` if the value stays the same. It runs on the node
+/// that received the client's request, so neither the closure nor its reply has to be encoded. It is called again if
+/// another thread changes the key meanwhile.
 pub type Compute<'a> = &'a mut dyn FnMut(&Input<'_>) -> Option<NewValue>;
 
 /// Decodes a [`Function`] that another node has encoded. `None` if it is malformed or unknown.
@@ -129,8 +129,8 @@ impl NewValue {
 /// The expiry of the new value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expiry {
-    /// The new value keeps the expiry of the existing value. If the key has no value, the new one expires after this
-    /// time, or never if this is `None`.
+    /// The new value keeps the expiry of the existing value. If the key has no value, the field is the time to live of
+    /// the new value, and `None` means no expiry.
     Keep(Option<Duration>),
     /// The new value expires after this time, or never if this is `None`.
     Replace(Option<Duration>),
@@ -251,9 +251,9 @@ impl NotUpdated {
     }
 }
 
-/// Applies `updates` to the current record in order. `versions` has one version for each update, and all of them are
-/// above `newest`. `newest` is the newest version that the owners know, and can belong to a deleted or expired value.
-/// Returns the resulting record, which has the last version, and the outcome of each update.
+/// Applies `updates` to the current record in order. `newest` is the newest version that the owners know, and can
+/// belong to a deleted or expired value. `versions` has one version for each update, and each must be above `newest`.
+/// Returns the resulting record, which has the last of `versions`, and the outcome of each update.
 #[must_use]
 pub fn apply_all(
     updates: &[&Update],
@@ -302,7 +302,8 @@ pub fn apply_all(
             Err(unmet) => outcomes.push(UpdateOutcome::not_applied(unmet, current.as_ref(), now)),
         }
     }
-    // The record is stored with the last version, so outcomes since the last change report that version.
+    // The record is stored with the last version. The last update that changed the record, and all updates after it,
+    // must therefore report that version.
     if let Some(outcomes) = outcomes.get_mut(changed..) {
         outcomes.iter_mut().for_each(|it| it.version = last);
     }
@@ -380,7 +381,7 @@ impl UpdateOutcome {
 }
 
 impl Update {
-    /// Settles a key and leaves its value as it is.
+    /// An update that leaves the value as it is. Used to complete an update that a failed coordinator left unfinished.
     pub const KEEP: Self = Self {
         condition: Condition::Always,
         change: Change::Keep,
@@ -436,7 +437,7 @@ impl Update {
                     reply: Some(reply),
                 });
             }
-            // The coordinator decodes functions when it receives them.
+            // Not expected here, because the coordinator decodes functions when it receives them.
             Change::Encoded(_) => return Err(UnchangedReason::Condition),
         };
         let record = match value {
@@ -479,7 +480,7 @@ impl Update {
         unmet.map(|unmet| UpdateOutcome::not_applied(unmet, current, version))
     }
 
-    /// Whether it is a function, which nodes of earlier releases cannot execute.
+    /// Whether the change is a function. Nodes that run an older version of the program cannot execute functions.
     #[must_use]
     pub const fn is_function(&self) -> bool {
         matches!(self.change, Change::Function(_) | Change::Encoded(_))
@@ -594,7 +595,7 @@ fn joined_length(
     Ok(length)
 }
 
-/// The result is text only if both parts are text.
+/// Concatenates two values. The result is text only if both parts are text.
 fn joined(value: &Value, more: &Value) -> Value {
     let mut bytes = BytesMut::with_capacity(value.bytes.len() + more.bytes.len());
     bytes.extend_from_slice(&value.bytes);

@@ -171,7 +171,8 @@ impl Drop for Entry {
 }
 
 impl IoThreads {
-    /// Returns a handle that starts new tasks on the caller's runtime. It shares its set of tasks with this handle.
+    /// Returns a handle that starts new tasks on the caller's runtime. The new handle and `self` share one set of
+    /// tasks.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -205,7 +206,7 @@ impl IoThreads {
                 () = task => tracing::trace!(name, "task ended"),
             }
         };
-        // The handle is not needed: `stop` waits for the tracker.
+        // The join handle is not needed, because `stop` waits for all tasks through the `TaskTracker`.
         drop(self.tasks.spawn_on(task, runtime));
     }
 }
@@ -222,8 +223,8 @@ pub async fn run_blocking<T: Send + 'static>(
 }
 
 impl TokioWorkers {
-    /// Runs background tasks on the caller's runtime, and connections on `runtimes`. If there are none, the caller's
-    /// runtime serves the connections as well.
+    /// Runs background tasks on the caller's runtime, and connections on `runtimes`. If `runtimes` is empty, the
+    /// caller's runtime serves the connections as well.
     ///
     /// # Panics
     /// Outside a tokio runtime.

@@ -16,9 +16,9 @@ use inproc::{Caller, TOGETHER};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const ROUNDS: usize = 50;
-/// Maximum number of measurements. The test ends earlier if the lowest count is within its limit. Repeating is
-/// necessary because, for several seconds at a time, responses of peers can arrive in more socket reads than usual.
-/// That adds 3.5 allocations per request.
+/// Maximum number of measurements. The test ends as soon as the lowest counts so far are within their limits. One
+/// measurement is not enough: for several seconds at a time, the responses of peers can be split over more socket reads
+/// than usual, which adds 3.5 allocations per request.
 const TURNS_MAX: usize = 30;
 
 /// Maximum number of allocations per request on three nodes together. Measured: 17.3 per Set and 15.7 per Get on an
@@ -33,7 +33,7 @@ fn allocations_per_request_are_limited() {
         .build()
         .expect("a runtime starts");
     runtime.block_on(async {
-        // With few slots, the new cluster has settled quickly, even on a busy machine.
+        // With few slots, the new cluster settles quickly, even on a busy machine.
         let slots = ("cluster.slots", "256");
         let nodes = inproc::start(&[slots]).await;
         let mut caller = Caller::connect(nodes[0].addresses().grpc).await;
@@ -73,7 +73,7 @@ async fn allocations_per_request(
         let change = region.change();
         counts.push(change.allocations + change.reallocations);
     }
-    // Periodic work of the nodes falls into few rounds, so the median excludes it.
+    // Periodic background work of the nodes affects only a few rounds, so the median excludes it.
     counts.sort_unstable();
     counts[ROUNDS / 2] as f64 / TOGETHER as f64
 }

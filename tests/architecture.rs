@@ -145,7 +145,8 @@ const BANNED: &[(&str, &[&str])] = &[
     ("rand::rng()", &[]),
     ("rand::random", &[]),
     ("env::var", &["src/config/environment.rs"]),
-    // `shard_cache_resolver` resolves host names, because the C library would load the machine's NSS modules.
+    // No file may use these calls, because the C library would load the machine's NSS modules. Resolve host names with
+    // `shard_cache_resolver` instead.
     ("lookup_host", &[]),
     ("to_socket_addrs", &[]),
     ("ToSocketAddrs", &[]),
@@ -176,7 +177,7 @@ fn sources(folder: &str) -> BTreeMap<String, String> {
     found
 }
 
-/// All code that runs in the simulator, the simulator itself, and the model.
+/// The sources of all code that runs in the simulator, of the simulator itself, and of the slot model (`sim/model`).
 fn all_sources() -> impl Iterator<Item = (String, String)> {
     [
         "src",

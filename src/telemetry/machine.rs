@@ -1,5 +1,5 @@
 //! Metrics of the Tokio runtimes and the memory allocator. The program that runs the node passes in the runtimes and
-//! the allocator. Without these, the metrics are not exported.
+//! the allocator. If the program omits either, the corresponding metrics are not exported.
 
 use tokio::runtime::Handle;
 
@@ -8,7 +8,7 @@ use super::constant::{Constants, Labels, figures};
 /// Access to the global allocator of the program.
 #[derive(Clone, Copy, Debug)]
 pub struct Allocator {
-    /// Reads its statistics. `None` if it has none.
+    /// Reads the allocator's statistics. Returns `None` if the allocator provides no statistics.
     pub read: fn() -> Option<AllocatorFigures>,
     /// Returns unused memory to the operating system. Takes up to 100 ms per GiB.
     pub purge: fn(),

@@ -36,8 +36,8 @@ use super::{
 
 const PREFIX: &str = "shardcache";
 
-/// Declares the handles of [`Metrics`]. The comment on a handle is the description of its metric. The metric has the
-/// name of the handle, or the name after `=`. Counters get the suffix `_total`.
+/// Declares the fields of [`Metrics`], one per metric. The doc comment of a field becomes the description of its
+/// metric. The metric is named after the field, unless another name follows `=`. Counters get the suffix `_total`.
 macro_rules! metrics {
     ($($(#[doc = $help:literal])+ $handle:ident: $type:ty $(= $name:literal)?,)+) => {
         /// The counters and histograms that other modules update. Updates take no locks, except for exemplars.
@@ -236,7 +236,7 @@ impl Metrics {
         }
     }
 
-    /// The output of the metrics library: OpenMetrics text without exemplars and `# EOF`.
+    /// Encodes all metrics with the metrics library. Returns OpenMetrics text that has neither exemplars nor `# EOF`.
     pub(super) fn exposition(&self, snapshot: &Snapshot) -> String {
         let (own, process) = snapshot.registries(&self.peers);
         let mut exposition = String::with_capacity(64 * 1024);
@@ -263,8 +263,8 @@ impl Metrics {
     }
 }
 
-/// Hashes are truncated to 48 bits, because Prometheus stores values as floating-point numbers, which represent
-/// integers of up to 53 bits exactly.
+/// Mask that truncates exported hashes to 48 bits. Prometheus stores values as floating-point numbers, which represent
+/// integers exactly only up to 53 bits.
 const HASH_BITS_SHOWN: u64 = (1 << 48) - 1;
 
 impl Snapshot {

@@ -1,5 +1,5 @@
-//! Metrics of the requests to each peer, which is another node or this node itself. A link looks up the metrics of its
-//! peer once, when it is created, so that operations update them without a lookup.
+//! Metrics of the requests to each peer. Here, this node counts as a peer too. When the link (connection and send
+//! queue) to a peer is created, it looks up the peer's metrics once, so that operations need no lookup.
 
 use std::{
     collections::BTreeMap,
@@ -14,8 +14,8 @@ use super::{
     latencies::Latencies,
 };
 
-/// Maximum number of peers with metrics. Above it, the metrics of peers without a link are removed, and start again at
-/// 0 if the peer returns.
+/// Maximum number of peers with metrics. At this limit, a new peer causes the metrics of all peers without a link to be
+/// removed. If a removed peer returns, its metrics start again at 0.
 const PEERS_KEPT_MAX: usize = 4096;
 
 /// Metrics of the requests to one peer.
@@ -41,7 +41,7 @@ impl Peers {
         Arc::clone(known.entry(peer).or_default())
     }
 
-    /// Returns the metrics of a peer. `None` if this node never had a link to it, or has removed its metrics.
+    /// Returns the metrics of a peer. `None` if this node never had a link to the peer, or has removed the metrics.
     pub(super) fn get(&self, peer: NodeId) -> Option<Arc<PeerRequests>> {
         self.lock().get(&peer).cloned()
     }

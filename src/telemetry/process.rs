@@ -1,4 +1,4 @@
-//! Standard Prometheus metrics of the process, read from `/proc`. They are 0 on systems without it.
+//! Standard Prometheus metrics of the process, read from `/proc`. On systems without `/proc`, they are 0.
 
 use std::{fs, sync::OnceLock};
 
@@ -23,8 +23,8 @@ figures! {
     }
 }
 
-/// The start time of the process, as computed at the first scrape. The kernel derives it from the wall clock, so a
-/// change of the clock would otherwise look like a restart.
+/// The start time of the process, computed once at the first scrape. The kernel derives the start time from the wall
+/// clock. If it were read at each scrape, a change of the clock would look like a restart.
 static START_TIME_SECONDS: OnceLock<f64> = OnceLock::new();
 
 impl ProcessFigures {
@@ -50,8 +50,8 @@ impl ProcessFigures {
 
     fn parse(stat: &str, status: &str, limits: &str, system: &str) -> Self {
         let ticks_per_second = rustix::param::clock_ticks_per_second().max(1) as f64;
-        // Field 2 is the program's name in parentheses, which may contain spaces and parentheses. The split fields
-        // start at number 3.
+        // Field 2 is the program's name in parentheses, which may contain spaces and parentheses. Only the text after
+        // the name is split, so `fields[0]` is field 3.
         let fields: Vec<&str> = stat
             .rsplit_once(") ")
             .map(|(_, fields)| fields.split(' ').collect())
@@ -81,7 +81,7 @@ impl ProcessFigures {
     }
 }
 
-/// The first number after `label`, in the line that starts with it.
+/// Finds the line that starts with `label`, and returns the first number after the label.
 fn number_after(text: &str, label: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
     rest.split_whitespace().next()?.parse().ok()

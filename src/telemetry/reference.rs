@@ -19,7 +19,7 @@ pub struct Family {
     pub name: String,
     /// `counter`, `gauge` or `histogram`.
     pub kind: String,
-    /// The labels with their possible values. Labels in [`OPEN_LABELS`] have none here.
+    /// The labels with their possible values. For labels in [`OPEN_LABELS`], the list of values is empty.
     pub labels: Vec<(String, Vec<String>)>,
     /// Empty for numbers without a unit.
     pub unit: &'static str,

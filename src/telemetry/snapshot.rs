@@ -85,7 +85,8 @@ figures! {
         pub gossip: CountersSnapshot,
         /// This node's id.
         pub own: Option<NodeId>,
-        /// Ids and names of the members, including this node. The metrics of other peers are not exported.
+        /// Ids and names of the members, including this node. Request metrics are exported only for the peers in this
+        /// list.
         pub peers: Vec<(NodeId, String)>,
 
         /// Pending hints, with one entry for each known peer, sorted by peer.

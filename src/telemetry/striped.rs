@@ -13,9 +13,9 @@ use prometheus_client::{
     metrics::{MetricType, TypedMetric},
 };
 
-/// Shards with a single writer. The first threads that update any counter get one each.
+/// Number of shards with a single writer. The first threads that update any counter each get one of these shards.
 const OWNED: usize = 4;
-/// Shards that all other threads share.
+/// Number of shards that the remaining threads share.
 const SHARED: usize = 4;
 
 static THREADS: AtomicUsize = AtomicUsize::new(0);
@@ -41,7 +41,8 @@ struct Part<T>(T);
 pub(super) struct Striped<T>([Part<T>; OWNED + SHARED]);
 
 impl<T> Striped<T> {
-    /// Adds to one or more sums in this thread's shard. Sums wrap around on overflow.
+    /// Adds to one or more sums in this thread's shard. `to` returns each sum with the amount to add. Sums wrap around
+    /// on overflow.
     pub(super) fn add<const N: usize>(&self, to: impl FnOnce(&T) -> [(&AtomicU64, u64); N]) {
         let part = PART.with(|part| *part);
         for (sum, more) in to(&self.0[part].0) {
@@ -60,7 +61,7 @@ impl<T> Striped<T> {
     }
 }
 
-/// A counter that every request updates.
+/// A sharded counter, for metrics that every request updates.
 #[derive(Clone, Default)]
 pub struct Count(Arc<Striped<AtomicU64>>);
 
@@ -98,7 +99,7 @@ impl TypedMetric for Count {
     const TYPE: MetricType = MetricType::Counter;
 }
 
-/// A gauge that every request raises and lowers. Different threads may do so.
+/// A sharded gauge, for metrics that every request raises and lowers. One thread may raise it and another lower it.
 #[derive(Clone, Default)]
 pub struct Level(Arc<Striped<AtomicU64>>);
 
@@ -119,8 +120,8 @@ impl Level {
         self.0.add(|part| [(part, less.wrapping_neg())]);
     }
 
-    /// The current value. Concurrent updates can make the sum of the shards negative, because they are not read at the
-    /// same time. The result is 0 then.
+    /// The current value. The shards are read one after another, so concurrent updates can make their sum negative. In
+    /// that case, returns 0.
     pub fn get(&self) -> u64 {
         let parts = self.0.0.iter().map(|part| part.0.load(Relaxed));
         let sum = parts.fold(0, u64::wrapping_add);

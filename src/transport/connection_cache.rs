@@ -8,7 +8,7 @@ use crate::{
     sync::{Mutex, lock},
 };
 
-/// How long after its opening a connection is reused. Longer reuse would delay the detection of an unreachable peer.
+/// Maximum age of a connection that is reused. A higher age would delay the detection of an unreachable peer.
 const USED_FOR: Duration = Duration::from_secs(1);
 
 /// Recently opened connections by address. Clones share them.

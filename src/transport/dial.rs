@@ -1,5 +1,7 @@
-//! The transport's interface to the network. Nodes use TCP, and the simulator its own network. Queues, batches,
-//! reconnects and the circuit breaker are above this interface, so the simulator tests them.
+//! The transport's interface to the network. Nodes implement it with TCP, and the simulator with its own network.
+//! Queues, batches, reconnects and the circuit breaker are built on top of this interface, so the simulator tests them.
+//!
+//! A *link* is the long-lived connection to a peer that carries operations on keys. All other requests are unary calls.
 
 use std::{net::SocketAddr, pin::Pin};
 
@@ -72,8 +74,8 @@ pub trait Connection: Send {
         request: peer::ReportRequest,
     ) -> BoxFuture<Result<peer::ReportResponse, Status>>;
 
-    /// Asks for the sequence number above which the peer's encrypted gossip datagrams are valid, and sends the
-    /// corresponding number of this node. Nodes use these numbers to reject replayed datagrams.
+    /// Exchanges the sequence numbers that nodes use to reject replayed gossip. Each side sends the number above which
+    /// its own encrypted datagrams are valid.
     fn introduce(
         self: Box<Self>,
         ours: peer::Introduction,

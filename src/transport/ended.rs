@@ -1,8 +1,8 @@
 //! Detects that the process of a peer has ended.
 //!
 //! A refused connection alone is no proof, because a firewall that rejects packets looks the same. If the peer's
-//! address belongs to this machine, the kernel's port table is proof: firewall rules do not affect it. The end of a
-//! process on another machine cannot be detected.
+//! address belongs to this machine, this module checks whether the peer's port is free. A free port is proof, because
+//! firewall rules do not affect this check. The end of a process on another machine cannot be detected.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -13,8 +13,8 @@ pub(super) fn has_ended(address: SocketAddr) -> bool {
     is_local(address) && is_free(address)
 }
 
-/// Whether the address belongs to this machine. The kernel then chooses the same address as the source. Connecting a
-/// UDP socket sends nothing.
+/// Whether the address belongs to this machine. For a socket that connects to a local address, the kernel chooses that
+/// same address as the source. The check connects a UDP socket, which sends nothing.
 fn is_local(address: SocketAddr) -> bool {
     if address.ip().is_loopback() {
         return true;
@@ -30,8 +30,8 @@ fn is_local(address: SocketAddr) -> bool {
     source.is_ok_and(|source| source.ip() == address.ip())
 }
 
-/// Whether the TCP port can be bound. The socket does not listen, and `SO_REUSEADDR` lets a node that starts meanwhile
-/// bind the same port.
+/// Whether the TCP port can be bound. The check does not block a node that starts on this port meanwhile, because its
+/// socket sets `SO_REUSEADDR` and does not listen.
 fn is_free(address: SocketAddr) -> bool {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4(),

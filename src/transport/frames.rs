@@ -1,8 +1,8 @@
-//! Framing of links over TCP: a length of four bytes in big-endian order, then a protobuf message.
+//! Framing of links, the long-lived TCP connections that carry operations on keys between nodes. A frame is a length of
+//! four bytes in big-endian order, followed by a protobuf message.
 //!
-//! Links do not use gRPC, because tonic, hyper and h2 would account for a third of the CPU time of a quorum write, not
-//! counting its client. Here one task reads and writes a connection, and everything that is queued goes out in one
-//! write.
+//! Links do not use gRPC, because tonic, hyper and h2 would account for a third of the CPU time that the nodes spend on
+//! a quorum write. Here one task reads and writes a connection, and everything that is queued goes out in one write.
 //!
 //! Both sides begin with [`PREAMBLE`], which distinguishes a link from HTTP/2 on the peer port. As keepalive, a side
 //! that has sent nothing for a second sends an empty frame. A side that has received nothing for two seconds closes the
@@ -107,8 +107,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
         Pin::new(&mut self.socket).poll_flush(context)
     }
 
-    /// Returns the next message, still encoded. An empty one is a keepalive. `None` if the other side has closed the
-    /// connection.
+    /// Returns the next message, still encoded. An empty message is a keepalive. Returns `None` if the other side has
+    /// closed the connection.
     pub(crate) fn poll_read(
         &mut self,
         context: &mut Context<'_>,
@@ -147,8 +147,8 @@ fn take_frame(incoming: &mut BytesMut) -> io::Result<Option<Bytes>> {
     Ok(Some(incoming.split_to(length).freeze()))
 }
 
-/// Estimates how many elements of `part_bytes` bytes a message contains, to allocate their vector once. At most
-/// [`EXPECTED_MAX`].
+/// Estimates how many operations or replies of `part_bytes` bytes each a frame contains, so that their vector is
+/// allocated only once. Returns at most [`EXPECTED_MAX`].
 pub(crate) fn expected(frame: &[u8], part_bytes: usize) -> usize {
     (frame.len() / part_bytes + 1).min(EXPECTED_MAX)
 }
@@ -254,8 +254,8 @@ impl Keepalive {
         }
     }
 
-    /// Completes at the end of each keepalive interval. Returns an error if the connection must be closed. The caller
-    /// has to write the buffer, which may contain a keepalive.
+    /// Completes at the end of each keepalive interval. Returns an error if the connection must be closed. This may
+    /// append a keepalive to the write buffer, so call `Frames::poll_write` afterwards.
     pub(crate) fn poll_interval<S>(
         &mut self,
         context: &mut Context<'_>,

@@ -126,7 +126,8 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Converts a failure to connect. The innermost I/O error is the one of the operating system or TLS.
+/// Converts a failure to connect into a `CallError`. Uses the innermost I/O error, which comes from the operating
+/// system or from TLS.
 fn not_reached(address: SocketAddr, error: &(dyn Error + 'static)) -> CallError {
     let causes = iter::successors(Some(error), |error| (*error).source());
     let io_errors = causes.filter_map(|error| error.downcast_ref::<io::Error>());

@@ -1,6 +1,6 @@
-//! Calls the peer port of an unknown sender of encrypted gossip, and asks for the sequence number above which its
-//! datagrams are valid. Datagrams up to that number are rejected as possible replays. See
-//! [`shard_cache_membership::replay`].
+//! Part of the replay protection of encrypted gossip. When a datagram arrives from an unknown sender, this node calls
+//! the sender's peer port. It asks for the sequence number above which the sender's datagrams are valid. Datagrams up
+//! to that number are rejected as possible replays. See [`shard_cache_membership::replay`].
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 

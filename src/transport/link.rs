@@ -1,18 +1,19 @@
-//! The state of the link to one peer: queue, in-flight operations and circuit breaker. No I/O and no clock: the
-//! connection's writer drains the queue, its reader passes in the answers, and a monitor calls [`Link::tick`].
+//! The state of the link to one peer: queue, in-flight operations and circuit breaker. This module does no I/O and
+//! reads no clock. The connection's writer drains the queue, its reader passes in the answers, and a monitor calls
+//! [`Link::tick`]. Each operation has a *token*, a number that matches it to its answer.
 //!
 //! **Batching.** Whenever the writer is ready, it sends everything that is queued as one batch. Batches therefore grow
 //! with load, and a single operation is sent without delay. An operation is deferrable if no request is likely to need
-//! its answer. On a busy link, deferrable operations wait up to two milliseconds for others. The peer answers in the
-//! order of the operations.
+//! its answer. On a busy link, deferrable operations wait up to two milliseconds to share a batch with later
+//! operations. The peer answers in the order of the operations.
 //!
 //! **Circuit breaker.** While the link is disconnected, operations fail immediately. If the oldest operation stays
 //! unanswered for longer than the stall timeout, the link counts as stalled. Waiting requests are notified, so that
 //! they can use other owners, and the peer becomes the last choice until it answers again.
 //!
-//! **Patches.** The link keeps a write that it has sent as a patch until the peer answers. If the peer lacks the base
-//! (the previous value, to which the patch applies), the link queues the write again with its value. The coordinator
-//! only sees the second answer.
+//! **Patches.** A patch contains only the bytes in which a new value differs from the previous value, its *base*. After
+//! sending a write as a patch, the link keeps the write until the peer answers. If the peer lacks the base, the link
+//! queues the write again with the whole value. The coordinator only sees the second answer.
 //!
 //! **Clock probes.** If a peer has answered nothing for two seconds, the link sends an empty batch, whose answer
 //! carries the peer's clock.
@@ -40,14 +41,15 @@ const BATCH_OPERATIONS_MAX: usize = 1024;
 const DEFERRED_BYTES_MAX: usize = 32 * 1024;
 /// Estimated size of an operation without its key and value, in bytes.
 const OPERATION_OVERHEAD_BYTES: usize = 96;
-/// Divisor of a new sample in the smoothed round-trip time. RFC 6298 uses the same weight of 1/8.
+/// A new sample enters the smoothed round-trip time with the weight `1 / SMOOTHING`. RFC 6298 also uses 1/8.
 const SMOOTHING: u32 = 8;
 
-/// The percentile of round-trip times that is used as the hedging delay.
+/// The percentile of round-trip times that is used as the hedging delay: how long a read waits for this peer before it
+/// also asks another owner.
 const HEDGE_PERCENTILE: u64 = 95;
-/// Minimum number of samples for a hedging delay.
+/// Number of round trips that must be measured before the link reports a hedging delay.
 const LATE_SAMPLES_MIN: u32 = 32;
-/// One sample moves the hedging delay by at most 1/32 of it plus 2 µs.
+/// One sample changes the hedging delay by at most `delay / LATE_STEP_SHARE + LATE_STEP_NANOS`.
 const LATE_STEP_SHARE: u64 = 32;
 const LATE_STEP_NANOS: u64 = 2_000;
 
@@ -56,9 +58,9 @@ const SAMPLE_PAUSE: Duration = Duration::from_millis(100);
 /// If a peer has answered nothing for this long, the link sends a clock probe.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
-/// How long writes are sent with their values after the peer has lacked the base of a patch. Resending the failed write
-/// is not enough for a busy key: it arrives after the next update has begun, so the peer rejects it. The peer only
-/// catches up if a write has the whole value on its first attempt.
+/// After the peer has lacked the base of a patch, the link sends whole values instead of patches for this long. For a
+/// busy key, resending only the failed write is not enough. The resent write arrives after the next update has begun,
+/// so the peer rejects it. The peer catches up only if a write has the whole value on its first attempt.
 const PATCH_PAUSE: Duration = Duration::from_millis(20);
 
 /// Limits of a link.
@@ -82,13 +84,13 @@ pub(super) struct Link {
 
 #[derive(Default)]
 struct State {
-    /// Number of the current connection. The writer of an old connection passes an earlier number, and therefore cannot
-    /// drain the queue.
+    /// Number of the current connection. The writer of an old connection has a lower number, so `Link::drain` gives it
+    /// no operations.
     session: u64,
     connected: bool,
     stalled: bool,
     queue: VecDeque<Queued>,
-    /// Size of the queue, and of the values of the patches in flight.
+    /// Size of the queue in bytes. Includes writes that are in flight as patches, because the link keeps their values.
     queued_bytes: usize,
     /// Until this time, writes are sent without patches.
     patches_paused_until: Monotonic,
@@ -131,12 +133,12 @@ struct InFlight {
     kind: ReplicaOp,
     at: Monotonic,
     reported: bool,
-    /// If the operation was sent as a patch, the same operation with its value.
+    /// For a write that was sent as a patch, a copy with the whole value. It is sent if the peer lacks the base.
     unpatched: Option<Box<Queued>>,
 }
 
 impl Queued {
-    /// The operation without its patch. `None` if it has none.
+    /// Returns a copy of the operation without its patch. `None` if the operation has no patch.
     fn unpatched(&self) -> Option<Box<Self>> {
         let Kind::Write { patch: Some(_), .. } = self.operation.kind else {
             return None;
@@ -157,8 +159,8 @@ fn remove_patch(operation: &mut Operation) {
 pub(super) struct Submitted {
     /// Tokens of the operations that were not queued.
     pub(super) refused: Vec<(u64, NotSent)>,
-    /// Whether the caller has to schedule a call of [`Link::flush`], because the first operation of an empty queue was
-    /// deferred.
+    /// Whether the caller has to schedule a call of [`Link::flush`]. True if the operations were deferred and the queue
+    /// was empty before, so that no flush is scheduled yet.
     pub(super) needs_flush: bool,
 }
 
@@ -182,8 +184,9 @@ impl Link {
         }
     }
 
-    /// Queues operations. Defers them if `busy` is set and the link sent a batch less than `busy` ago. On a less busy
-    /// link, deferring would only add latency, because no other operations follow.
+    /// Queues operations. `busy` is `Some(interval)` for deferrable operations. They are deferred if the link has sent
+    /// a batch within that interval. On a less busy link, deferring would only add latency, because no other operations
+    /// follow.
     pub(super) fn submit(
         &self,
         operations: impl IntoIterator<Item = Operation>,
@@ -248,8 +251,8 @@ impl Link {
         Ok(())
     }
 
-    /// The session of the next connection, after the previous one was closed. The link accepts operations after
-    /// [`Link::accept`].
+    /// Returns the session number for the next connection. Call it after the previous connection was closed. The link
+    /// accepts operations only after [`Link::accept`].
     pub(super) fn open(&self) -> u64 {
         lock(&self.state).session
     }
@@ -271,8 +274,8 @@ impl Link {
         }
     }
 
-    /// Replaces a paused connection by a new one, and returns the new session. `None` while the old connection has
-    /// unanswered operations.
+    /// Replaces a paused connection by a new one, and returns the new session number. Returns `None` while the old
+    /// connection has unanswered operations.
     pub(super) fn replace(&self, session: u64) -> Option<u64> {
         let mut state = lock(&self.state);
         let is_probing = matches!(state.probe, Probe::Sent(_));
@@ -298,7 +301,7 @@ impl Link {
         severed
     }
 
-    /// Returns the next batch for the writer of `session`. Without one, registers `waker`.
+    /// Returns the next batch for the writer of `session`. If no batch is ready, registers `waker`.
     pub(super) fn drain(&self, session: u64, waker: &Waker, now: Monotonic) -> Drained {
         let mut state = lock(&self.state);
         if state.session != session {
@@ -418,7 +421,8 @@ impl Link {
         self.requests.ended.get((kind, outcome)).inc();
     }
 
-    /// Requests a clock probe if the peer has answered nothing for [`QUIET_MAX`] and has no operation to answer.
+    /// Requests a clock probe if the peer has answered nothing for [`QUIET_MAX`] and no operation is queued or in
+    /// flight.
     pub(super) fn probe_if_quiet(&self, now: Monotonic) {
         let mut state = lock(&self.state);
         let is_quiet = state
@@ -434,7 +438,8 @@ impl Link {
         writer.into_iter().for_each(Waker::wake);
     }
 
-    /// Updates whether the link is stalled. Returns the tokens of operations that have become late since the last call.
+    /// Updates whether the link is stalled. If it is, returns the tokens of all queued and in-flight operations that no
+    /// earlier call has returned.
     pub(super) fn tick(&self, now: Monotonic) -> Vec<u64> {
         let mut state = lock(&self.state);
         let oldest = match (state.in_flight.front(), state.queue.front()) {
@@ -491,9 +496,10 @@ impl Link {
     }
 }
 
-/// Estimates the 95th percentile of the round-trip times, which is used as the hedging delay. A sample above the
-/// estimate raises it by 19 times as much as a sample below the estimate lowers it. See Ma, Muthukrishnan and Sandler,
-/// "Frugal streaming for estimating quantiles" (2013), section 3.
+/// Estimates the 95th percentile of the round-trip times, which is used as the hedging delay. Each sample moves the
+/// estimate one step towards the sample. An upward step is 19 times as large as a downward step, so the steps balance
+/// when 5 % of the samples are above the estimate. See Ma, Muthukrishnan and Sandler, "Frugal streaming for estimating
+/// quantiles" (2013), section 3.
 #[derive(Clone, Copy, Default)]
 struct HedgeDelay {
     nanos: u64,
@@ -531,8 +537,8 @@ impl State {
         }
     }
 
-    /// Whether queued operations may wait for others: the link sent a batch less than `busy` ago, and the queue is
-    /// short.
+    /// Whether the queued operations may be deferred. True if the link has sent a batch within the interval `busy`, and
+    /// the queue is short.
     fn may_defer(&self, now: Monotonic, busy: Duration) -> bool {
         let is_busy = self
             .last_sent

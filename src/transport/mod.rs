@@ -1,8 +1,9 @@
 //! Communication between nodes.
 //!
-//! Callers *submit* an operation to a peer with a token, and its answer arrives later as a *completion* with this
-//! token. The coordinator finds the waiting request by this token in its table of pending requests, so that operations
-//! need no future of their own.
+//! Callers *submit* an operation to a peer, with a number called its *token*. The answer arrives later as a
+//! *completion* with the same token. The coordinator uses the token to find the waiting request in its table of pending
+//! requests, so operations need no future of their own. Operations travel over a *link*, the long-lived connection to a
+//! peer. All other requests between nodes are unary calls.
 //!
 //! - `link`: queue, in-flight operations and circuit breaker of one peer. No I/O.
 //! - `streams`: the transport, with one long-lived connection per peer.
@@ -60,12 +61,12 @@ use crate::{
 
 /// Sends operations and calls to peers, and executes operations for the node itself.
 pub trait PeerTransport: Send + Sync + 'static {
-    /// Replaces the set of links. Connects to peers that are new in `targets` or have a new address or boot id there,
-    /// and closes the links to peers that are not in `targets`. Operations on a closed link fail.
+    /// Replaces the set of links. Connects to each peer in `targets` that is new, or whose address or boot id has
+    /// changed. Closes the links to peers that are not in `targets`. Operations on a closed link fail.
     fn retarget(&self, targets: &BTreeMap<NodeId, PeerTarget>);
 
-    /// Reconnects every link, because its TLS settings or the cluster secret have changed. Each link changes to its new
-    /// connection when the operations in flight have been answered.
+    /// Reconnects every link. Call it after the TLS settings or the cluster secret have changed. Each link switches to
+    /// its new connection when the operations in flight have been answered.
     fn renew(&self) {}
 
     /// Closes all links.
@@ -112,20 +113,21 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// not support this; use [`submit`](Self::submit) then.
     fn execute_own(&self, operation: &Operation, now: Now) -> Option<OperationReply>;
 
-    /// Updates a key of which this node is the only owner. See [`Replica::update`](crate::replica::Replica::update).
+    /// Updates a key of which this node is the only owner. Returns `false` if the update was not executed. See
+    /// [`Replica::update`](crate::replica::Replica::update).
     fn update_own(&self, update: OwnUpdate<'_>) -> bool;
 
     /// The state of the peer's circuit breaker.
     fn reach(&self, peer: NodeId) -> LinkState;
 
-    /// Whether the peer's process is known to have ended. This is known only of peers on the same machine. Any other
-    /// peer that does not answer or refuses connections may still run behind a network partition.
+    /// Whether the peer's process is known to have ended. This can be detected only for peers on the same machine. A
+    /// peer on another machine may still run behind a network partition, even if it is silent or refuses connections.
     fn has_ended(&self, _peer: NodeId) -> bool {
         false
     }
 
-    /// Whether the link to a peer is down, but no attempt to connect has failed since it broke or since the peer became
-    /// known.
+    /// Whether the link to a peer is down, but the first attempt to connect has not failed yet. This is the case right
+    /// after the link broke, or after the peer became known.
     fn is_connecting(&self, peer: NodeId) -> bool;
 
     /// The latency to expect from a peer, and the state of its circuit breaker.
@@ -138,8 +140,9 @@ pub trait PeerTransport: Send + Sync + 'static {
         offer: PushPull,
     ) -> BoxFuture<Result<PushPull, CallError>>;
 
-    /// Reads a page of the records of some slots from a peer. Fails if the peer has another boot id, as do all calls to
-    /// a [`RingMember`]. A restarted peer is empty, and its empty page would look complete.
+    /// Reads a page of the records of some slots from a peer. Like all calls to a [`RingMember`], it fails if the
+    /// peer's boot id differs from the one in `peer`. Otherwise a restarted peer would return an empty page that looks
+    /// complete.
     fn pull_slots(&self, peer: RingMember, page: PageRequest)
     -> BoxFuture<Result<Page, CallError>>;
 
@@ -151,8 +154,8 @@ pub trait PeerTransport: Send + Sync + 'static {
         questions: Vec<Question>,
     ) -> BoxFuture<Result<Vec<Reply>, CallError>>;
 
-    /// Compares digests of slots with a peer. Returns the slots whose data differs, with the peer's fingerprints. The
-    /// peer omits slots whose data has another root (origin) on its side, and slots of which it is not a full owner.
+    /// Compares digests of slots with a peer. Returns the slots whose data differs, each with the peer's fingerprint of
+    /// the slot. The peer skips a slot if it is not a full owner, or if its copy has another root (origin).
     fn compare_slots(
         &self,
         peer: RingMember,
@@ -166,9 +169,9 @@ pub trait PeerTransport: Send + Sync + 'static {
         survey: Survey,
     ) -> BoxFuture<Result<SurveyResult, CallError>>;
 
-    /// Delivers hints to a peer. Returns the indexes of the records that it refused: their versions are too far ahead
-    /// of its clock, the peer has another root or no root yet for their slots, or an atomic update of the key is in
-    /// progress. It has accepted all other records.
+    /// Delivers hints to a peer. Returns the indexes of the records that the peer refused, and the peer has accepted
+    /// the rest. It refuses a record in three cases: the version is too far ahead of its clock, its root of the slot is
+    /// different or missing, or an atomic update of the key is in progress.
     fn deliver(&self, peer: NodeId, delivery: HintBatch) -> BoxFuture<Result<Vec<u32>, CallError>>;
 
     /// Asks a peer for its status, an encoded `shardcache.v1.NodeReport`.
@@ -183,7 +186,7 @@ pub trait Completions: Send + Sync + 'static {
     /// Handles the answers of one batch, in the order of their operations.
     fn complete_together(&self, answers: Vec<(u64, OperationReply)>);
 
-    /// The peer has not answered this operation within the stall timeout. It may still answer.
+    /// Reports that the peer has not answered this operation within the stall timeout. The peer may still answer.
     fn stall(&self, token: u64);
 }
 
@@ -198,7 +201,8 @@ pub enum LinkState {
     Down,
 }
 
-/// The latency to expect from a peer. Coordinators choose owners and hedging delays by it.
+/// The latency to expect from a peer. Coordinators use it to choose which owners to ask, and when to hedge a read by
+/// asking a further owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PeerHealth {
     /// The state of the peer's circuit breaker.
@@ -207,7 +211,7 @@ pub struct PeerHealth {
     /// peer ranks last immediately. Zero for the node itself and before the first measurement.
     pub round_trip: Duration,
     /// The 95th percentile of the peer's round-trip times, used as the hedging delay. `None` for the node itself, and
-    /// before 32 measurements.
+    /// until 32 round trips have been measured.
     pub late_after: Option<Duration>,
 }
 
@@ -245,7 +249,7 @@ pub struct PageRequest {
     pub cursor: u64,
     /// Maximum size of keys and values in the page, in bytes.
     pub bytes_max: usize,
-    /// Hashes of the records that this node holds already. The peer omits them.
+    /// Hashes of the records that this node holds already. The peer omits these records from the page.
     pub held: Inventory,
 }
 
@@ -277,10 +281,10 @@ pub struct SlotDigest {
 pub struct SlotComparison {
     /// Digests of the node's slots, at most [`COMPARED_SLOTS_MAX`].
     pub digests: Vec<SlotDigest>,
-    /// A time of the peer's hybrid clock, in milliseconds. The node has copied everything that the peer held at this
-    /// time. 0 if unknown.
+    /// Tells the peer that this node has copied everything that the peer held at this time. The time is in milliseconds
+    /// of the peer's hybrid clock. 0 if unknown.
     pub agreed_millis: u64,
-    /// The versions up to which databases are flushed.
+    /// For each flushed database, the version up to which it was flushed.
     pub flushed: Vec<(Database, Version)>,
 }
 

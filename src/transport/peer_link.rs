@@ -1,5 +1,5 @@
-//! The link to one peer, and the stream of batches that its connection sends. The *boot id* of a peer is a random
-//! number that it chooses when it starts or discards its data.
+//! The link to one peer, and the stream of batches that the link's connection sends. The *boot id* of a peer is a
+//! random number that the peer chooses when it starts or discards its data.
 
 use std::{
     collections::VecDeque,
@@ -43,7 +43,7 @@ pub(super) struct PeerLink {
     pub(super) target: PeerTarget,
     /// Whether the last attempt to connect found that the peer's process has ended.
     pub(super) has_ended: AtomicBool,
-    /// Whether no attempt to connect has failed since the link was last up, or since the peer became known.
+    /// True until an attempt to connect fails. Becomes true again when an established connection breaks.
     pub(super) is_connecting: AtomicBool,
     /// Requests a new connection that replaces the current one.
     pub(super) renewal: Notify,

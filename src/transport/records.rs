@@ -23,7 +23,7 @@ pub struct NotRecords {
 
 #[derive(Serialize, Deserialize)]
 struct WireRecord {
-    // `Bytes` is encoded in one copy, a `Vec<u8>` would be encoded byte by byte.
+    // `Bytes` is encoded with a single memory copy, whereas a `Vec<u8>` would be encoded byte by byte.
     key: Bytes,
     stamp: u64,
     writer: u64,

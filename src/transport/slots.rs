@@ -1,8 +1,8 @@
-//! Encodes the protobuf messages of `ExchangeSlots`. In this call, a node sends one *question* per slot, which has its
-//! own state of the slot and asks for the peer's. The peer sends *replies*.
+//! Encodes the protobuf messages of `ExchangeSlots`. In this call, a node sends one *question* per slot. A question
+//! contains the sender's state of the slot, and asks for the peer's state. The peer sends *replies*.
 //!
 //! Thousands of slots share a few configurations. A message therefore lists each configuration once, and slots refer to
-//! it by its position, which starts at 1.
+//! a configuration by its position in this list. Positions start at 1.
 
 use std::{collections::HashMap, hash::Hash};
 
@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// The distinct values of a message that is being encoded, with their positions, which start at 1.
+/// Collects the distinct values of a message during encoding, and assigns each a position. Positions start at 1.
 pub(super) struct Distinct<T> {
     positions: HashMap<T, u32>,
     pub(super) values: Vec<T>,
@@ -33,7 +33,7 @@ impl<T: Clone + Eq + Hash> Distinct<T> {
         }
     }
 
-    /// The position of a value. Adds the value if it is new. 0 for `None`.
+    /// Returns the position of a value, and adds the value if it is new. Returns 0 for `None`.
     pub(super) fn position(&mut self, value: Option<&T>) -> u32 {
         let Some(value) = value else {
             return 0;
@@ -49,7 +49,8 @@ impl<T: Clone + Eq + Hash> Distinct<T> {
     }
 }
 
-/// The value at a position of a received message. `Some(None)` for 0, and `None` if the position does not exist.
+/// Looks up a position in the list of a received message. Position 0 means "no value" and gives `Some(None)`. A
+/// position beyond the list gives `None`.
 pub(super) fn value_at<T: Clone>(values: &[T], position: u32) -> Option<Option<T>> {
     let Some(index) = position.checked_sub(1) else {
         return Some(None);

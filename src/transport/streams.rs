@@ -1,8 +1,9 @@
 //! The transport: one long-lived connection per peer, with many operations in flight. The *boot id* of a peer is a
-//! random number that it chooses when it starts or discards its data.
+//! random number that the peer chooses when it starts or discards its data.
 //!
-//! Each known peer has a task that connects, reads replies, and reconnects with exponential backoff when the connection
-//! breaks. The connection takes the whole queue of the link as one batch whenever it can send more.
+//! Each known peer has a *link*, which queues the operations for this peer. A task per link connects, reads replies,
+//! and reconnects with exponential backoff when the connection breaks. Whenever the connection can send more, it takes
+//! the whole queue as one batch.
 
 use std::{
     collections::BTreeMap,
@@ -59,8 +60,9 @@ use crate::{
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// First reconnect backoff. It doubles with each attempt.
 const RECONNECT_MIN: Duration = Duration::from_millis(20);
-/// How long the link holds back operations that no request is likely to need, to send them in one batch. The runtime's
-/// timers add up to a millisecond. Operations are only held back if the link has sent another batch within this time.
+/// How long a link defers operations whose answers no request is likely to need, to send them in one batch. The
+/// runtime's timers can lengthen this delay by up to a millisecond. A link defers operations only if its previous batch
+/// was sent less than this long ago.
 const DEFERRAL: Duration = Duration::from_millis(1);
 /// Interval between checks for stalled links.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(25);
@@ -114,9 +116,9 @@ pub struct TransportParts {
     /// Receives the answers to operations.
     pub completions: Arc<dyn Completions>,
     pub metrics: Arc<Metrics>,
-    /// Receives the address of a peer that answers with another boot id than gossip reports, because it has restarted.
-    /// The task that reads this channel then exchanges the membership state with the peer. Without this exchange, the
-    /// peer may not know any members until the failure detector has removed its old boot id.
+    /// Receives the addresses of restarted peers. A restart shows when a peer answers with another boot id than gossip
+    /// reports. The task that reads this channel then exchanges the membership state with the peer. Without this
+    /// exchange, the peer may not know any members until the failure detector has removed its old boot id.
     pub restarted_peers: mpsc::Sender<SocketAddr>,
 }
 
@@ -457,7 +459,7 @@ impl PeerTransport for StreamTransport {
             }
         };
         let decode = |response: peer::CompareSlotsResponse| {
-            // Older releases do not send `ghosts`.
+            // Older versions of the program do not send `ghosts`, so missing values count as 0.
             let ghosts = response.ghosts.into_iter().chain(std::iter::repeat(0));
             let fingerprints = response.digests.into_iter().zip(ghosts);
             let fingerprints = fingerprints.map(|(digest, ghosts)| Fingerprint { digest, ghosts });
@@ -657,7 +659,7 @@ impl Shared {
     fn report_restart(&self, address: SocketAddr, last_reported: &mut Option<Monotonic>) {
         let now = self.node.clock.monotonic();
         if last_reported.is_none_or(|last| now.saturating_sub(last) >= RESTART_REPORT_INTERVAL) {
-            // If the channel is full, the next batch reports it.
+            // If the channel is full, the next batch of replies triggers the report again.
             if self.node.restarted_peers.try_send(address).is_ok() {
                 *last_reported = Some(now);
             }
@@ -702,7 +704,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The time of the hybrid clock, as messages contain it.
+    /// The current time of the hybrid clock, encoded for a message.
     fn hybrid_now(&self) -> u64 {
         let node = &self.node;
         node.hybrid.now(node.clock.wall_millis()).raw()

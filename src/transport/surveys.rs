@@ -1,7 +1,7 @@
-//! Encodes queries about many slots, and their results, as protobuf messages.
+//! Encodes surveys and their results as protobuf messages. A survey is one request to an owner about many slots.
 //!
-//! Thousands of slots share a few configurations and votes (how an owner's answer counts towards a quorum). A message
-//! therefore lists each of them once, and slots refer to them by their position.
+//! Thousands of slots share a few configurations and a few votes. A vote says how an owner's answer counts towards a
+//! quorum. A message lists each distinct configuration or vote once, and slots refer to it by its position.
 
 use shard_cache_proto::peer::{
     self,
@@ -35,7 +35,7 @@ const fn check_places(places: usize, slots: usize) -> Result<(), Malformed> {
 pub(crate) fn encode(survey: &Survey) -> peer::SurveyRequest {
     let mut configurations = Distinct::new();
     let places = survey.slots.iter();
-    // These positions start at 0.
+    // `Distinct` counts positions from 1, but this request counts them from 0.
     let places = places.map(|(_, configuration)| configurations.position(Some(configuration)) - 1);
     let places = places.collect();
     let slots: SlotSet = survey.slots.iter().map(|(slot, _)| *slot).collect();
@@ -117,7 +117,7 @@ pub(crate) fn encode_result(result: SurveyResult) -> peer::SurveyResponse {
     }
 }
 
-/// Decodes the result of a query about this number of slots.
+/// Decodes the result of a survey. `slots` is the number of slots in the request.
 pub(crate) fn decode_result(
     response: peer::SurveyResponse,
     slots: usize,

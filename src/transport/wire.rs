@@ -108,7 +108,7 @@ pub(crate) fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             reply.record = Some(encode_version(version));
             Outcome::Newer
         }
-        // The results of updates are sent later, as an operation.
+        // The reply only confirms receipt. The results of forwarded updates follow in a separate operation.
         OperationReply::Accepted | OperationReply::UpdateResults(_) => Outcome::Taken,
         OperationReply::Read(ReadReply::Holds { held, vote }) => {
             encode_vote(&mut reply, vote);
@@ -223,7 +223,8 @@ pub(super) fn encode_carry(carry: Carry) -> peer::Carry {
     }
 }
 
-/// Decodes the earlier configuration that an owner carries. An invalid one is ignored. That is safe, because a carried
+/// Decodes the earlier configuration that an owner carries (see "carry" in the glossary of
+/// `docs/internals/architecture.md`). Returns `None` if it is invalid. Ignoring it is safe, because a carried
 /// configuration can only help to complete a quorum.
 pub(super) fn decode_carry(carry: &peer::Carry) -> Option<Carry> {
     Some(Carry {
@@ -243,7 +244,7 @@ const fn encode_cause(cause: MissCause) -> peer::MissCause {
     }
 }
 
-/// Decodes the cause of a miss. An unknown one is ignored, because it only appears in the output of `explain`.
+/// Decodes the cause of a miss. Unknown causes are ignored, because the cause is only used in the output of `explain`.
 const fn decode_cause(cause: peer::MissCause) -> Option<MissCause> {
     match cause {
         peer::MissCause::Untold => None,

@@ -1,7 +1,7 @@
-//! Cheap waiting for a rare event in a task that frequent events wake.
+//! Lets a task that is woken often wait cheaply for a rare event.
 //!
 //! `select!` polls all of its branches whenever the task is woken. For a rare event, such as the shutdown of the node,
-//! nearly every poll is useless, and it takes a lock that all threads share. [`PollOnWake`] skips these polls.
+//! nearly every poll is useless. Each poll also takes a lock that all threads share. [`PollOnWake`] skips these polls.
 
 use std::{
     pin::Pin,
@@ -61,7 +61,7 @@ impl<F: Future> Future for PollOnWake<F> {
                 task: context.waker().clone(),
             }),
         };
-        // Cleared before the poll, so that an event during the poll sets it again.
+        // Clear the flag before the poll, so that a wake-up during the poll is not lost.
         flag.is_set.store(false, Ordering::Release);
         let waker = Waker::from(Arc::clone(&flag));
         this.flag = Some(flag);

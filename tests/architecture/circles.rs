@@ -11,11 +11,11 @@ type Module = Vec<String>;
 
 struct Crate {
     texts: BTreeMap<Module, String>,
-    /// Re-exports: a module and the name that it re-exports, with the path of the original.
+    /// Maps a module and a name that it re-exports to the path of the original item.
     reexports: BTreeMap<(Module, String), Vec<String>>,
 }
 
-/// Returns the pairs of modules that import each other. The sources of the crate are given by their paths below `src`.
+/// Returns the pairs of modules that import each other. `sources` maps each file's path below `src` to its text.
 pub(crate) fn circles(sources: BTreeMap<String, String>) -> Vec<String> {
     let texts = sources.into_iter();
     let texts = texts.map(|(path, text)| (module(&path), text)).collect();
@@ -65,7 +65,8 @@ fn module(path: &str) -> Module {
 }
 
 impl Crate {
-    /// Returns the module that defines the item `path`, as seen from `from`.
+    /// Returns the module that defines the item `path`, which the module `from` imports. `hops` counts the re-exports
+    /// that were followed so far.
     fn target(&self, from: &Module, path: &[String], hops: usize) -> Option<Module> {
         let mut names = path.iter().peekable();
         let mut at = match path.first()?.as_str() {

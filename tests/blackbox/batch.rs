@@ -8,7 +8,7 @@ use crate::harness::{Cluster, Options};
 
 const KEYS: usize = 500;
 
-/// The steps depend on each other: later ones read and delete what the first one has stored.
+/// One test covers all three calls, because the reads and deletes need the keys that the write has stored.
 #[tokio::test]
 async fn one_call_writes_reads_or_deletes_many_keys() {
     let cluster = Cluster::start(3, Options::default()).await;

@@ -1,5 +1,5 @@
-//! `shard-cache bench`: its counts, and its three outcomes (succeeded, failed, unknown). `tests/timings` checks how it
-//! measures stalls.
+//! `shard-cache bench`: how it counts requests, and how it classifies them as succeeded, failed or unknown.
+//! `tests/timings` checks how it measures stalls.
 
 use serde_json::Value;
 
@@ -86,7 +86,8 @@ async fn unknown_and_failed_requests_are_counted_separately_after_a_kill() {
     let ended = running.finish().await;
     assert_eq!(ended.code, 0, "{ended:?}");
     let report = ended.json();
-    // Requests in flight on the two connections to the killed node may have been applied. Later ones fail to connect.
+    // Requests in flight on the two connections to the killed node may have been applied. Later requests to this node
+    // fail to connect.
     let interrupted = failures(&report, "unknown", "interrupted");
     assert!((1..=32).contains(&interrupted), "{report:#}");
     assert!(failures(&report, "failed", "connect") > 0, "{report:#}");

@@ -89,7 +89,7 @@ async fn captured_traffic_reveals_no_key_value_zone_or_token() {
     let all = [KEY, VALUE, ZONE, &token];
 
     let users = ("security.users_file", users.as_str());
-    // Mode `accept`, because the requests for the nodes' state in this test have no token.
+    // Use the mode `accept`, because the test harness queries the nodes' state without a token.
     let open = captured(&[users, ("security.mode", "accept")], None, &token).await;
     assert_eq!(all.map(|reported| is_shown(&open, reported)), [true; 4]);
 

@@ -39,7 +39,7 @@ async fn keys_are_set_read_and_deleted_at_any_node() {
     let get = cluster[2].run("get cli:greeting -o json").await;
     assert_eq!((get.code, &get.json()["found"]), (3, &false.into()));
     cluster[0].run("del cli:greeting").await.exits(3);
-    // Uses the first reachable endpoint, and reports errors of the node.
+    // The command uses the first reachable endpoint, and prints the errors that the node returns.
     let closed = closed_port();
     let both = format!("{},{}", closed.address, at[1]);
     run(&["set", "cli:k", "--endpoint", &both, "--", "-v"])
@@ -53,7 +53,7 @@ async fn keys_are_set_read_and_deleted_at_any_node() {
 async fn any_node_shows_the_cluster() {
     let cluster = Cluster::shared().await;
     let at = endpoints(&cluster);
-    // A node waits only briefly for the reports of the others, so a busy machine can miss one.
+    // A node waits only briefly for the status reports of the other nodes. On a busy machine, a report can be missing.
     let status = until("all nodes report", PATIENCE, async || {
         match cluster[1].run("cluster status --exit-code").await {
             status if status.code == 0 => Ok(status),

@@ -25,8 +25,8 @@ use crate::{
 };
 
 const HOUR_MILLIS: i64 = 3_600_000;
-/// Nodes ignore peers that seem to have started more than 7 days in the future. A node whose clock is off by more than
-/// a day therefore joins with the time of its seeds.
+/// A clock offset that is large enough to affect joining. Nodes ignore peers that seem to have started more than 7 days
+/// in the future. To avoid this, a node whose clock is off by more than a day joins with the time of its seeds.
 const TEN_DAYS_MILLIS: i64 = 240 * HOUR_MILLIS;
 /// Time to live: longer than the test runs, shorter than any step of the clock.
 const LIFE: Duration = Duration::from_secs(1_000);
@@ -70,7 +70,8 @@ async fn expect_service(nodes: &[Node]) {
     }
 }
 
-/// Absolute expiry times of the Redis protocol refer to the system clock of the node's machine.
+/// Checks that absolute expiry times of the Redis protocol refer to the system clock of the node's machine.
+/// `ahead_millis` is the offset of that clock.
 async fn expect_absolute_times(node: &Node, ahead_millis: i64) {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = since.expect("it is after 1970").as_millis() as i64 + ahead_millis;
@@ -115,7 +116,8 @@ async fn a_node_joins_with_its_wall_clock_off_by_days() {
     }
 }
 
-/// A clock whose wall time was behind when the node started, and has been corrected since.
+/// A clock that simulates a node that started while the system clock was an hour behind. The system clock has been
+/// corrected since, but `wall_millis` is still behind.
 #[derive(Default)]
 struct CorrectedClock(SystemClock);
 
@@ -137,8 +139,8 @@ impl Clock for CorrectedClock {
     }
 }
 
-/// When two clusters meet, the younger one discards its data. The recorded age of a cluster's ring must therefore be
-/// right, even if the clock was wrong when the node started.
+/// When two clusters meet, the younger cluster discards its data. The recorded formation time of a cluster's ring must
+/// therefore be correct, even if the clock was wrong when the node started.
 #[tokio::test]
 async fn the_age_of_a_ring_is_the_wall_clock_time_of_its_formation() {
     let before = SystemClock::new().wall_millis();

@@ -18,7 +18,7 @@ use crate::{
     tls::certify,
 };
 
-/// The files that the guide tells operators to create.
+/// The files that `docs/security.md` tells operators to create.
 struct GuideFiles {
     /// The settings, without `security.mode`.
     settings: String,

@@ -24,9 +24,10 @@ use crate::harness::{
     until,
 };
 
-/// CPU threshold, in tenths.
+/// The nodes' `cpu_threshold` of 0.9, in tenths.
 const THRESHOLD: u8 = 9;
-/// Range of the load shedding pressure (0 to 1) in which writes are shed and reads are not, with some margin.
+/// Range of the load shedding pressure in which a node sheds writes but no reads, with a safety margin. The pressure
+/// goes from 0 (nothing is shed) to 1.
 const WRITES_ONLY: Range<f64> = 0.05..0.45;
 
 /// A CPU source that reports the usage that the test sets, in tenths.
@@ -49,7 +50,7 @@ impl CpuSource for Dialled {
     }
 }
 
-/// Starts a process per CPU, each of which runs until it has used this much CPU time.
+/// Starts one busy-looping process per CPU. Each runs until it has used `cpu_seconds` of CPU time.
 fn busy_programs(cpu_seconds: u32) -> Vec<Child> {
     let script = format!("ulimit -t {cpu_seconds}; while :; do :; done");
     let cpus = thread::available_parallelism().expect("the number of CPUs");
@@ -65,9 +66,9 @@ async fn cpu_usage_of_other_programs_causes_no_load_shedding() {
         .setting("server.limits.cpu_window", "1s");
     let cluster = Cluster::start(1, options).await;
     let client = cluster.client(0).await;
-    // Starting the node used CPU time as well.
+    // Starting the node has used CPU time too, so wait until the node sheds nothing.
     nothing_is_shed(cluster[0].addresses().http).await;
-    // 5 s of CPU time span at least five periods of `cpu_window`.
+    // The programs run for at least 5 s, which is five times `cpu_window`.
     let mut programs = busy_programs(5);
     let mut tally = Tally::default();
     while programs
@@ -97,7 +98,8 @@ async fn a_busy_node_sheds_grpc_and_http_requests_until_it_is_idle() {
         inside::configuration(&[
             ("server.limits.cpu_threshold", "0.9"),
             ("server.limits.cpu_window", "1s"),
-            // With such a low limit, a single request in flight is enough for shedding.
+            // A node does not shed for CPU usage while less than 1/16 of this limit is in flight. With a limit of 15,
+            // that threshold rounds down to 0, so the node can shed even a single request.
             ("server.limits.max_concurrent_requests", "15"),
             ("cluster.bootstrap_wait", "100ms"),
         ]),

@@ -52,7 +52,7 @@ async fn requests_end_at_their_deadline_if_owners_do_not_respond() {
         cluster[1].freeze();
         cluster[2].freeze();
         let long = CallOptions::default();
-        // A request with a long timeout must still be in flight when those with short ones have ended.
+        // The request with the long timeout must still be in flight when the requests with short timeouts have ended.
         let answered = tokio::select! {
             biased;
             answered = hurried(&client, cluster[0].addresses().http) => answered,
@@ -67,8 +67,8 @@ async fn requests_end_at_their_deadline_if_owners_do_not_respond() {
     cluster.wait_until_ready().await;
 }
 
-/// Sends reads and writes with a short deadline over gRPC and HTTP at once. Returns an error if one ends other than by
-/// its deadline.
+/// Sends reads and writes with a short deadline over gRPC and HTTP at once. Returns an error unless every request fails
+/// because of its deadline.
 async fn hurried(client: &Client, http: SocketAddr) -> Result<(), String> {
     let short = CallOptions {
         timeout: Some(DEADLINE),

@@ -23,7 +23,7 @@ const LOAD: LoadOptions = LoadOptions {
 };
 /// Documented exit code of a drain that did not complete.
 const UNSAFE_DRAIN: i32 = 3;
-/// Number of hints for an unreachable node.
+/// Number of writes that the unreachable node misses. Each leaves a hint.
 const OWED: usize = 100;
 
 #[tokio::test]
@@ -140,7 +140,7 @@ async fn a_drain_waits_until_pending_hints_are_delivered() {
     assert_eq!((last.hints, last.reason.as_str()), (0, ""));
     let status = cluster[0].ended(PATIENCE).await;
     assert_eq!(status.code(), Some(0));
-    // The hints were the only copies.
+    // The second node can have received these entries only through the hints.
     let entries = cluster[1].figure("shardcache_entries", &[]).await;
     assert_eq!(entries, OWED as u64);
 }
@@ -210,7 +210,7 @@ async fn a_request_in_flight_at_sigterm_completes_and_new_ones_are_rejected() {
 async fn a_drain_ends_at_its_timeout_and_logs_what_is_unfinished() {
     let options = Options::default().setting("node.drain_timeout", "5s");
     let mut cluster = Cluster::start(2, options).await;
-    // The body may take up to 30 s, so the drain timeout expires first.
+    // The node waits up to 30 s for the rest of the request body, so the drain timeout expires first.
     let slow = begin_put(&cluster[0]).await;
     let log = terminated(&mut cluster[0], UNSAFE_DRAIN).await;
     assert!(log.contains("1 requests in flight"), "{log}");
@@ -250,7 +250,7 @@ async fn a_drain_waits_for_running_peers_that_refuse_connections() {
 
 #[tokio::test]
 async fn a_drain_does_not_wait_for_a_crashed_peer() {
-    // Longer than the test waits.
+    // The drain timeout is longer than the test waits, so a drain that waits for the peer fails the test.
     let options = Options::default().setting("node.drain_timeout", "1h");
     let mut cluster = Cluster::start(2, options).await;
     cluster[1].kill9();
@@ -261,7 +261,7 @@ async fn a_drain_does_not_wait_for_a_crashed_peer() {
 async fn a_second_signal_interrupts_the_graceful_shutdown() {
     let options = Options::default().setting("node.drain_timeout", "1h");
     let mut cluster = Cluster::start(2, options).await;
-    // The body may take up to 30 s, and a graceful shutdown would wait for it.
+    // The node waits up to 30 s for the rest of the request body, which keeps the graceful shutdown from finishing.
     let slow = begin_put(&cluster[0]).await;
     cluster[0].terminate();
     until("it drains", PATIENCE, async || {

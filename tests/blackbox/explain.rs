@@ -88,7 +88,7 @@ fn request<'a>(explain: &'a Explain, node: &str) -> Option<&'a ReplicaRequest> {
     requests.find(|request| request.node == node)
 }
 
-/// Returns the other node that n1 reads from first, and the one that it does not read from.
+/// Returns two peers of n1: the peer that n1 asks first in a read, and the peer that it does not ask.
 async fn preferred(client: &Client) -> (String, String) {
     let explain = get(client).await;
     let peers = explain.requests.iter().filter(|request| !request.local);
@@ -116,7 +116,7 @@ async fn the_explanation_shows_a_killed_owner_its_hint_and_its_replacement() {
         if request(&read, &dead).is_some() || owner(&read, &dead).link == "down" {
             return Ok((dead, other, read));
         }
-        // Between the two reads, this node had become the slower of the two peers, so n1 did not ask it.
+        // Between the two reads, the killed node had become the slower peer, so n1 did not ask it. Try again.
         cluster[index].restart().await;
         cluster.wait_until_safe().await;
         Err(format!("{read:?}"))
@@ -147,8 +147,8 @@ async fn the_explanation_shows_a_killed_owner_its_hint_and_its_replacement() {
         );
     }
 
-    // If the link broke before the read, the read asked the other owner at once. Otherwise it did so when the link
-    // broke.
+    // If the link to the killed owner broke before the read, the read asked the surviving peer from the start.
+    // Otherwise the read asked that peer when the link broke.
     let answered = request(&read, &other).expect("the replacement");
     assert_eq!(answered.answer, "ok", "{read:?}");
     let failed = owner(&read, &dead);
@@ -163,7 +163,8 @@ async fn the_explanation_shows_a_killed_owner_its_hint_and_its_replacement() {
     assert_hint_is_shown(&cluster[0], &dead).await;
 }
 
-/// While the link is known to be broken, hints are stored before the response. JSON output and tables show them.
+/// Checks that JSON output and tables show the hint for the node `dead`. Once the link is known to be broken, the
+/// coordinator stores the hint before it responds.
 async fn assert_hint_is_shown(node: &NodeProcess, dead: &str) {
     until("the hint is kept at once", PATIENCE, async || {
         let with_explanation = node.run(&format!("set {KEY} v --explain -o json")).await;
@@ -216,12 +217,13 @@ async fn the_explanation_shows_a_frozen_owner_the_hedge_and_the_hint() {
                 .set_explained(KEY, Value::from("v"), Ttl::Default, &all)
                 .await;
             match write.outcome {
-                // The node responds shortly before the client's deadline, which can pass first on a busy machine.
+                // The node responds shortly before the client's deadline. On a busy machine, the deadline can pass
+                // first.
                 Err(ClientError::DeadlineExceeded { message }) => message,
                 _ => return Ok((frozen, other, with_explanation(write))),
             }
         } else {
-            // Between the two reads, this node had become the slower of the two peers, so n1 did not ask it.
+            // Between the two reads, the frozen node had become the slower peer, so n1 did not ask it. Try again.
             format!("{read:?}")
         };
         cluster[index].thaw();
@@ -292,7 +294,7 @@ async fn a_failed_request_is_explained() {
     let mut cluster = Cluster::start(3, options).await;
     let client = cluster.client(0).await;
 
-    // Requests were sent, but too few owners responded.
+    // First case: the node has sent requests to the owners, but too few of them respond.
     let what = "the request reaches its deadline before the links to frozen nodes break";
     let explain = until(what, PATIENCE, async || {
         cluster.wait_until_ready().await;
@@ -315,7 +317,7 @@ async fn a_failed_request_is_explained() {
         assert_ne!(silent.answer, "ok", "{explain:?}");
     }
 
-    // No request was sent.
+    // Second case: the node knows that too few owners are reachable, and sends no request.
     cluster[1].kill9();
     cluster[2].kill9();
     until("the links are known to be down", PATIENCE, async || {

@@ -88,7 +88,7 @@ async fn junk_on_the_peer_port_is_harmless() {
         met(rejected > 10, rejected)
     })
     .await;
-    // Idle connections.
+    // Idle connections to the peer port must be harmless too.
     let mut silent = Vec::new();
     for _ in 0..20 {
         silent.push(

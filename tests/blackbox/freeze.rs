@@ -1,4 +1,4 @@
-//! A frozen peer: its sockets are open, but it does not respond. `tests/timings` checks what it costs the other nodes.
+//! A frozen peer: its sockets are open, but it does not respond. `tests/timings` measures the effect on latency.
 
 use std::time::Duration;
 

@@ -144,7 +144,8 @@ async fn metrics_count_requests_and_are_served_as_text_and_json() {
     let gets = [("api", "http"), ("op", "get"), ("code", "OK")];
     let before = node.figure("shardcache_requests_total", &gets).await;
     for _ in 0..3 {
-        // Rejected requests are counted under another label, so retry.
+        // Retry until the request succeeds. Rejected attempts have another `code` label, so they do not affect the
+        // count.
         until("the key is looked up", PATIENCE, async || {
             match node.http("/v1/keys/absent").await?.status {
                 404 => Ok(()),

@@ -1,5 +1,5 @@
-//! Name and address of a node are unique. A second process is rejected, and a restarted one rejoins, even at another
-//! address.
+//! The name and the address of a node are unique in a cluster. A second process with the same name or address is
+//! rejected. A restarted node rejoins, even at another address.
 
 use std::{
     collections::BTreeSet,
@@ -20,11 +20,12 @@ use crate::harness::{
 /// With this short grace period, a dead node is replaced soon.
 const GRACE: (&str, &str) = ("cluster.ring_down_grace", "1s");
 
-/// The number of slots of nodes that the tests start as processes. All members must agree on it.
+/// The number of slots that the harness gives to node processes. Nodes inside the test's process need the same number,
+/// because all members must agree on it.
 const SLOTS: (&str, &str) = ("cluster.slots", "512");
 
-/// With this profile, nodes exchange their full state often. Gossip datagrams do not reach a node that is not at its
-/// advertised address.
+/// With this profile, nodes often exchange their full membership state over TCP. A node that is not at its advertised
+/// address depends on these exchanges, because no gossip datagrams reach it.
 const EXCHANGES: (&str, &str) = ("server.gossip.profile", "local");
 
 /// What each node knows: its ring, the number of ring changes, and the members.
@@ -55,7 +56,8 @@ async fn assert_nobody_notices(cluster: &Cluster, before: &[NodeView]) {
     assert_eq!(now, before);
 }
 
-/// Waits until each of these nodes sees the member alive at this address, and `count` members in the ring.
+/// Waits until each of `nodes` sees the member `name` alive and in the ring at the address `at`. The nodes must also
+/// see `count` members alive, and agree on the ring.
 async fn wait_until_member(nodes: &[&NodeProcess], name: &str, at: SocketAddr, count: usize) {
     let address = at.to_string();
     until(&format!("{name} is a member"), PATIENCE, async || {
@@ -82,8 +84,8 @@ async fn wait_until_member(nodes: &[&NodeProcess], name: &str, at: SocketAddr, c
 #[tokio::test]
 async fn a_new_node_with_the_name_or_address_of_a_member_is_rejected_without_effect() {
     // A new node waits 1 s for a member to report a duplicate name or address, which can be too short on a busy
-    // machine. It then joins, and one of the two processes exits later. Another test covers that case, so this one
-    // starts again.
+    // machine. The new node then joins, and one of the two conflicting processes exits later. Another test covers that
+    // case, so this test starts again.
     let mut tries = 0;
     while !is_refused_unnoticed().await {
         tries += 1;
@@ -174,7 +176,8 @@ async fn exactly_one_of_two_new_nodes_with_the_same_name_exits() {
     let twin = || Node::start(inside::configuration(&settings), Dependencies::system());
     let (one, other) = match tokio::join!(twin(), twin()) {
         (Ok(one), Ok(other)) => (one, other),
-        // One node had joined before the other one checked for duplicates.
+        // One node had joined before the second node checked for duplicates, so the second node was rejected at its
+        // start.
         (Ok(_), Err(StartError::DuplicateNode(_))) | (Err(StartError::DuplicateNode(_)), Ok(_)) => {
             return;
         }
@@ -217,7 +220,7 @@ async fn nodes_join_and_restart_after_the_seed_is_permanently_lost() {
     // Wait until n4 has replaced n1. Otherwise, killing n3 would lose a second of the three copies.
     let all = [&cluster[1], &cluster[2], &joined];
     until("n1 is replaced", PATIENCE, async || replaced(&all).await).await;
-    // The only configured seed is the dead one.
+    // The only configured seed of n3 is n1, which is dead.
     cluster[2].kill9();
     cluster[2].restart().await;
     let at = cluster[2].addresses().peer;

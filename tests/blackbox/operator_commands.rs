@@ -96,7 +96,7 @@ async fn hints_for_a_stopped_node_are_listed_and_dropped() {
         let refused = cluster[0].run(&format!("node hints drop{target}")).await;
         refused.exits(code);
     }
-    // There are no hints for n2, and dropping them does not affect others.
+    // Dropping the hints for n2, of which there are none, does not affect the hints for n3.
     cluster[0].run("node hints drop n2").await.exits(0);
     let dropped = cluster[0].run("node hints drop n3 -o jsonl").await;
     assert_eq!(
@@ -129,8 +129,9 @@ async fn lost_slots_wait_for_an_operator_if_configured() {
         .await;
     assert_eq!(written.expect("both nodes are up").stored, 2);
     cluster.wait_until_safe().await;
-    // Only one of the two owners still has its data. A slot with two owners needs both for a cover (a set of owners
-    // that is sure to have every acknowledged write), so all slots count as lost.
+    // After this restart, only one of the two owners still has its data. A slot is lost unless a cover of its owners
+    // survives, which is a set that is sure to have every acknowledged write. With two owners, a cover needs both, so
+    // all slots count as lost.
     cluster[1].kill9();
     cluster[1].restart().await;
     until("lost slots wait", PATIENCE, async || {

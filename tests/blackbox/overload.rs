@@ -14,9 +14,9 @@ use crate::harness::{
 const LIMIT: usize = 16;
 /// Number of clients, as a multiple of `LIMIT`.
 const EXCESS: usize = 5;
-/// Successful requests during the overload.
+/// Number of requests that must succeed during the overload.
 const ANSWERED: usize = 500;
-/// Rejected requests while `LIMIT` requests are in flight.
+/// Number of requests that the test sends while `LIMIT` requests are in flight. The node must reject all of them.
 const REFUSED: usize = 20;
 
 #[tokio::test]

@@ -19,7 +19,7 @@ const WARM: usize = 1_000;
 const OPERATIONS: usize = 3_000;
 /// Number of concurrent operations. With so few, their order hardly affects the result.
 const TOGETHER: usize = 8;
-/// Largest difference to the hit rate of a single LRU cache, as a share of all reads.
+/// How far the hit rate may be below that of a single LRU cache, as a share of all reads.
 const WORSE_MAX: f64 = 0.02;
 /// Largest amount of data that repair may copy, as a share of what clients read and write.
 const REPAIR_SHARE_MAX: f64 = 0.05;
@@ -38,7 +38,7 @@ async fn repair_does_not_restore_evicted_entries() {
     for round in 0..(WARM + OPERATIONS) / TOGETHER {
         let (mut reads, mut twin_found) = (Vec::new(), 0);
         for _ in 0..TOGETHER {
-            // The square makes some keys far more popular than others.
+            // Squaring the random number makes low keys far more popular than high keys.
             let place = rng.random_range(0.0..1.0_f64);
             let key = (place * place * KEYS as f64) as usize;
             twin_found += usize::from(twin.get(&key).is_some());

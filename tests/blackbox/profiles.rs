@@ -34,7 +34,7 @@ fn unit(profile: &Profile) -> &str {
 #[tokio::test]
 async fn tasks_are_profiled_with_names() {
     let node = LaunchOptions::new("n1", 1).start().await;
-    // Its connection appears as a task.
+    // The client's connection appears as a task in the profile.
     let client = node.client().await;
     let (tasks, names) = profile(&node, "/debug/pprof/goroutine").await;
     assert_eq!(unit(&tasks), "count");
@@ -108,7 +108,7 @@ async fn only_one_profile_is_recorded_at_a_time() {
 
     let node = LaunchOptions::new("n1", 1).start().await;
     let minute = || node.http("/debug/pprof/profile?seconds=60");
-    // The second request is rejected at once. The first one is still being recorded.
+    // Two requests run at once. The node records a profile for the first, and rejects the second immediately.
     let refused = tokio::select! {
         response = minute() => response,
         response = minute() => response,

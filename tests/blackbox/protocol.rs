@@ -115,7 +115,7 @@ async fn invalid_and_oversized_messages_leave_the_connection_usable() {
             .call(&path, &[], [framed(0, b"\x0a\x02\xff\xfe")])
             .await;
         assert_eq!(told.code(), Code::InvalidArgument, "{method}");
-        // Together more than the flow-control window of a connection.
+        // The four messages together exceed the flow-control window of the connection.
         for _ in 0..4 {
             let told = wire.call(&path, &[], [framed(0, &vec![0; 4 * MIB])]).await;
             assert_eq!(told.code(), Code::InvalidArgument, "{method}");

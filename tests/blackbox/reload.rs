@@ -16,7 +16,7 @@ fn write(file: &Path, text: &str) {
     fs::write(file, text).expect("the file can be written");
 }
 
-/// Whether a key that was written without a time to live expires.
+/// Writes a key without a time to live, and returns whether the node gave it an expiry.
 async fn expires(node: &NodeProcess) -> bool {
     let client = node.client().await;
     let call = CallOptions::default();

@@ -89,7 +89,7 @@ async fn a_pipeline_is_answered_in_order_and_reads_its_own_writes() {
 async fn a_single_node_responds_like_a_cluster_and_counts_the_requests() {
     let cluster = Cluster::start(1, Options::default()).await;
     send_pipeline(&cluster[0]).await;
-    // The transaction on one key is a single update.
+    // The pipeline's transaction uses only one key, so it counts as a single update.
     for (op, count) in [("get", 500), ("set", 500), ("update", 1)] {
         let labels = [("api", "resp"), ("op", op), ("code", "OK")];
         let counted = cluster.sum(&[0], "shardcache_requests_total", &labels);
@@ -172,7 +172,7 @@ async fn send_large_values(node: &NodeProcess) {
     let mut value = format!("${MIB}\r\n").into_bytes();
     value.resize(value.len() + MIB, b'x');
     value.extend(b"\r\n");
-    // More than the limit for unread responses of a connection.
+    // These responses together exceed a connection's limit for unread responses.
     connection
         .expect("GET resp:big\r\n".repeat(12), value.repeat(12))
         .await;

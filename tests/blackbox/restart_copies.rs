@@ -46,8 +46,8 @@ async fn assert_keys(cluster: &Cluster, nodes: &[usize]) {
     }
 }
 
-/// With few slots, a restarted node receives the ring shortly before it knows the other members, from which it must
-/// copy its data.
+/// The test uses few slots to provoke a race: a restarted node then receives the ring shortly before it knows the
+/// members from which it must copy its data.
 #[tokio::test]
 async fn restarting_one_node_after_another_keeps_every_key() {
     let options = Options::default()
@@ -115,7 +115,8 @@ async fn a_restarted_owner_without_a_full_copy_forms_no_quorum() {
     assert_keys(&cluster, &[1, 2]).await;
 }
 
-/// A node that coordinates requests while it joins keeps hints for itself.
+/// A node that coordinates a write while it joins can be an owner that misses this write. It then keeps a hint for
+/// itself.
 #[tokio::test]
 async fn hints_of_a_joining_node_for_itself_do_not_delay_its_drain() {
     let mut cluster = Cluster::start(3, Options::default()).await;

@@ -1,4 +1,5 @@
-//! Kills and restarts the seed node, which is then empty, under load. `tests/timings` measures the effect on clients.
+//! Kills and restarts the seed node under load. The restarted node is empty. `tests/timings` measures the effect on
+//! clients.
 
 use std::time::Duration;
 
@@ -38,8 +39,8 @@ async fn acknowledged_writes_have_two_copies_after_the_seed_restarts() {
         .await;
     cluster.wait_until_safe().await;
 
-    // Two copies exist again, so that another node can fail. Kill it before any read, because reads repair missing
-    // copies.
+    // Every write now has two copies again, so the cluster must tolerate the loss of another node. Kill that node
+    // before any read, because reads would repair missing copies.
     cluster[1].kill9();
     let living = [cluster.client(0).await, cluster.client(2).await];
     let lost = read_back(&living, &report.acked).await;

@@ -24,7 +24,8 @@ async fn set(client: &Client, number: usize) -> Result<Explain, String> {
     set.explain.ok_or_else(|| "no explanation".to_owned())
 }
 
-/// Checks that the first owner of each key, other than `except`, coordinates its writes. Returns the coordinators.
+/// Checks that each key's write is coordinated by the key's first owner, skipping the node named `except`. Returns the
+/// coordinators.
 async fn all_at_owners(client: &Client, except: &str) -> Result<BTreeSet<String>, String> {
     let mut coordinators = BTreeSet::new();
     for number in 0..KEYS {
@@ -86,7 +87,7 @@ async fn a_client_sends_calls_to_owners_and_tolerates_the_loss_of_one() {
         assert_eq!(hit.map(|hit| hit.value), Some(Value::from(key(number))));
     }
 
-    // A single timeout at every node must not exclude the nodes permanently.
+    // Let calls to all nodes time out. The client must use the nodes again after they resume.
     for node in &cluster.nodes()[1..] {
         node.freeze();
     }

@@ -212,7 +212,7 @@ async fn a_request_is_one_trace_across_the_nodes_that_take_part() {
     let status = server.attribute("http.response.status_code");
     assert_eq!(status.as_deref(), Some("204"));
 
-    // Spans of the requests that are not sampled would have arrived before the last of these spans.
+    // If the unsampled requests had created spans, those spans would have arrived by now.
     let seen: BTreeSet<String> = collector.spans().iter().map(Span::trace_id).collect();
     assert_eq!(seen, BTreeSet::from([written.clone(), read, over_http]));
 

@@ -12,7 +12,7 @@ use crate::harness::{
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// Exact to the millisecond, because the test controls the clock.
+/// Checks the expiry to the millisecond, which is possible because the test controls the clock.
 #[tokio::test]
 async fn a_value_is_served_until_it_expires_and_not_afterwards() {
     let (nodes, daytime) = three_nodes().await;

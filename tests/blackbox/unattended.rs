@@ -1,4 +1,4 @@
-//! A node whose log is not read, and whose log pipe is closed.
+//! A node keeps working if its log is not read, or if its log pipe is closed.
 
 use std::{fs, net::SocketAddr, process::Stdio};
 

@@ -110,7 +110,7 @@ async fn http_replaces_and_deletes_only_what_was_read() {
     assert_eq!(late.status, 412);
     let read = ask(2, "GET", "", &[], "").await;
     assert_eq!((read.status, &*read.text()), (200, "first"));
-    // If a coordinator had to complete the unfinished update, the value has a new version.
+    // The read may have completed an unfinished update, which gives the value a new version. Use the tag of the read.
     let tag = read.header("etag").map_or(tag, str::to_owned);
     let second = ask(1, "PUT", "", &[("if-match", &tag)], "second").await;
     assert_eq!(second.status, 204, "{}", second.text());

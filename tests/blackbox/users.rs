@@ -1,4 +1,4 @@
-//! Users and their rights, over all protocols.
+//! Users and their permissions, over all protocols.
 
 use std::{fs, path::PathBuf};
 
@@ -232,7 +232,7 @@ async fn redis_clients_must_authenticate_and_lose_access_with_their_user() {
     ] {
         assert_eq!(ask(line).await, expected, "{line}");
     }
-    // A user has the same rights in every database.
+    // A user has the same permissions in every database.
     assert_eq!(ask("SELECT 15").await, "+OK");
     for (line, expected) in [
         ("SET shop:2 v", "+OK"),
@@ -250,7 +250,8 @@ async fn redis_clients_must_authenticate_and_lose_access_with_their_user() {
         assert_eq!(ask(line).await, expected, "{line}");
     }
     assert_eq!(ask("SELECT 0").await, "+OK");
-    // In the Redis protocol, the name `default` stands for no name.
+    // In the Redis protocol, the user name `default` is the same as giving no name: the token alone identifies the
+    // user.
     for (line, expected) in [
         (format!("AUTH default {}", secured.root), "+OK"),
         ("DBSIZE".to_owned(), ":1"),

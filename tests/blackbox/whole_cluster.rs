@@ -60,7 +60,7 @@ async fn the_health_command_waits_and_reports_the_problem() {
 async fn any_node_reports_the_views_of_all_nodes() {
     let cluster = Cluster::shared().await;
     for node in cluster.nodes() {
-        // On a slow machine, a node can miss the report of another one.
+        // On a slow machine, the status report of a peer can arrive too late for the overview, so retry.
         let overview = until("the views agree", PATIENCE, async || {
             let overview = node.http("/api/v1/overview").await?.json();
             if overview["views_agree"] == true {

@@ -11,7 +11,8 @@ use crate::harness::{
 
 /// Number of keys whose owners are checked.
 const KEYS: usize = 100;
-/// Acknowledged writes per phase: before the loss, until all other nodes know of it, and afterwards.
+/// Number of writes that must be acknowledged in each phase: before the zone is lost, right after the loss, and after
+/// all surviving nodes have detected the loss.
 const ACKED_PER_PHASE: usize = 100;
 const LOAD: LoadOptions = LoadOptions {
     writers: 6,

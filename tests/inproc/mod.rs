@@ -103,7 +103,7 @@ impl Caller {
         connection.set_nodelay(true).expect("it is TCP");
         let mut hello = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
         frame(&mut hello, (SETTINGS, 0), 0, &[]);
-        // Flow control never blocks a response.
+        // Open a large flow-control window, so that it never blocks a response.
         frame(
             &mut hello,
             (WINDOW_UPDATE, 0),

@@ -1,6 +1,6 @@
-//! An exchange is a pending request to the owners of a key. Replies of the owners, the periodic check of deadlines
-//! (sweep) and the caller can end it in any order. The table of pending requests returns the exchange exactly once, and
-//! wakes a waiting caller.
+//! An exchange is a pending request to the owners of a key. Three events can end it, in any order: the owners reply,
+//! the periodic check of deadlines (sweep) finds it expired, or the caller releases it. The table of pending requests
+//! must return the ended exchange exactly once, and wake a waiting caller.
 
 use std::{sync::Arc, time::Duration};
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use shuttle::{sync::Arc, thread};
 
 const ITERATIONS: usize = 300;
-/// Depth parameter of the PCT scheduler, which limits the number of preemptions.
+/// Depth parameter of shuttle's PCT (probabilistic concurrency testing) scheduler. Limits the number of preemptions.
 const DEPTH: usize = 3;
 const SLOTS: u16 = 4;
 const NOW: u64 = 1000;

@@ -36,8 +36,9 @@ async fn in_an_open_loop_a_stall_counts_for_each_delayed_request() {
     let stall = STALL.as_micros() as f64;
     let latency = |what: &str| report["all"]["latency"][what].as_f64().unwrap_or_default();
     assert!(latency("max_us") > 0.9 * stall, "{report:#}");
-    // 150 of 1000 requests were due during the stall. Only one of them was sent then, because `--outstanding` is 1. A
-    // closed loop would have recorded that one only.
+    // 150 of 1000 requests were due during the stall, so the stall must show in the p95 latency. Only one request was
+    // sent during the stall, because `--outstanding` is 1. A closed loop would have recorded the stall only for that
+    // request.
     assert!(latency("p95_us") > 0.4 * stall, "{report:#}");
     let service = report["service"]["p95_us"].as_f64().unwrap_or(f64::MAX);
     assert!(service < 0.4 * stall, "{report:#}");

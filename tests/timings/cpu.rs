@@ -13,9 +13,10 @@ use crate::harness::{
 /// Number of closed-loop callers. It is below a node's concurrency limit, so that the node sheds load only because of
 /// its CPU utilisation.
 const CALLERS: usize = 512;
-/// Answered requests between two checks.
+/// Number of successful requests between two checks of whether the node sheds load.
 const ANSWERED: usize = 1_000;
-/// Maximum time after the load until a node sheds nothing: twice `cpu_window`, and 2 s for a slow machine.
+/// Maximum time from the end of the load until the node stops shedding: twice `cpu_window`, plus 2 s for a slow
+/// machine.
 const RELEASED_WITHIN: Duration = Duration::from_secs(4);
 
 #[tokio::test]

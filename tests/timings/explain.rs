@@ -8,7 +8,8 @@ use crate::harness::{Cluster, Options};
 
 const KEY: &str = "explained";
 const DEADLINE: Duration = Duration::from_secs(2);
-/// Maximum relative difference between the caller's measurement, the total and the longest stage.
+/// Maximum relative difference in two comparisons: the explanation's total against the caller's measurement, and the
+/// longest stage against the total.
 const SHARE_MAX: f64 = 0.05;
 
 #[tokio::test]

@@ -16,7 +16,8 @@ const P99_MAX: Duration = Duration::from_millis(400);
 const ACKED_PER_PHASE: usize = 600;
 /// Duration of the pause of a node.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The test of a paused node passes after one fast round, because other load on the machine may slow a round down.
+/// Maximum number of rounds in the test of a paused node. One fast round is enough to pass, because other load on the
+/// machine may slow a round down.
 const ROUNDS_MAX: usize = 3;
 const SEED: usize = 0;
 
@@ -33,7 +34,7 @@ async fn load(cluster: &Cluster, nodes: &[usize]) -> Load {
     Load::start(&clients, options)
 }
 
-/// Panics if less than this share of the selected requests succeeded.
+/// Panics if the share of the selected requests that succeeded is below `least`.
 fn assert_served(report: &Report, least: f64, selected: impl Fn(&Attempt) -> bool) {
     let (ok, failed) = report.tally(selected);
     let share = ok as f64 / (ok + failed.len()) as f64;
@@ -136,7 +137,7 @@ async fn requests_to_other_nodes_succeed_while_the_seed_restarts() {
     cluster.wait_until_ready().await;
     load.wait_for_more(ACKED_PER_PHASE).await;
     let report = load.finish().await;
-    // Requests to the seed may fail from its death on.
+    // Do not count requests to the seed that ended after it was killed.
     assert_served(&report, 0.99, |attempt| {
         attempt.target != SEED || attempt.begun + attempt.took <= killed_at
     });

@@ -22,12 +22,13 @@ const SHED_WITHIN: Duration = Duration::from_millis(5);
 const REFUSED: usize = 300;
 /// Share of rejections that must arrive within `SHED_WITHIN`. Below 1, because the machine may pause.
 const SHED_QUANTILE: f64 = 0.99;
-/// The test passes after one good round, because other load on the machine may spoil a round.
+/// Maximum number of rounds. One good round is enough to pass, because other load on the machine may spoil a round.
 const ROUNDS_MAX: usize = 5;
-/// Maximum p99 latency of admitted requests under overload, as a multiple of the normal one.
+/// Maximum p99 latency of admitted requests under overload, as a multiple of the p99 latency under normal load.
 const SLOWER_MAX: u32 = 3;
 
-/// The admitted requests wait for frozen peers. The CPU is therefore idle, and only the node can delay a rejection.
+/// The admitted requests wait for frozen peers, so the CPU is idle. A slow rejection is therefore caused by the node's
+/// code, and not by a lack of CPU time.
 #[tokio::test]
 async fn a_request_above_the_concurrency_limit_is_rejected_at_once() {
     let options = Options::default()
@@ -94,7 +95,8 @@ async fn round(clients: &[Client]) -> Result<(), String> {
         ));
     }
     let (shed_p50, excess_p50) = (quantile(&excess.shed, 0.5), quantile(&excess.admitted, 0.5));
-    // All requests wait for the busy CPU, but a rejection does not wait for peers.
+    // Rejected and served requests both wait for the busy CPU. Only served requests also wait for peers, so rejections
+    // must be faster.
     if shed_p50 > excess_p50 {
         return Err(format!(
             "the median rejection took {shed_p50:?}, longer than the median served request ({excess_p50:?})"

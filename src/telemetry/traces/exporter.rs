@@ -34,7 +34,7 @@ pub struct ExporterSettings {
     pub resource: Vec<KeyValue>,
 }
 
-/// Why the exporter could not be started. The node then runs without one.
+/// Why the exporter could not be started. The node then runs without exporting spans.
 #[derive(Debug, Error)]
 pub enum ExporterError {
     #[error("the thread of the span exporter could not be started: {0}")]
@@ -85,7 +85,7 @@ impl Exporter {
             .name("span exporter".to_owned())
             .spawn(move || {
                 runtime.block_on(work.run());
-                // Fails if the exporter was dropped without `stop`.
+                // Sending fails if the `Exporter` was dropped without a call of `stop`.
                 let _dropped = end.send(());
             })?;
         Ok(Self {

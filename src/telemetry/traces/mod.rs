@@ -38,8 +38,9 @@ use crate::{
     trace::TraceParent,
 };
 
-/// The wall clock counts as set back if it is more than this behind the time that the monotonic clock predicts. A
-/// smaller difference is a rounding error, because readings of the wall clock are truncated to milliseconds.
+/// Threshold for detecting that the wall clock was set back, in nanoseconds. It applies to how far the wall clock lags
+/// behind the time that the monotonic clock predicts. A smaller lag is a rounding error, because readings of the wall
+/// clock are truncated to milliseconds.
 const WALL_LAG_MAX_NANOS: u64 = 2_000_000;
 
 /// The role of a span, such as client or server.
@@ -111,8 +112,8 @@ impl Tracer {
         )))
     }
 
-    /// Begins the root span of background work. `None` if it is not sampled. If `links` names sampled spans, the root
-    /// span is always recorded.
+    /// Begins the root span of background work, with links to the spans in `links`. If `links` is not empty, the span
+    /// is always recorded. Otherwise the sampler decides. Returns `None` if the span is not recorded.
     #[must_use]
     pub fn begin_root(&self, name: &'static str, links: &[TraceParent]) -> Option<Box<Span>> {
         let recorder = self.0.as_ref()?;
@@ -170,9 +171,9 @@ impl Recorder {
         Span::begin(Arc::new(scope), parent_id, kind, name, now.monotonic)
     }
 
-    /// Updates the wall-clock time at the origin of the monotonic clock. Readings of the wall clock are truncated to
-    /// milliseconds, so each gives an estimate that is up to 1 ms too low. The highest estimate is therefore kept,
-    /// unless the wall clock was set back.
+    /// Updates `origin_nanos`, the estimated wall-clock time at which the monotonic clock was zero. Readings of the
+    /// wall clock are truncated to milliseconds, so each reading gives an estimate that is up to 1 ms too low. The
+    /// highest estimate is therefore kept, unless the wall clock was set back.
     fn set_origin(&self, now: Now) {
         let wall = now.wall_millis.saturating_mul(1_000_000);
         let seen = wall.saturating_sub(nanos(now.monotonic));
@@ -210,7 +211,7 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The ids of the sampled request that the current thread executes, for log lines.
+/// The trace id and span id of the sampled request that the current thread executes, for log lines.
 pub fn current() -> Option<(TraceId, SpanId)> {
     opentelemetry::Context::map_current(|context| {
         context.has_active_span().then(|| {

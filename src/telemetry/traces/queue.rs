@@ -16,8 +16,8 @@ pub struct SpanQueue {
 }
 
 impl SpanQueue {
-    /// Creates a queue for up to `spans_max` spans. It wakes the exporter when it contains `batch_spans_max`. `dropped`
-    /// counts the spans that were dropped.
+    /// Creates a queue for up to `spans_max` spans. The queue wakes the exporter when it holds `batch_spans_max` spans.
+    /// `dropped` counts the spans that were dropped.
     pub fn new(spans_max: usize, batch_spans_max: usize, dropped: Counter) -> Self {
         Self {
             spans: Mutex::new(Vec::new()),

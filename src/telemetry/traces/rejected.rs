@@ -1,6 +1,6 @@
 //! Counts the spans that a collector rejects in a successful export (`partial_success`). The OTLP library does not
-//! return this number. This module therefore parses the collector's HTTP/2 frames as they are received, a few bytes per
-//! export.
+//! return this number. This module therefore parses the collector's HTTP/2 frames as they arrive. They amount to a few
+//! bytes per export.
 
 use std::{
     io,
@@ -30,7 +30,7 @@ const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const PADDED: u8 = 8;
 
-/// Opens a channel to a collector. `queue` counts the spans that the collector rejects.
+/// Opens a channel to a collector. Spans that the collector rejects are added to the dropped spans of `queue`.
 pub(super) fn channel(
     endpoint: String,
     timeout: Duration,
@@ -125,7 +125,7 @@ impl Answers {
         }
     }
 
-    /// The number of rejected spans. `None` if the response is incomplete, or does not contain it.
+    /// The number of rejected spans. `None` if the response is incomplete, or does not contain this number.
     fn rejected(&mut self) -> Option<usize> {
         let (&[_flag, a, b, c, d], message) = self.answer.split_first_chunk::<PREFIX_BYTES>()?;
         let message = message.get(..u32::from_be_bytes([a, b, c, d]) as usize)?;

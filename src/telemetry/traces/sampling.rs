@@ -8,7 +8,7 @@ use crate::trace::TraceParent;
 /// record the same traces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sampler {
-    /// Whether the caller's decision applies if the request belongs to a trace of the caller.
+    /// Whether a request with a trace context follows the caller's sampling decision instead of `threshold`.
     heeds_parent: bool,
     /// A trace is recorded if bits 1 to 63 of its id, as a number, are below this threshold.
     threshold: u64,
@@ -25,8 +25,8 @@ impl Sampler {
         }
     }
 
-    /// Applies the ratio only to traces that begin at this node. For requests that belong to a trace of the caller, the
-    /// caller's decision applies.
+    /// Applies the ratio only to traces that begin at this node. A request with a trace context follows the caller's
+    /// sampling decision.
     #[must_use]
     pub const fn heeding_parent(self) -> Self {
         Self {
@@ -72,8 +72,8 @@ impl Ids {
     }
 }
 
-/// Derives the ids of several child spans, such as those of the requests to the owners of a key, from one generated
-/// number, `base`. Returns the id of the `nth`. See [`super::SpanScope::family`].
+/// Derives the id of the `nth` child span from the generated number `base`. One number thus yields the ids of several
+/// spans, such as those of the requests to the owners of a key. See [`super::SpanScope::family`].
 pub(super) const fn nth(base: u64, nth: u8) -> u64 {
     let id = mixed(base ^ (nth as u64 + 1).wrapping_mul(GOLDEN));
     if id == 0 { 1 } else { id }

@@ -14,7 +14,7 @@ use crate::{clock::Monotonic, trace::TraceParent};
 /// The `error.type` of a span that was dropped without an outcome.
 const CANCELLED: &str = "cancelled";
 
-/// The context of a span, from which child spans and log lines are created.
+/// The context of a span. Used to create child spans, and to add the span's ids to log lines.
 pub struct SpanScope {
     recorder: Arc<Recorder>,
     own: TraceParent,
@@ -73,8 +73,8 @@ impl SpanScope {
         Box::new(span)
     }
 
-    /// Generates a number from which [`Self::member`] derives the ids of several child spans, which are called a
-    /// family.
+    /// Generates the number that identifies a *family*, which is a group of child spans. [`Self::member`] derives the
+    /// id of each span in the family from this number.
     pub fn family(&self) -> u64 {
         self.recorder.ids.next()
     }

@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use super::*;
 use crate::clock::{BoxFuture, SystemClock};
 
-/// A clock that only changes by [`StillClock::put`].
+/// A clock that changes only when the test calls [`StillClock::put`].
 struct StillClock(Mutex<Now>);
 
 impl StillClock {

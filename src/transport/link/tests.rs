@@ -257,7 +257,7 @@ fn a_full_queue_rejects_operations_and_names_the_limit() {
 
 #[test]
 fn a_broken_connection_distinguishes_sent_from_queued_operations() {
-    // The second operation is sent at once, or deferred.
+    // The second operation stays in the queue, whether it is deferred or not.
     for busy in [None, Some(at(1))] {
         let (link, session) = up();
         submit(&link, operation(1, 1), at(0), None).unwrap();
@@ -480,7 +480,7 @@ fn the_hedging_delay_is_the_95th_percentile() {
         assert_eq!(hedge_delay.after(), None, "after {sample}");
         hedge_delay.measure(micros(200));
     }
-    // Samples of 200 to 299 µs, and 2 % of 50 ms: the 95th percentile is 295 to 300 µs.
+    // 98 % of the samples are 200 to 299 µs, and 2 % are 50 ms. The 95th percentile is 295 to 300 µs.
     for sample in 0..20_000u64 {
         let usual = micros(200 + sample * 37 % 100);
         hedge_delay.measure(if sample % 50 == 0 {

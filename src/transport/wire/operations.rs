@@ -1,9 +1,9 @@
 //! Encodes and decodes batches of operations.
 //!
-//! Converting reads and writes to and from the generated protobuf types would cost more than the encoding itself.
-//! Therefore, this module reads and writes their fields directly. The bytes are the same as those of the generated
-//! code. The decoder expects the fields in the order of their numbers. If a message has them in another order, the
-//! generated code decodes it and encodes it again in this order.
+//! Converting reads and writes to and from the generated protobuf types would cost more than the encoding itself. This
+//! module therefore encodes and decodes their fields directly. The bytes are the same as those of the generated code.
+//! The direct decoder expects the fields in the order of their numbers. A message with another order is first decoded
+//! and re-encoded by the generated code, which sorts the fields.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,8 +23,8 @@ use crate::{
     version::{Stamp, Version},
 };
 
-/// Protobuf wire types. The first byte of a field has the wire type in its lowest three bits, and above them the field
-/// number from `proto/shardcache/peer/v1/peer.proto`.
+/// Protobuf wire types. The first byte of a field has the wire type in its lowest three bits. Its higher bits hold the
+/// field number from `proto/shardcache/peer/v1/peer.proto`.
 const VARINT: u8 = 0;
 const FIXED: u8 = 1;
 const LENGTH: u8 = 2;
@@ -37,7 +37,7 @@ const OPERATION_BYTES: usize = 96;
 pub(crate) struct Batch {
     /// The time of the sender's hybrid clock.
     pub(crate) clock: u64,
-    /// The operations in the order of the batch. Each has a token, by which the sender matches the answer.
+    /// The operations in the order of the batch. Each has a token, which the sender uses to match the answer to it.
     pub(crate) operations: Vec<(u64, Result<Operation, Malformed>)>,
 }
 

@@ -1,5 +1,5 @@
-//! Encodes what slot copies contain besides records: flushes, ghosts, floors, marks and promises. The glossary in
-//! `docs/internals/architecture.md` defines the last four.
+//! Encodes *remnants*, which are what slot copies contain besides records: database flushes, ghosts, floors, marks and
+//! promises. The glossary in `docs/internals/architecture.md` defines the last four.
 
 use shard_cache_proto::peer::{
     self,
@@ -58,7 +58,7 @@ pub(crate) fn encode_flushed(flushed: &[(Database, Version)]) -> Vec<peer::Flush
         .collect()
 }
 
-/// Decodes the versions up to which databases are flushed. Omits unknown databases.
+/// Decodes, for each flushed database, the version up to which it was flushed. Omits unknown databases.
 pub(crate) fn decode_flushed(flushed: &[peer::Flushed]) -> Vec<(Database, Version)> {
     let flushed = flushed.iter();
     flushed

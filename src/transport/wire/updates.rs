@@ -1,4 +1,5 @@
-//! Encodes updates that a coordinator forwards to another one, and their results, as protobuf messages.
+//! Encodes forwarded updates and their results as protobuf messages. A coordinator forwards an atomic update to the
+//! node that executes the updates of the key.
 
 use std::time::Duration;
 
@@ -187,8 +188,7 @@ fn encode_result(result: Result<UpdateOutcome, UpdateError>) -> WireResult {
     encoded
 }
 
-/// Decodes a result. Numbers that are out of range are cut to the limit of their type. They only appear in error
-/// messages.
+/// Decodes a result. Counts and limits that are out of range are clamped, because they only appear in error messages.
 fn decode_result(result: WireResult) -> Result<Result<UpdateOutcome, UpdateError>, Malformed> {
     let small = |number: u32| u8::try_from(number).unwrap_or(u8::MAX);
     let (stored, needed) = (small(result.stored), small(result.needed));

@@ -16,14 +16,14 @@ use super::{Cluster, NodeProcess};
 
 /// Concurrent callers per connection.
 const CALLERS_PER_CLIENT: usize = 8;
-/// The callers of a phase start within this time, evenly distributed. If they all started at once, they would also wait
-/// for each other.
+/// The starts of the callers are spread evenly over this time. If all callers started at once, the measured latency
+/// would include the time that they queue behind each other.
 const ARRIVAL: Duration = Duration::from_millis(100);
 /// Range of the retry delay that a node sends with `Shed`.
 pub(crate) const PUSHBACK: RangeInclusive<Duration> =
     Duration::from_millis(50)..=Duration::from_millis(150);
 
-/// Durations and errors of the requests of a phase.
+/// Durations and errors of the requests of one run of `callers`.
 #[derive(Default)]
 pub(crate) struct PhaseResults {
     pub(crate) admitted: Vec<Duration>,
@@ -49,8 +49,8 @@ pub(crate) fn quantile(took: &[Duration], quantile: f64) -> Duration {
         .unwrap_or_default()
 }
 
-/// Runs closed-loop callers, each with one request in flight, until `answered` requests have succeeded. Callers that
-/// are shed wait for the requested delay.
+/// Runs `count` closed-loop callers, each with one request in flight, until `answered` requests have succeeded. After a
+/// request is shed, its caller waits for the retry delay that the node has sent.
 pub(crate) async fn callers(clients: &[Client], count: usize, answered: usize) -> PhaseResults {
     let left = Arc::new(AtomicUsize::new(answered));
     let mut running = JoinSet::new();
@@ -69,7 +69,7 @@ pub(crate) async fn callers(clients: &[Client], count: usize, answered: usize) -
                 match outcome {
                     Ok(()) => {
                         seen.admitted.push(took);
-                        // More requests can be in flight than are still needed.
+                        // The subtraction saturates, because more requests can be in flight than are still needed.
                         let less = |left: usize| Some(left.saturating_sub(1));
                         let _ = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
                     }
@@ -125,8 +125,8 @@ pub(crate) struct Rejection {
     pub(crate) retry_after: Option<Duration>,
 }
 
-/// Freezes all nodes but the first one, and fills its concurrency limit with writes. Then sends further requests, which
-/// must be rejected.
+/// Freezes all nodes but the first, and sends `limit` writes to the first node, which fills its concurrency limit. Then
+/// sends `wanted` further requests, which must be rejected. Appends the rejections to `refused`.
 ///
 /// # Errors
 /// If the node has closed the links to its peers meanwhile, which it does after 2 s without a response. The writes then

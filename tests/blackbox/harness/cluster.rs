@@ -56,7 +56,7 @@ impl Drop for Shared {
 }
 
 impl Cluster {
-    /// Returns a cluster of three nodes with default settings, which all tests of this kind share.
+    /// Returns a cluster of three nodes with default settings. All tests that call this function share the cluster.
     ///
     /// Use it only if the test has its own keys, stops no node, needs no settings, and checks no metric that other
     /// tests change.
@@ -163,7 +163,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until each of `observers` has declared this node down.
+    /// Waits until each of `observers` has declared the node `name` down.
     pub(crate) async fn wait_until_down(&self, observers: &[usize], name: &str) {
         until(&format!("{name} is seen down"), PATIENCE, async || {
             for &observer in observers {

@@ -1,5 +1,5 @@
-//! A trace collector (OTLP over gRPC) in the test's process. It keeps all spans, and can hang or reject them. Dropping
-//! it closes its port.
+//! A trace collector (OTLP over gRPC) in the test's process. It keeps all spans. Tests can make it hang, or report
+//! spans as rejected. Dropping the collector closes its port.
 
 use std::{
     net::SocketAddr,
@@ -141,7 +141,7 @@ impl TraceService for CollectorState {
 pub(crate) struct Collector {
     address: SocketAddr,
     kept: CollectorState,
-    /// Its own runtime, so that dropping it closes all connections.
+    /// The collector has its own runtime, so that dropping the collector closes all connections.
     runtime: Option<Runtime>,
 }
 
@@ -150,7 +150,7 @@ impl Collector {
         Self::start_at("127.0.0.1:0".parse().expect("an address")).await
     }
 
-    /// Starts a collector at a given address, for example that of one that was dropped.
+    /// Starts a collector at a given address, for example to replace a collector that was dropped.
     pub(crate) async fn start_at(address: SocketAddr) -> Self {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)

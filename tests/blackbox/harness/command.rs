@@ -63,7 +63,7 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Starts the binary with the longest timeout that nodes allow, unless the arguments set another one.
+    /// Starts the binary. Its request timeout is the longest that nodes allow, unless `arguments` set a timeout.
     pub(crate) fn start(arguments: &[&str]) -> Self {
         let timeout = format!("{}s", RESPONSE_TIMEOUT.as_secs());
         let child = Command::from(binary())

@@ -56,7 +56,8 @@ impl Clock for ManualWallClock {
     }
 }
 
-/// A wall clock with an offset to the system clock. Everything else comes from the system clock.
+/// A clock whose wall time differs from the system clock by an offset that the test sets. Monotonic time and timers are
+/// those of the system.
 #[derive(Default)]
 pub(crate) struct SteppedClock {
     system: SystemClock,
@@ -64,7 +65,7 @@ pub(crate) struct SteppedClock {
 }
 
 impl SteppedClock {
-    /// Sets the offset to true time in milliseconds. Negative values are behind.
+    /// Sets how far the wall time is ahead of the system clock, in milliseconds. A negative value puts it behind.
     pub(crate) fn set(&self, ahead_millis: i64) {
         self.ahead_millis.store(ahead_millis, Ordering::SeqCst);
     }
@@ -110,7 +111,7 @@ pub(crate) async fn nodes(clocks: [&Arc<dyn Clock>; 3]) -> Vec<Node> {
             ("cluster.min_members", "3"),
             // Unoptimised builds need less time to agree on fewer slots.
             ("cluster.slots", "512"),
-            // Other processes use this machine as well.
+            // Turns off load shedding by CPU usage, because other processes use this machine as well.
             ("server.limits.cpu_threshold", "1"),
         ];
         settings.extend(seed.as_deref().map(|seed| ("cluster.seeds", seed)));

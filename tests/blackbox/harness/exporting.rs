@@ -33,7 +33,7 @@ pub(crate) struct LoadResult {
     pub(crate) repeated: usize,
 }
 
-/// Sends requests until the first node drops further spans. Returns their results.
+/// Sends requests until the first node's count of dropped spans rises. Returns the results of the requests.
 pub(crate) async fn load_until_dropped(cluster: &Cluster) -> LoadResult {
     let before = dropped(&cluster[0]).await;
     let mut all = LoadResult::default();

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::{PATIENCE, http, until};
 
-/// Number of received datagrams after which a node of a small cluster knows everything that was gossiped before.
+/// After receiving this many datagrams, a node of a small cluster knows everything that was gossiped before them.
 const ENOUGH: u64 = 12;
 
 /// Waits until the nodes with these HTTP addresses have received all current gossip.

@@ -1,6 +1,6 @@
-//! Ends all processes that the tests have started when the test process ends, even if it is killed. They belong to one
-//! process group. A small shell kills this group when its standard input is closed, which the system does when the test
-//! process ends.
+//! Ends all processes that the tests have started when the test process ends, even if the test process is killed. The
+//! started processes belong to one process group. A small shell kills this group when the shell's standard input
+//! closes. The operating system closes that input when the test process ends.
 
 use std::{
     io::Write as _,
@@ -38,7 +38,7 @@ fn group() -> &'static Group {
     })
 }
 
-/// Ends the process of this command, and all that it starts, when the test process ends.
+/// Arranges that the process of this command, and all its descendants, are killed when the test process ends.
 pub(crate) fn end_with_tests(command: &mut Command) {
     command.process_group(group().id);
 }

@@ -1,5 +1,6 @@
-//! Starts an unrelated node, and waits until it has formed a ring of its own. Nodes that were started earlier with the
-//! same `bootstrap_wait` have then had enough time to do the same, so a test can check that they did not.
+//! Lets a test check that its nodes do not form a ring on their own, without a fixed sleep. This module starts an
+//! unrelated node with the same `bootstrap_wait`, and waits until that node has formed a ring. By then, the test's
+//! nodes, which started earlier, have had enough time to do the same.
 
 use super::{LaunchOptions, PATIENCE, met, until};
 

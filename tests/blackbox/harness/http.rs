@@ -65,7 +65,7 @@ impl PersistentConnection {
         parse(&response)
     }
 
-    /// Waits until the server closes the connection. Fails if it sends anything before.
+    /// Waits until the server closes the connection. Panics if the server sends any data first.
     pub(crate) async fn ended(&mut self) {
         while self.receive().await.is_some() {}
         assert!(self.received.is_empty(), "{:?}", self.received);

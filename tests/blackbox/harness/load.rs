@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 
 use super::{PATIENCE, callers, until};
 
-/// Maximum number of attempts per key and client when `read_back` checks the acknowledged writes. A miss is a result,
-/// and is not retried.
+/// Maximum number of attempts per key and client when `read_back` checks the acknowledged writes. Only errors are
+/// retried. A miss counts as a lost write.
 const READ_ATTEMPTS_MAX: u32 = 5;
 /// Number of concurrent readers in `read_back`.
 const READERS: usize = 8;
@@ -139,7 +139,7 @@ impl Report {
             .collect()
     }
 
-    /// Acknowledged writes with fewer copies than this.
+    /// Returns the acknowledged writes that were stored on fewer than `copies` owners.
     pub(crate) fn acked_with_fewer_than(&self, copies: u32) -> Vec<&Acked> {
         self.acked
             .iter()
@@ -322,7 +322,7 @@ impl Writer {
     }
 }
 
-/// Reads every acknowledged key with every client. Returns those that are lost or wrong.
+/// Reads every acknowledged key with every client. Returns a message for each lost, wrong or unreadable value.
 pub(crate) async fn read_back(clients: &[Client], acked: &[Acked]) -> Vec<String> {
     let mut readers = JoinSet::new();
     let share = acked.len().div_ceil(READERS).max(1);

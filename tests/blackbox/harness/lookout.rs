@@ -15,7 +15,7 @@ use super::{Cluster, http};
 /// Pause between two checks.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Repeatedly checks the members as all nodes see them, and fails if one is not alive.
+/// Repeatedly asks every node how many members it sees alive. `finish` panics if a member was ever missing.
 pub(crate) struct MemberMonitor {
     stop: Arc<AtomicBool>,
     monitors: JoinSet<(usize, Vec<String>)>,
@@ -54,7 +54,7 @@ impl MemberMonitor {
         Self { stop, monitors }
     }
 
-    /// Stops the checks. Returns their number.
+    /// Stops the checks, and returns how many were made.
     ///
     /// # Panics
     /// If a node did not respond, or did not see all others alive.

@@ -48,7 +48,7 @@ pub(crate) use wait::{met, until};
 
 use std::time::Duration;
 
-/// Time limit for any condition in a small cluster on a slow machine. Tests that succeed do not wait for it.
+/// Time limit for any condition in a small cluster on a slow machine. Only failing tests wait this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Timeout for calls that do not test timeouts: the longest that nodes allow.

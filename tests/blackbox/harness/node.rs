@@ -102,8 +102,8 @@ impl LaunchOptions {
     /// Starts the node, and waits until it reports its addresses.
     pub(crate) async fn start(self) -> NodeProcess {
         let log = scratch_file(&format!("{}.log", self.name));
-        // Fixed ports, so that a restart can use them again. Ports that the system chooses could be taken by outgoing
-        // connections meanwhile.
+        // Choose the ports in advance, so that a restart can use them again. If the system assigned them, outgoing
+        // connections could take them while the node is down.
         let mut ports = Ports::free().expect("ports are free");
         if self.peer_port != 0 {
             ports.gossip = self.peer_port;
@@ -118,8 +118,8 @@ impl LaunchOptions {
         }
     }
 
-    /// Starts a node that is expected to exit before it joins. Returns its exit status and log, or `None` if it joined
-    /// because no member objected in time.
+    /// Starts a node that is expected to exit before it joins, because its name or address is taken. Returns its exit
+    /// status and log. Returns `None` if the node joined, because no member reported the conflict in time.
     pub(crate) async fn refused(&self) -> Option<(ExitStatus, String)> {
         let log = scratch_file(&format!("{}.log", self.name));
         let mut process = self.spawn(Ports::default(), &log);
@@ -153,7 +153,7 @@ impl LaunchOptions {
     }
 }
 
-/// Addresses of a node's ports.
+/// Waits until the process prints the addresses of its ports, and returns them.
 async fn told(process: &mut Process) -> Addresses {
     let told = process.addresses(PATIENCE).await;
     told.unwrap_or_else(|error| panic!("{error}"))
@@ -199,7 +199,8 @@ impl NodeProcess {
         );
     }
 
-    /// Removes the node's log when the tests end. Call it for a node in a static, which is never dropped.
+    /// Removes the node's log when the tests end. Call it for a node in a `static` variable, because `Drop` never runs
+    /// there.
     pub(super) fn keep(&self) {
         group::remove_with_tests(&self.log);
     }
@@ -329,7 +330,7 @@ impl NodeProcess {
         Ok(matching.filter_map(|one| one["value"].as_u64()).sum())
     }
 
-    /// Same as [`Self::metric`], but fails if the node does not respond.
+    /// Same as [`Self::metric`], but panics instead of returning an error.
     pub(crate) async fn figure(&self, name: &str, labels: &[(&str, &str)]) -> u64 {
         self.metric(name, labels)
             .await
@@ -377,7 +378,7 @@ pub(crate) fn binary() -> Command {
     command
 }
 
-/// A new file in cargo's directory for temporary files of tests.
+/// Returns a unique path in cargo's directory for temporary files of tests. Does not create the file.
 pub(crate) fn scratch_file(name: &str) -> PathBuf {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("blackbox");

@@ -1,5 +1,6 @@
-//! A UDP and TCP proxy in front of a node, which can simulate a network partition. While it is cut, it forwards nothing
-//! and closes no connection. Bytes in flight on a connection arrive when the partition ends, as after a retransmission.
+//! A UDP and TCP proxy in front of a node, which can simulate a network partition. During the partition, the proxy
+//! forwards nothing and closes no connection. Bytes in flight on a connection arrive when the partition ends, as after
+//! a retransmission.
 
 use std::{
     collections::VecDeque,
@@ -20,7 +21,7 @@ use super::{Cluster, LaunchOptions};
 /// Number of datagrams that a relay records.
 const PASSED_MAX: usize = 64;
 
-/// Bytes that a relay records, of connections and datagrams together.
+/// Maximum number of bytes that a relay records, for TCP and UDP together.
 const SEEN_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The last datagrams that were forwarded.
@@ -44,7 +45,7 @@ const BACKLOG: u32 = 1024;
 /// Maximum number of attempts to find a port that is free for both UDP and TCP.
 const PORT_ATTEMPTS_MAX: u32 = 32;
 
-/// A network link that several relays share.
+/// A simulated network link. Cutting it partitions all relays that use it.
 pub(crate) struct SharedLink {
     is_cut: watch::Sender<bool>,
     refuses: watch::Sender<bool>,
@@ -73,7 +74,7 @@ impl SharedLink {
     }
 }
 
-/// A proxy address that stands for a node.
+/// A proxy whose address other nodes or clients use instead of a node's address.
 pub(crate) struct Relay {
     address: SocketAddr,
     target: watch::Sender<Option<SocketAddr>>,
@@ -181,7 +182,7 @@ async fn bind() -> (UdpSocket, TcpListener, TcpSocket) {
     panic!("no port is free for both UDP and TCP");
 }
 
-/// A socket that can share its port with other sockets of this function.
+/// Binds a TCP socket with `SO_REUSEPORT`, so that several sockets can use the same port.
 fn shared(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseport(true)?;
@@ -236,7 +237,7 @@ async fn forward_connections(
                     connections.spawn(forward_connection(near, target, is_cut, seen.clone()));
                 }
             }
-            // Both ends notice a broken connection themselves.
+            // Discard finished tasks. If a connection broke, both of its ends notice that without the relay.
             Some(_) = connections.join_next() => {}
         }
     }

@@ -17,7 +17,7 @@ use crate::harness::{
     until,
 };
 
-/// Flags for free ports and little work.
+/// Arguments that start a node on free ports, with few slots and one thread.
 const FLAGS: [&str; 6] = [
     "serve",
     "--grpc-port=0",
@@ -27,7 +27,7 @@ const FLAGS: [&str; 6] = [
     "--set=server.threads=1",
 ];
 
-/// A node whose standard error is the journal, according to its environment.
+/// A node whose standard error goes to a file. Its environment tells it that this file is the systemd journal.
 struct Service {
     child: Child,
     journal: PathBuf,
@@ -123,7 +123,8 @@ fn a_failed_start_is_an_error_in_the_journal() {
         assert!(!text.is_empty() && text.lines().all(is_error), "{text}");
         drop(fs::remove_file(journal));
     }
-    // `JOURNAL_STREAM` was inherited from another process. The standard error of this one is a pipe.
+    // Simulates a `JOURNAL_STREAM` that was inherited from another process. The node's standard error is a pipe and not
+    // the journal, so its lines have no priority prefix.
     let passed_on = with(&[("JOURNAL_STREAM", "1:1")], &["serve", "--grpc-port=http"]);
     assert!(passed_on.stderr.starts_with(b"error"), "{passed_on:?}");
 }
@@ -165,8 +166,8 @@ async fn a_reload_uses_the_environment_of_the_service() {
         let text = [ended.stdout, ended.stderr].concat();
         (ended.status.code(), String::from_utf8(text).expect("text"))
     };
-    // A reload takes the variables of the `reload` command only if the command has the `INVOCATION_ID` of the service.
-    // Variables of any other shell are ignored.
+    // If the `reload` command has the `INVOCATION_ID` of the service, the node takes over the command's environment
+    // variables. Otherwise the node ignores them.
     let (code, text) = reload("b", "7m");
     assert!(code == Some(0) && text.contains("already"), "{text}");
     let (code, text) = reload("a", "7m");

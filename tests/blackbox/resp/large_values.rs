@@ -1,4 +1,5 @@
-//! Large collections stay on their owners: commands that use a small part of one send little between nodes.
+//! Commands that use a small part of a large collection cause little traffic, because nodes do not send each other the
+//! whole collection.
 
 use super::Connection;
 use crate::harness::{
@@ -6,10 +7,10 @@ use crate::harness::{
     relay::{Relay, SharedLink, relayed_pair},
 };
 
-/// Members of the set. It has about 200 kB.
+/// Number of members of the test's set, which makes the set about 200 kB large.
 const MEMBERS: usize = 10_000;
 const COMMANDS: usize = 50;
-/// A tenth of what the commands would send with the whole set.
+/// Limit on the traffic between the nodes: a tenth of what they would send if each command transferred the whole set.
 const TRAFFIC_BYTES_MAX: usize = COMMANDS * 20_000;
 
 /// Starts two nodes with these settings, and stores the set.
@@ -67,7 +68,7 @@ async fn the_owner_executes_reads_for_a_node_without_a_copy() {
     }
     let sent = traffic_bytes(&relays) - before;
     assert!(sent < TRAFFIC_BYTES_MAX, "{sent} bytes");
-    // For a large reply, the node fetches the value.
+    // If the reply is large, the node without a copy fetches the whole value from the owner.
     for node in cluster.nodes() {
         let first = format!("*{MEMBERS}\r\n$8\r\nmember:0\r\n");
         Connection::to(node)

@@ -42,7 +42,8 @@ async fn a_long_pipeline_may_be_sent_before_any_response_is_read() {
     let options = Options::default().setting("server.cache.max_memory", "512MiB");
     let cluster = Cluster::start(1, options).await;
     let mut connection = Connection::to(&cluster[0]).await;
-    // Neither the commands nor the responses fit into the socket buffers. Values above 4 KiB reserve memory separately.
+    // Neither the commands nor the responses fit into the socket buffers. The test uses two value sizes, because the
+    // node reserves memory separately for values above 4 KiB.
     let key = "k".repeat(900);
     for (value_bytes, times) in [(2_000, 20_000), (5_000, 13_000)] {
         let value = "v".repeat(value_bytes);
@@ -73,7 +74,8 @@ async fn a_client_that_reads_while_it_sends_gets_all_responses_in_order() {
     let options = Options::default().setting("server.cache.max_memory", "64MiB");
     let cluster = Cluster::start(1, options).await;
     let (mut reader, mut writer) = Connection::to(&cluster[0]).await.0.into_split();
-    // Each value shows its command, so that the test detects responses that are mixed up or out of order.
+    // Each value contains the number of its round, so that the test detects responses that are mixed up or out of
+    // order.
     let value = |round: usize| format!("{round:08}").repeat(500);
     let sent = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&sent);
@@ -143,7 +145,7 @@ async fn the_timeout_of_a_command_starts_when_it_is_executed() {
     connection
         .expect(command(&["SET", "large", &value]), "+OK\r\n")
         .await;
-    // More than the socket buffers can hold, so that the commands after them wait.
+    // The responses to these reads exceed the socket buffers, so the later commands wait until the client reads.
     let reads = command(&["GET", "large"]).repeat(40);
     let sent = reads + &command(&["INCR", "n"]).repeat(5) + &command(&["DEL", "n", "large"]);
     send(&mut connection, &sent, 1).await.expect("it is sent");

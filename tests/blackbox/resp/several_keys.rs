@@ -1,6 +1,7 @@
 //! Scripts and commands on several keys, while other clients use the same keys.
 //!
-//! Leases expire if a node stalls, so tests of contention allow a few failures. Without leases, a quarter or more fail.
+//! A lease gives a transaction the exclusive right to update a key for a short time. It can expire if a node stalls, so
+//! tests of contention allow a few failures. Without leases, a quarter or more of the attempts would fail.
 
 use futures_util::future::join_all;
 
@@ -15,7 +16,7 @@ async fn scripts_that_read_each_others_key_do_not_both_write() {
     let cluster = Cluster::shared().await;
     let mut first = Connection::to(&cluster[0]).await;
     let mut second = Connection::to(&cluster[1]).await;
-    // The script declares neither key.
+    // The script receives both keys in `ARGV`, so the node does not know in advance which keys it uses.
     let script = "if redis.call('exists', ARGV[2]) == 1 then return 0 end return redis.call('incr', ARGV[1])";
     let mut failures = 0;
     for round in 0..ROUNDS {
@@ -94,7 +95,8 @@ async fn scripts_keep_the_expiry_of_the_keys_that_they_change() {
     assert!(before.abs_diff(after) < 20, "from {before} to {after}");
 }
 
-/// The lowest of several readings, because a node that stalls during a read reports a later expiry.
+/// Returns the expiry time of `expiring:a`. Takes the lowest of several readings, because a node that stalls during a
+/// read reports a later expiry.
 async fn expiry(connection: &mut Connection) -> usize {
     let mut lowest = usize::MAX;
     for _ in 0..10 {

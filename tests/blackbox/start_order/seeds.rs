@@ -1,4 +1,4 @@
-//! Seeds without a reachable node of the cluster. The log and the node's health name the seed and the reason.
+//! Seeds at which no node of the cluster is reachable. The node's log and health name each failing seed and the reason.
 
 use tokio::net::TcpListener;
 
@@ -123,7 +123,7 @@ async fn a_node_that_is_its_own_seed_does_not_report_it() {
     let mut launch = LaunchOptions::new("n1", 1).seed(own).seed(refusing.address);
     launch.peer_port = own.port();
     let node = launch.start().await;
-    // The node checks its seeds concurrently.
+    // The node checks its seeds concurrently. When it logs the failing seed, it has tried its own address too.
     logs(&node, &refusing.address.to_string()).await;
     let reason = format!("seed {}: connection refused", refusing.address);
     until(
