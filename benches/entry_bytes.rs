@@ -1,7 +1,7 @@
 //! Measures the resident memory of an entry, without its key and value.
 //!
-//! Writes a million entries with keys of 32 bytes and values of 100 bytes, and then overwrites them. Does this once
-//! without and once with an expiry. Uses the allocator of the node.
+//! Writes a million entries with keys of 32 bytes and values of 100 bytes, and then overwrites them. Runs once for
+//! entries without an expiry, and once for entries with an expiry. Uses the same allocator as a node.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! Benchmarks of the components that a request passes: store, ring, version and codec, and a quorum Set on three nodes
-//! in this process.
+//! Benchmarks of the components that a request passes through: store, ring, versions and codec. Another benchmark
+//! measures a whole quorum Set on three nodes in this process.
 //!
 //! `make bench` runs them. `cargo bench --features criterion --bench hot_path NAME` runs those whose names contain
 //! `NAME`.

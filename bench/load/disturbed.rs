@@ -14,7 +14,7 @@ use crate::{
     systems::{RESPONSE_TIMEOUT, System, Testbed},
 };
 
-/// Index of the node that is slowed or killed. Requests go to the nodes before it.
+/// Index of the node that is slowed or killed. Requests go only to the nodes with a lower index.
 const THIRD: usize = 2;
 /// Requests per second while one node is slowed.
 const SLOWED_RATE: f64 = 10_000.0;
@@ -26,8 +26,8 @@ const RUNNING: Duration = Duration::from_millis(150);
 /// Request rate during the kill, as a share of the *sustained rate*: the highest fixed rate that the cluster serves
 /// without errors and with a p99 below `P99_MAX_US`.
 const LOAD: f64 = 0.7;
-/// The search for the sustained rate begins at the throughput of a closed loop, and multiplies the rate by this factor
-/// after each attempt that has errors or too high a p99.
+/// Step of the search for the sustained rate. The search starts at the throughput of a closed loop. After each attempt
+/// with errors or too high a p99, it multiplies the rate by this factor.
 const RATE_STEP: f64 = 0.85;
 /// Duration of one attempt to find the sustained rate.
 const TRY_TIME: Duration = Duration::from_secs(2);

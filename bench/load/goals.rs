@@ -15,15 +15,16 @@ pub(crate) enum Goal {
 
 #[derive(Clone, Copy, Debug)]
 enum Source {
-    /// A metric of the first row divided by a metric of the second. The result is the median over all repetitions. Rows
-    /// are named by their ids.
+    /// A metric of the first row divided by a metric of the second row. The strings are row ids. The result is the
+    /// median over all repetitions.
     Rows((&'static str, Metric), (&'static str, Metric)),
-    /// Compares a row that has a fixed request rate with its targets. Above 1, the row misses a target. The value is
-    /// the largest of p50 / 1 ms, p95 / 5 ms, p99 / 10 ms and errors / 0.1 %.
+    /// Compares a row that has a fixed request rate with its latency and error targets. The value is the largest of
+    /// these quotients: p50 / 1 ms, p95 / 5 ms, p99 / 10 ms, share of errors / 0.1 %. A value above 1 means that the
+    /// row misses a target.
     Targets(&'static str),
     /// Requests per second of a row. There is no value if a repetition failed.
     Throughput(&'static str),
-    /// The result of a separate measurement, by its name.
+    /// The result with this name, from a measurement that is not a row.
     Single(&'static str),
 }
 
@@ -53,12 +54,12 @@ pub(crate) struct Outcome {
 
 /// Name of the result: bytes of memory per entry, without key and value.
 pub(crate) const ENTRY_BYTES: &str = "bytes per entry";
-/// Name of the result: peak memory under churn, less 64 MiB, divided by `max_memory`.
+/// Name of the result: (peak memory - 64 MiB) / `max_memory`, while clients write more keys than fit into memory.
 pub(crate) const CHURN: &str = "memory under churn";
 
 /// Name of the result: nanoseconds to look up the owners of a key.
 pub(crate) const LOOKUP: &str = "owner lookup among 1000 nodes, ns";
-/// Name of the result: CPU time per operation with traces and scrapes, divided by that without.
+/// Name of the result: CPU time per operation with traces and metric scrapes, divided by the CPU time without them.
 pub(crate) const OBSERVED: &str = "CPU with traces and scrapes / without";
 
 // Names of the results with a slow or killed node.
@@ -73,7 +74,7 @@ const SERVER: Metric = |one| one.server_us_per_op;
 const P50: Metric = |one| one.p50_us;
 const P99: Metric = |one| one.p99_us;
 
-/// Highest share of errors in an open loop.
+/// Error target of `Source::Targets`: the highest share of requests that may fail.
 const ERROR_RATIO_MAX: f64 = 0.001;
 
 const MULTIPLEXED: &str = "64 outstanding on 6 connections, 100 B";
@@ -87,7 +88,7 @@ const fn rows(over: &'static str, under: &'static str, metric: Metric) -> Source
     Source::Rows((over, metric), (under, metric))
 }
 
-/// The throughput of a command as `redis-benchmark` measures it.
+/// A ratio of the throughputs of two rows that `redis-benchmark` measures. Its goal is at least `least`.
 const fn command(name: &'static str, over: &'static str, under: &'static str, least: f64) -> Ratio {
     Ratio {
         name,
@@ -393,7 +394,7 @@ impl Ratio {
                     .iter()
                     .flatten()
                     .map(|one| {
-                        // Includes errors, because latency excludes requests that failed.
+                        // The share of errors is a target too, because the latencies exclude failed requests.
                         (one.p50_us / 1e3)
                             .max(one.p95_us / 5e3)
                             .max(one.p99_us / 1e4)

@@ -15,7 +15,7 @@ const KEYS: u32 = 1024;
 /// Number of rounds. The result is the median, so that interrupted rounds do not count.
 const ROUNDS: u32 = 10_000;
 
-/// Nanoseconds to find the owners of a key among 1000 nodes. Excludes the hash of the key.
+/// Nanoseconds to find the owners of a key among 1000 nodes. Excludes the time to hash the key.
 pub(crate) fn measure() -> f64 {
     let members: Vec<_> = (1..=MEMBERS)
         .map(|node_id| Candidate {

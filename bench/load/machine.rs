@@ -36,7 +36,7 @@ pub(crate) fn describe(binary: &Path, realtime: bool) -> BTreeMap<&'static str, 
     ])
 }
 
-/// Runs a fixed computation on all processors at once. Returns the time of the slowest, in microseconds.
+/// Runs a fixed computation on all processors at once. Returns the time of the slowest processor, in microseconds.
 ///
 /// The time grows if other programs or other virtual machines use the processors. Inside a virtual machine, this is the
 /// only way to detect load from other virtual machines.

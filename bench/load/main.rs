@@ -1,6 +1,6 @@
-//! `make bench-load`: compares clusters of shard-cache with a bare tonic server and the other installed systems, under
-//! the same load. A *row* is one system under one load. Writes the results of all rows, and ratios between rows with
-//! their goals, to `RESULTS.md` and `RESULTS.json`.
+//! `make bench-load`: compares clusters of shard-cache with a bare tonic server and with Redis, memcached and etcd (if
+//! installed), under the same load. A *row* is one system under one load. The program writes the results of all rows to
+//! `RESULTS.md` and `RESULTS.json`, together with ratios between rows and the goals for these ratios.
 //!
 //! ```text
 //! rows (systems and loads) ─► main ─► systems (starts and kills processes)
@@ -134,7 +134,8 @@ fn schedule() -> Result<()> {
     Err(error).context("cannot start chrt")
 }
 
-/// Runs the measurement until it ends or a signal arrives. Dropping it kills all processes that it started.
+/// Runs the measurement until it ends or a signal arrives. A signal drops the measurement, which kills the systems that
+/// it started.
 async fn interruptible(arguments: &Measure) -> Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -169,7 +170,7 @@ impl Measure {
         self.only.is_empty() || self.only.iter().any(|part| name.contains(part.as_str()))
     }
 
-    /// The command line for the results, without paths.
+    /// The command line as the results show it, without paths.
     fn shown(&self) -> String {
         let mut command = format!(
             "shard-cache-bench-load --repetitions {} --seconds {}",
@@ -196,7 +197,7 @@ async fn measure(arguments: &Measure) -> Result<()> {
         arguments.binary.display()
     );
     let machine = machine::describe(&binary, arguments.realtime);
-    // Fails early, before minutes of measurements would be lost.
+    // Creates the output folder first, so that an error here does not discard minutes of measurements.
     std::fs::create_dir_all(&arguments.output)
         .with_context(|| format!("cannot create {}", arguments.output.display()))?;
     let folder = temporary_folder()?;
@@ -222,7 +223,8 @@ async fn measure(arguments: &Measure) -> Result<()> {
     Ok(())
 }
 
-/// A folder for logs and data, in memory if possible. Removed on drop. Drop all systems first, because they use it.
+/// A folder for logs and data, in memory if possible. Dropping the result removes the folder, so drop all systems that
+/// use the folder first.
 fn temporary_folder() -> Result<TempDir> {
     let shared_memory = Path::new("/dev/shm");
     let mut folder = tempfile::Builder::new();
@@ -257,8 +259,8 @@ async fn measure_rows(
         for row in &closed_loops {
             if let Some(system) = systems.get(&row.system) {
                 // Values written over gRPC have an expiry, and those written over the Redis protocol have none. The
-                // first overwrite after a change of protocol costs more, so write all keys before the measurement. Rows
-                // with reads do this themselves.
+                // first overwrite after a change of protocol therefore costs more. To exclude this cost, write all keys
+                // before the measurement. Rows with reads always write all keys first.
                 let before = filled_as_redis.insert(row.system, row.as_redis);
                 if !row.reads
                     && before.is_some_and(|before| before != row.as_redis)
@@ -277,7 +279,8 @@ async fn measure_rows(
     }
     let mut commands = commands_of(&systems);
     systems.clear();
-    // Rows with Redis commands other than GET and SET delete all keys, so they get systems of their own.
+    // The measurement of a Redis command other than GET and SET first deletes all keys, so these rows get systems of
+    // their own.
     commands.extend(measure_group(arguments, testbed, &command_rows, effort, results).await);
     // Rows with a fixed rate measure latency, so no other system may run beside them.
     for row in &open_loops {
@@ -286,8 +289,8 @@ async fn measure_rows(
     commands
 }
 
-/// Starts the systems of these rows, and measures the rows in turn in each repetition. Returns the commands that started
-/// the systems, by system.
+/// Starts the systems of these rows, and measures the rows in turn in each repetition. Returns the commands that
+/// started the systems, by system.
 async fn measure_group(
     arguments: &Measure,
     testbed: &Testbed<'_>,
@@ -422,7 +425,7 @@ async fn fill(row: &Row, system: &System, effort: RunSize) -> Result<()> {
     .await
 }
 
-/// Measures a row once. `machine_us` is not set.
+/// Measures a row once. The caller must set `machine_us` in the result.
 async fn measure_once(row: &Row, system: &System, effort: RunSize) -> Result<Sample> {
     if row.command.is_some() {
         redis_benchmark::delete_all_keys(system).await?;
@@ -501,7 +504,7 @@ async fn wrk(system: &System, effort: RunSize, results: &mut Results) {
         rate.trim().parse().ok()
     });
     match rate {
-        // Keeps the best repetition. No ratio uses it.
+        // Keeps the highest rate of all repetitions. No ratio uses this result.
         Some(rate) => {
             let best = results.single.entry(NAME).or_insert(rate);
             *best = best.max(rate);

@@ -18,7 +18,7 @@ const ALLOWANCE: f64 = 64.0 * MIB;
 /// `max_memory` of the node under churn, in MiB.
 const MAX_MEMORY_MIB: u32 = 256;
 const KEY_BYTES: u64 = 32;
-/// More keys than fit into memory.
+/// Number of distinct keys that are written under churn. It is far more than fit into memory.
 const CHURN_KEYS: u64 = 100_000_000;
 
 /// Runs both measurements. If one fails, records the reason in the results.

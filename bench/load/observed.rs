@@ -1,4 +1,4 @@
-//! Measures the cost of traces and scrapes with the script `bench/observed`.
+//! Measures the cost of traces and metric scrapes with the script `bench/observed`.
 
 use std::{path::Path, process::Stdio};
 

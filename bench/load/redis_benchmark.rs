@@ -1,4 +1,5 @@
-//! Measures commands with `redis-benchmark` of Redis 7.0 or later, which fails at the first error response.
+//! Measures commands with `redis-benchmark`. Needs Redis 7.0 or later, whose `redis-benchmark` fails at the first error
+//! response.
 
 use std::{process::Stdio, time::Duration};
 
@@ -7,10 +8,10 @@ use tokio::process::Command;
 
 use crate::{results::Sample, rows::Row, systems::System};
 
-/// Number of requests to each node to estimate the throughput.
+/// Number of requests to each node in a trial run, which estimates the throughput.
 const ESTIMATE_REQUESTS: f64 = 20_000.0;
 
-/// Measures a command for about `duration`. Each node has the same share of the connections.
+/// Measures a command for about `duration`. The row's connections are spread evenly over the nodes.
 pub(crate) async fn measure(
     row: &Row,
     words: &[&str],
@@ -33,7 +34,8 @@ pub(crate) async fn delete_all_keys(system: &System) -> Result<()> {
     Ok(())
 }
 
-/// Sends the same number of requests to each endpoint at the same time. The slowest one determines the result.
+/// Sends `requests` requests to each endpoint, to all endpoints at the same time. Returns the figures of the slowest
+/// endpoint, with its throughput multiplied by the number of endpoints.
 async fn run(endpoints: &[String], requests: f64, arguments: &[&str]) -> Result<Sample> {
     let mut processes = Vec::new();
     for endpoint in endpoints {
@@ -72,8 +74,8 @@ async fn run(endpoints: &[String], requests: f64, arguments: &[&str]) -> Result<
     })
 }
 
-/// Parses the last line of the CSV output. Its columns are the command, requests per second, and the mean, minimum, p50,
-/// p95, p99 and maximum of the latency in milliseconds.
+/// Parses the last line of the CSV output. Its columns are the command, requests per second, and the mean, minimum,
+/// p50, p95, p99 and maximum of the latency in milliseconds.
 fn parse(csv: &str) -> Result<Sample> {
     let line = csv.lines().last().unwrap_or_default();
     let unexpected = || format!("unexpected output of redis-benchmark: {line}");

@@ -164,7 +164,7 @@ impl Document<'_> {
     }
 }
 
-/// Formats a document with one line for each entry of a section, so that `diff` compares row by row.
+/// Formats a JSON document with one line for each member of a top-level object, so that `diff` compares row by row.
 fn by_line(document: &Value) -> String {
     let named =
         |indent: &str, (name, value): (&String, String)| format!("{indent}{name:?}: {value}");

@@ -17,9 +17,10 @@ pub(crate) struct Sample {
     pub(crate) max_us: f64,
     pub(crate) server_us_per_op: f64,
     pub(crate) client_us_per_op: f64,
-    /// Share of failed, unknown and corrupt requests, from 0 to 1.
+    /// Share of the requests that failed, had an unknown outcome or returned a corrupt value, from 0 to 1.
     pub(crate) error_ratio: f64,
-    /// Mean time of a fixed computation before and after the measurement. See `machine::load_loop`.
+    /// Duration of a fixed computation, as the mean of one run before and one run after the measurement. It rises if
+    /// other programs use the processors. See `machine::load_loop`.
     pub(crate) machine_us: f64,
 }
 
@@ -63,7 +64,7 @@ pub(crate) struct Results {
     samples: BTreeMap<String, Vec<Option<Sample>>>,
     /// Why rows and single results are missing, by row id or name.
     pub(crate) missing: BTreeMap<String, String>,
-    /// Results of measurements that are not rows, by name.
+    /// Results of measurements that are not rows (such as memory per entry), by name.
     pub(crate) single: BTreeMap<&'static str, f64>,
 }
 
@@ -101,7 +102,7 @@ impl Results {
         Some((least, figures().max_by(f64::total_cmp)?))
     }
 
-    /// Speed of the machine while this row was measured, relative to its fastest measurement.
+    /// Speed of the machine while this row was measured, as a share of its highest speed during any measurement.
     pub(crate) fn machine_speed(&self, row: &str) -> Option<f64> {
         let times = self.samples.values().flatten().flatten();
         let best = times.map(|one| one.machine_us).min_by(f64::total_cmp)?;

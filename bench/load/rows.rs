@@ -46,7 +46,7 @@ impl Name {
 /// A Redis command other than GET and SET.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum RedisCommand {
-    /// A command with its arguments, sent by `redis-benchmark`. It replaces each `__rand_int__` by a random number.
+    /// A command with its arguments. `redis-benchmark` sends it, and replaces each `__rand_int__` by a random number.
     RedisBenchmark(&'static [&'static str]),
     /// HSET, sent by the load generator, because `redis-benchmark` cannot send WAIT after each write.
     HashSet,
@@ -149,7 +149,8 @@ const fn hash_set(system: Name) -> Row {
     }
 }
 
-/// An open loop with 1024 outstanding requests per connection, a limit that it should never reach.
+/// A row with an open loop at `rate` requests per second. Its limit of 1024 outstanding requests per connection should
+/// never be reached.
 const fn open(system: Name, connections: usize, rate: f64) -> Row {
     Row {
         rate: Some(rate),
@@ -229,8 +230,8 @@ pub(crate) struct RunSize {
 }
 
 impl Row {
-    /// The number of values that `redis-benchmark` chooses from for `__rand_int__`. It is lower for the row that writes
-    /// to a single hash, because a hash with 100 000 fields would exceed the size limit of values.
+    /// The number of values that `redis-benchmark` chooses from for `__rand_int__`. The number is lower for the row
+    /// that writes to a single hash, because a hash with 100 000 fields would exceed the size limit of values.
     pub(crate) fn random_numbers(&self) -> u32 {
         if self.command == Some(RedisCommand::RedisBenchmark(HSET_ONE_KEY)) {
             1000
@@ -282,7 +283,7 @@ impl Row {
                 most: self.value_bytes,
             },
             timeout: Duration::from_secs(5),
-            // Replaces values of other sizes, which earlier rows may have written.
+            // Writes all keys before reads are measured, because earlier rows may have left values of other sizes.
             load: self.reads && self.system != Name::Echo,
             // The echo server returns a fixed value, which would count as corrupt.
             verify: self.system != Name::Echo,

@@ -32,7 +32,7 @@ pub(crate) struct System {
     /// HTTP addresses of shard-cache nodes. Empty for other systems.
     pub(crate) http: Vec<SocketAddr>,
     pub(crate) processes: Vec<Process>,
-    /// The command that started it, for the results.
+    /// The command that started the system, as the results show it.
     pub(crate) command: String,
 }
 
@@ -46,8 +46,8 @@ pub(crate) struct Testbed<'a> {
 
 /// Settings of the nodes that differ from the defaults.
 ///
-/// They disable load shedding by CPU, make room for all keys, and admit all requests that become due during a short
-/// pause of the machine.
+/// They give each node one thread, disable load shedding by CPU usage, and make room for all keys. The higher limit of
+/// concurrent requests lets a node accept the burst that an open loop sends after a short stall of the machine.
 const SETTINGS: [&str; 4] = [
     "server.threads=1",
     "server.cache.capacity=4000000",

@@ -23,9 +23,9 @@ use crate::{
     worker::{CONNECT_TIMEOUT, Shared, Worker},
 };
 
-/// Bytes added to the message limit for all fields except key and value.
+/// Allowance for all fields except key and value, in bytes. It is added to the client's limit on the message size.
 const MESSAGE_SLACK_BYTES: usize = 64 * 1024;
-/// Pause of a connection in a closed loop after its node was unreachable.
+/// In a closed loop, how long a connection pauses after its node was unreachable.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Options that all requests of a plan share.
@@ -129,7 +129,7 @@ impl ClientWorker<'_> {
                 return Poll::Ready(Ok(()));
             }
             if self.worker.sweep_is_due(now) {
-                // The client enforces deadlines itself.
+                // Only schedules the next check of deadlines, because the Rust client enforces deadlines itself.
                 self.worker.put_off_sweep(now);
             }
             let wake = self.worker.wakes_at(shared, now, true);

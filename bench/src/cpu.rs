@@ -1,8 +1,8 @@
 //! CPU time of this process and of servers on this machine.
 //!
-//! Servers are the processes given by `--pid`, or else those that listen on the port of a local endpoint. Their CPU
-//! time is `utime + stime` of `/proc/<pid>/stat`: user and system time of all threads, in ticks of 10 ms. No servers
-//! are found without `/proc`, or if this user may not inspect their processes.
+//! Servers are the processes given by `--pid`. Without `--pid`, they are the processes that listen on the port of a
+//! local endpoint. Their CPU time is `utime + stime` of `/proc/<pid>/stat`: user and system time of all threads, in
+//! ticks of 10 ms. No servers are found without `/proc`, or if the current user may not inspect their processes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -110,7 +110,7 @@ fn ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// The processes that listen on the ports of those addresses that belong to this machine.
+/// The processes that listen on the ports of these addresses. Ignores addresses of other machines.
 fn listeners(addresses: &[SocketAddr]) -> BTreeSet<u32> {
     let ports: BTreeSet<u16> = addresses
         .iter()
@@ -123,7 +123,7 @@ fn listeners(addresses: &[SocketAddr]) -> BTreeSet<u32> {
         sockets.extend(listening(&table, &ports));
     }
     let has_one = |process: &DirEntry| {
-        // Cannot be read if the process has exited, or belongs to another user.
+        // The directory cannot be read if the process has exited or belongs to another user.
         let files = fs::read_dir(process.path().join("fd")).into_iter();
         let mut files = files.flatten().flatten();
         files.any(|file| fs::read_link(file.path()).is_ok_and(|target| sockets.contains(&target)))
@@ -140,7 +140,8 @@ fn is_local(address: &SocketAddr) -> bool {
     address.ip().is_loopback() || TcpListener::bind((address.ip(), 0)).is_ok()
 }
 
-/// The sockets in a `/proc/net/tcp` table that listen on one of the ports, as `/proc/<pid>/fd` names them.
+/// The sockets in a `/proc/net/tcp` table that listen on one of the ports. Each has the form `socket:[inode]`, like the
+/// links in `/proc/<pid>/fd`.
 fn listening(table: &str, ports: &BTreeSet<u16>) -> Vec<PathBuf> {
     let socket = |line: &str| {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();

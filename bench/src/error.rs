@@ -23,7 +23,7 @@ pub enum PlanError {
         least: Duration,
         most: Duration,
     },
-    /// Keys are too short for prefix and number.
+    /// The key size is too small for the key's prefix and number.
     #[error(
         "a key size of {bytes} bytes is too small for {keys} keys, expected at least {least} bytes"
     )]
@@ -47,7 +47,8 @@ pub enum PlanError {
     /// A certificate or private key is missing or invalid.
     #[error("invalid TLS credentials: {message}")]
     Tls { message: String },
-    /// An endpoint cannot be parsed or resolved, or owns no keys of the plan.
+    /// An endpoint cannot be parsed or resolved. With `--to-owners`, this is also the error if no member advertises the
+    /// endpoint, or if its node is the first owner of no key.
     #[error("invalid endpoint `{endpoint}`: {message}")]
     Endpoint { endpoint: String, message: String },
 }

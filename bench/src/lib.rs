@@ -7,9 +7,9 @@
 //!           └─► cpu (CPU time of this process and of the servers)
 //! ```
 //!
-//! The measurement includes the requests that were *due* within it. Latency counts from the time at which a request was
-//! due. In a closed loop this is the time at which it was sent. In an open loop it is the scheduled time, even if the
-//! request was sent later, which avoids coordinated omission.
+//! Latency counts from the time at which a request was *due*. In a closed loop, a request is due when it is sent. In an
+//! open loop, it is due at its scheduled time, even if it is sent later. This avoids coordinated omission. The results
+//! include the requests that were due during the measurement.
 //!
 //! Everything runs on the caller's current-thread runtime.
 

@@ -1,4 +1,5 @@
-//! Schedules of the closed and the open loop.
+//! Decides when requests are due. A closed loop sends the next request when one is answered. An open loop sends
+//! requests at a fixed rate.
 
 use std::time::{Duration, Instant};
 
@@ -19,8 +20,8 @@ pub(crate) enum Schedule {
 }
 
 impl Schedule {
-    /// The schedule of a worker. Over all workers, request `k` is due `k / rate` seconds after `start`, on worker
-    /// `k mod workers`.
+    /// The schedule of one worker. In an open loop, the workers take turns: request `k` of the run is due `k / rate`
+    /// seconds after `start`, and worker `k mod workers` sends it.
     pub(crate) fn new(plan: &Plan, worker: usize, start: Instant) -> Self {
         match plan.load_loop {
             LoadLoop::Closed => Self::Closed,
@@ -44,7 +45,7 @@ impl Schedule {
                 made,
             } => {
                 let seconds = offset + interval * *made as f64;
-                // The limits of a plan prevent an overflow.
+                // This cannot overflow, because `Plan::check` limits the rate and the duration.
                 Duration::try_from_secs_f64(seconds)
                     .ok()
                     .and_then(|after| start.checked_add(after))

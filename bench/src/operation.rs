@@ -48,9 +48,9 @@ pub(crate) enum ResponseKind {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
     Ok(ResponseKind),
-    /// Not applied.
+    /// The request was certainly not applied.
     Failed(FailureCause),
-    /// May have been applied, or may still be.
+    /// The request may have been applied, or may still be applied later.
     Unknown(FailureCause),
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct FailureCause {
 }
 
 impl FailureCause {
-    /// The reason of requests that a node shed.
+    /// The `reason` of a request that an overloaded node rejected (load shedding).
     pub(crate) const SHED: &'static str = "shed";
 
     pub(crate) const fn new(code: &'static str, reason: &'static str) -> Self {

@@ -37,7 +37,7 @@ pub enum System {
     /// shard-cache, or another server with the same gRPC service.
     #[default]
     ShardCache,
-    /// etcd: puts and linearizable reads. Always uses the `wire` generator, like the systems below.
+    /// etcd: puts and linearizable reads. etcd, Redis and memcached always use the `wire` generator.
     Etcd,
     /// Redis: GET, and SET followed by WAIT if `replicas` is not 0.
     Redis {
@@ -128,7 +128,7 @@ pub struct Plan {
     pub generator: Generator,
     pub mix: Mix,
     /// Whether to send each request directly to the highest-ranked owner of its key. With [`Generator::Wire`], each
-    /// connection uses only the keys for which its node is this owner.
+    /// connection then uses only the keys whose highest-ranked owner is the connected node.
     pub to_owners: bool,
     pub load_loop: LoadLoop,
     pub connections: usize,
@@ -137,9 +137,9 @@ pub struct Plan {
     /// Maximum of outstanding requests over all connections, spread evenly. Replaces `outstanding` if set.
     pub in_flight: Option<usize>,
     pub duration: Duration,
-    /// Time of load before the measurement.
+    /// How long the load runs before the measurement starts.
     pub warm_up: Duration,
-    /// Time between two progress reports. Each is also an entry of the report's series.
+    /// Time between two progress reports. Each progress report also becomes an entry of `Report::series`.
     pub interval: Duration,
     pub keys: u64,
     pub key_bytes: usize,
@@ -154,7 +154,8 @@ pub struct Plan {
     pub seed: u64,
     /// Whether to verify the values that reads return.
     pub verify: bool,
-    /// Processes whose CPU time counts as the servers'. If empty, those that listen at the endpoints on this machine.
+    /// Ids of the server processes whose CPU time is measured. If empty, the run measures the processes on this machine
+    /// that listen at the endpoints.
     pub pids: Vec<u32>,
     pub credentials: Credentials,
 }
@@ -268,7 +269,7 @@ impl Plan {
         time("timeout", self.timeout, TIMEOUT_MIN, TIMEOUT_MAX)
     }
 
-    /// Maximum of outstanding requests on the connection with this number.
+    /// Maximum number of outstanding requests on the connection with the index `worker`.
     pub fn outstanding_of(&self, worker: usize) -> usize {
         match self.in_flight {
             None => self.outstanding,

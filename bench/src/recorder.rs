@@ -12,7 +12,7 @@ use crate::{
     report::{FailureKind, Failures, IntervalStats, Latency, Operations},
 };
 
-/// Longest recorded latency, in nanoseconds. Longer ones count as this one.
+/// Longest recorded latency, in nanoseconds. A longer latency is recorded as this value.
 const NANOS_MAX: u64 = 600 * 1_000_000_000;
 /// Significant digits of a recorded latency.
 const DIGITS: u8 = 3;
@@ -45,7 +45,8 @@ pub(crate) struct Recorder {
 
 #[derive(Debug)]
 struct Tally {
-    /// Only the counters. `ok`, `throughput` and `latency` stay 0 here, and [`Self::operations`] computes them.
+    /// Holds only the counters. The fields `ok`, `throughput` and `latency` stay 0 here, because [`Self::operations`]
+    /// computes them.
     counts: Operations,
     latency: Histogram<u64>,
 }
@@ -92,8 +93,8 @@ impl Recorder {
         *self.causes.entry(key).or_default() += 1;
     }
 
-    /// The requests that ended since the last call. `from` is the time from the start of the measurement to the last
-    /// call, and `time` the time since then.
+    /// Statistics of the requests that ended since the previous call. `from` is the start of this interval, relative to
+    /// the start of the measurement. `time` is the length of the interval.
     pub(crate) fn interval_stats(&mut self, from: Duration, time: Duration) -> IntervalStats {
         let interval_stats = self.interval_stats.operations(time);
         self.interval_stats.counts = Operations::default();
@@ -166,7 +167,8 @@ impl Tally {
             Outcome::Failed(cause) => {
                 counts.failed += 1;
                 counts.shed += u64::from(cause.reason == FailureCause::SHED);
-                // Excluded from latencies, because fast rejections would make an overloaded node look fast.
+                // Failed requests are excluded from the latencies, because fast rejections would make an overloaded
+                // node look fast.
                 return;
             }
             Outcome::Unknown(_) => counts.unknown += 1,

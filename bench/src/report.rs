@@ -6,9 +6,9 @@ use serde::Serialize;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FailureKind {
-    /// Not applied.
+    /// The request was certainly not applied.
     Failed,
-    /// May have been applied, or may still be.
+    /// The request may have been applied, or may still be applied later.
     Unknown,
 }
 
@@ -36,7 +36,7 @@ pub struct Operations {
     pub stored: u64,
     /// Requests that were not applied.
     pub failed: u64,
-    /// The part of `failed` that a node shed.
+    /// Requests that an overloaded node rejected (load shedding). They also count as `failed`.
     pub shed: u64,
     /// Requests that may have been applied, or may still be.
     pub unknown: u64,
@@ -72,7 +72,7 @@ pub struct Failures {
 /// The requests that ended within one interval. The last interval may be shorter.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct IntervalStats {
-    /// Start of the interval, from the start of the measurement.
+    /// Start of the interval, in seconds since the start of the measurement.
     pub at_seconds: f64,
     /// `ok` per second.
     pub throughput: f64,
@@ -127,7 +127,7 @@ pub struct Report {
     pub lateness: Latency,
     /// Failed and unknown requests by outcome, code and reason.
     pub failures: Vec<Failures>,
-    /// Events on connections, and how often each occurred.
+    /// Problems such as protocol errors of a server, and how often each occurred.
     pub notes: std::collections::BTreeMap<String, u64>,
     pub cpu: Cpu,
     pub series: Vec<IntervalStats>,

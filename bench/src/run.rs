@@ -32,7 +32,7 @@ use crate::{
     workload::{NodeKeys, Workload},
 };
 
-/// Maximum length of the report's series. Later intervals count in the totals only.
+/// Maximum number of intervals in `Report::series`. Requests of later intervals count only in the totals.
 const MOMENTS_MAX: usize = 100_000;
 /// Time to wait for outstanding requests at the end of a run, in addition to the request timeout.
 const GRACE: Duration = Duration::from_millis(200);
@@ -68,11 +68,11 @@ struct Target {
 
 /// Runs a plan on the caller's current-thread runtime and reports progress to `observer`.
 ///
-/// When `stop` returns, the measurement ends early and the run waits for outstanding requests. When it returns a second
-/// time, the run abandons them.
+/// `stop` waits for a request to stop, such as a signal. The first time that it returns, the measurement ends early and
+/// the run waits for outstanding requests. The second time, the run abandons these requests.
 ///
 /// # Errors
-/// See [`BenchError`]. Failed requests are not errors. The report counts them.
+/// See [`BenchError`]. A failed request does not cause an error, but is counted in the report.
 pub async fn run(
     plan: &Plan,
     observer: &mut dyn FnMut(Progress<'_>),

@@ -1,7 +1,7 @@
 //! gRPC messages of the `wire` generator.
 //!
-//! Requests are encoded by hand, which takes tens of nanoseconds. Only those fields of an answer are decoded that
-//! determine its result.
+//! This module encodes requests without a protobuf library, which takes tens of nanoseconds. In an answer, it decodes
+//! only the fields that determine the result.
 
 use shard_cache_client::{Consistency, Ttl};
 
@@ -33,7 +33,7 @@ pub(crate) struct Cache {
     is_adding: bool,
 }
 
-/// Number and value of the field `add` in an `UpdateRequest` that adds 1. The value is zigzag-encoded.
+/// Field number and encoded value of the field `add` in an `UpdateRequest` that adds 1. The zigzag encoding of 1 is 2.
 const ADD_ONE: (u8, u64) = (10, 2);
 
 impl Cache {

@@ -17,7 +17,7 @@ pub struct Threshold {
     value: f64,
 }
 
-/// Compares a measured value with that of the condition.
+/// Compares a measured value (first argument) with the limit in the condition (second argument).
 type Comparison = fn(&f64, &f64) -> bool;
 
 const COMPARISONS: [(&str, Comparison); 4] = [
@@ -89,8 +89,8 @@ fn names() -> String {
 }
 
 impl Threshold {
-    /// The measured value: in microseconds, requests, requests per second, or as a share from 0 to 1. `None` if the
-    /// report has no such request.
+    /// The measured value: in microseconds, requests, requests per second, or as a share from 0 to 1. Returns `None`
+    /// for a latency without samples, and for a share of zero requests.
     pub fn measured(&self, report: &Report) -> Option<f64> {
         let operations = (self.requests)(report);
         let (_, unit, value) = self.metric;
@@ -102,7 +102,7 @@ impl Threshold {
         is_measured.then(|| value(operations))
     }
 
-    /// Whether the condition is true, so that the run fails. Also true if the metric was not measured.
+    /// Whether the run fails because of this condition: the condition is true, or its metric was not measured.
     pub fn is_broken(&self, report: &Report) -> bool {
         self.measured(report)
             .is_none_or(|measured| (self.comparison)(&measured, &self.value))

@@ -1,4 +1,4 @@
-//! Keys, and values that can be verified without remembering them.
+//! Generates keys and values. A reader can verify a value without a record of what was written.
 //!
 //! A value has three parts: the write's sequence number, a checksum, and filler derived from the checksum. The checksum
 //! covers the sequence number, the key and the value's length. A value below 16 bytes consists only of filler derived

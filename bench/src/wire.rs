@@ -46,11 +46,12 @@ pub(crate) trait Session {
     fn room(&self) -> usize;
     /// Whether the connection accepts no further requests.
     fn is_closing(&self) -> bool;
-    /// Encodes a request into `out`.
+    /// Encodes a request and appends it to the bytes that `out` returns.
     fn start(&mut self, ticket: Ticket, operation: &Operation);
     /// Ignores the answer to this request if it still arrives.
     fn abandon(&mut self, ticket: Ticket);
-    /// Processes the complete messages in `input`, and returns their length in bytes.
+    /// Processes the complete messages in `input`, and appends the requests that have ended to `done`. Returns the
+    /// number of bytes consumed.
     fn receive(&mut self, input: &[u8], done: &mut Vec<Completed>) -> Result<usize, ProtocolError>;
 }
 
@@ -187,7 +188,7 @@ impl<'a, S: Session> Connection<'a, S> {
         }
     }
 
-    /// Reads once and processes the input. Returns whether there was any.
+    /// Reads from the socket once and processes the input. Returns whether any bytes were read.
     fn read(&mut self, shared: &Shared, cx: &mut Context<'_>) -> bool {
         self.make_room();
         let (from, to) = self.unread;

@@ -21,11 +21,12 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Pause of a connection after a write failed while keys are loaded.
 const RELOAD_PAUSE: Duration = Duration::from_millis(5);
-/// How often deadlines are checked within one request timeout. The interval is limited by `SWEEP_MIN` and `SWEEP_MAX`.
+/// How often deadlines are checked within one request timeout. The interval between two checks is clamped to the range
+/// from `SWEEP_MIN` to `SWEEP_MAX`.
 const SWEEPS_PER_TIMEOUT: u32 = 50;
 const SWEEP_MIN: Duration = Duration::from_millis(1);
 const SWEEP_MAX: Duration = Duration::from_millis(50);
-/// Maximum number of distinct notes about connections. Further ones are dropped.
+/// Maximum number of distinct texts that `Shared::note` counts. It drops further texts.
 const NOTES_MAX: usize = 16;
 
 /// State that all workers of a run share.
@@ -41,7 +42,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Records the requests that are due after `from`.
+    /// Creates the state of a run. Its recorder ignores requests that are due before `from`.
     pub(crate) fn new(plan: &Plan, from: Instant) -> Self {
         Self {
             recorder: RefCell::new(Recorder::new(from)),
@@ -222,8 +223,8 @@ impl Worker {
         }
     }
 
-    /// Fails the requests that are due, because the node is unreachable, and then pauses. In a closed loop, a request
-    /// is always due, so the number of failures is the limit of outstanding requests.
+    /// Records all due requests as failed, because the node is unreachable, and then pauses. In a closed loop, another
+    /// request is always due, so this call fails only as many requests as may be outstanding.
     pub(crate) async fn unreachable(&mut self, shared: &Shared) {
         let now = Instant::now();
         let mut room = self.outstanding.len();

@@ -10,15 +10,16 @@ use crate::{
     value::{Keys, Random},
 };
 
-/// Maximum number of retries while keys are loaded, as an average over the keys of a worker.
+/// Retry budget while keys are loaded. A worker may retry this many times per key on average.
 const LOAD_RETRIES: u64 = 10;
-/// Maximum of random keys to try until one belongs to the node. Ends the search if the node owns none of the keys.
+/// Maximum number of keys to try when looking for a key whose first owner is a given node. The limit ends the search if
+/// there is no such key.
 const TRIES_MAX: u32 = 10_000;
-/// Size of the counter in a sequence number, in bits. The bits above it identify the worker, and the phase: loading
-/// keys or measuring.
+/// A write's sequence number has a counter in this many low bits. The higher bits identify the worker and the phase of
+/// the run (loading keys or measuring).
 const COUNTER_BITS: u32 = 44;
 
-/// The requests of one worker. Equal plans and workers produce equal requests.
+/// The requests of one worker. The same plan and worker index always produce the same requests.
 #[derive(Debug)]
 pub(crate) struct Workload {
     source: Source,
@@ -140,8 +141,8 @@ impl Workload {
         })
     }
 
-    /// Schedules a retry of a request that was not acknowledged. Returns false if no key is being loaded, or no retries
-    /// are left.
+    /// Schedules a retry of a request that was not acknowledged, and returns whether it did. Only the writes that load
+    /// the keys are retried, and only while retries are left.
     pub(crate) fn retry(&mut self, operation: &Operation) -> bool {
         match &mut self.source {
             Source::Load {
@@ -194,7 +195,7 @@ impl Chooser {
 struct Zipf {
     exponent: f64,
     keys: f64,
-    /// Integral of the hat function at both ends of the range.
+    /// Integral of the hat function (the continuous envelope of the distribution) at both ends of the range.
     from: f64,
     to: f64,
     /// Distance from a rank within which a sample is accepted without computing the integral.

@@ -39,7 +39,8 @@ pub(crate) async fn settled(
     }
 }
 
-/// Records the evictions of a session's nodes, until cancelled. Ignores errors, because faults make nodes unreachable.
+/// Polls the session's nodes and records their eviction counts, until cancelled. Ignores errors, because faults make
+/// nodes unreachable.
 pub(crate) async fn watch(session: Session) {
     loop {
         poll(&session.addresses(), session.recorder()).await.ok();
@@ -47,7 +48,7 @@ pub(crate) async fn watch(session: Session) {
     }
 }
 
-/// Polls every node once, and records evictions. Checks whether the nodes have settled.
+/// Polls every node once, and records its eviction count. Returns an error unless the nodes have settled.
 pub(crate) async fn poll(nodes: &[String], recorder: &Recorder) -> Result<(), String> {
     let mut missing = Ok(());
     for node in nodes {
@@ -63,7 +64,8 @@ pub(crate) async fn poll(nodes: &[String], recorder: &Recorder) -> Result<(), St
     missing
 }
 
-/// Records the evictions of the node at this address. Its response also contains the reports of the other nodes.
+/// Records the eviction count of the node at `address`. Ignores the reports of other nodes, which `status` also
+/// contains.
 fn record_evictions(recorder: &Recorder, address: &str, status: &StatusResponse) {
     for NodeStatus { member, report, .. } in &status.nodes {
         if let (Some(member), Some(report)) = (member, report)

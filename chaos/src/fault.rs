@@ -1,6 +1,6 @@
-//! Runs a fault: a command that causes it and reverts it. The command reports when the fault takes effect and ends,
-//! with lines on standard output that start with `chaos: on` and `chaos: off`. Without these lines, the fault lasts
-//! from the start to the end of the command.
+//! Runs a fault. A fault is a shell command that disturbs the cluster and then reverts the disturbance. The command
+//! prints a line that starts with `chaos: on` to standard output when the fault takes effect, and one with `chaos: off`
+//! when the fault ends. Without these lines, the fault lasts from the start to the end of the command.
 
 use std::{
     process::{ExitStatus, Stdio},
@@ -52,8 +52,8 @@ impl FromStr for Fault {
 }
 
 impl Fault {
-    /// Runs the command to its end and records the states of the fault. A cancellation terminates the process group, so
-    /// that all its processes can revert their changes.
+    /// Runs the command to its end and records the states of the fault. If the run is cancelled or the command exceeds
+    /// `longest`, sends SIGTERM to the command's process group, so that all its processes can revert their changes.
     ///
     /// # Errors
     /// The shell cannot be started.
@@ -181,7 +181,7 @@ mod tests {
                 Off,
                 vec![Begun, On, Off],
             ),
-            // Without reports, the fault lasts as long as its command.
+            // Without `chaos: on` and `chaos: off`, the fault lasts as long as its command.
             ("true", true, Off, vec![Begun, On, Off]),
             ("exit 77", false, Skipped, vec![Begun, Skipped]),
             // A required fault is never skipped.

@@ -1,10 +1,10 @@
 //! The parts of a recorded history that reports need. [`shard_cache_checker::history`] defines the format, and
 //! [`shard_cache_checker::check`] judges the history.
 //!
-//! This tool sends all requests at QUORUM and does not accept degraded service. It injects one loss of a node's memory
-//! at a time, which must not lose data. The history has no [`Event::Crash`] for such a loss, so the checker still
-//! reports any lost write as a violation. Only a fault that kills all nodes on purpose is recorded with this event,
-//! once for each node.
+//! This tool sends all requests at QUORUM and does not accept degraded service. Its faults normally erase the memory of
+//! only one node at a time, which must not lose data. The tool records no [`Event::Crash`] for these faults, so the
+//! checker cannot excuse a lost write with them. It records this event only for a fault that kills all nodes on
+//! purpose, and then once for each node.
 //!
 //! Times are microseconds since the start of the run, on one monotonic clock. An operation is one attempt of a request.
 //! A retry is another operation.
@@ -19,11 +19,11 @@ pub(crate) use shard_cache_checker::history::{
 };
 use shard_cache_checker::history::{Clocks, Cluster, Header, History as Recorded};
 
-/// Prefix of the run's name in the header's description of its source.
+/// Text that precedes the name of the run in `Header::replay`.
 const RUN_OF: &str = "chaos run ";
 
-/// The header of a run with these client addresses, three owners per key and quorums of two. Every key starts with the
-/// name of the run.
+/// The history header for a run on the nodes with these client addresses. It declares three owners per key and quorums
+/// of two. `run` is the name of the run, which is the prefix of every key.
 pub(crate) fn header(run: &str, nodes: Vec<String>) -> Header {
     Header {
         replay: Some(format!("{RUN_OF}{run}")),
@@ -127,7 +127,7 @@ impl History {
             let (state, fault) = match &mark.event {
                 Event::FaultBegin { fault, .. } => (FaultState::On, &**fault),
                 Event::FaultEnd { fault } => (FaultState::Off, &**fault),
-                // The event does not name its fault. The loop below takes the name from the previous mark.
+                // The event does not name its fault. The loop below takes the name from the preceding `FaultMark`.
                 Event::Settled => (FaultState::Settled, ""),
                 Event::Unsettled { fault } => (FaultState::Unsettled, &**fault),
                 Event::Join { node } => {

@@ -1,6 +1,6 @@
-//! Writes unique keys at a limited rate. Some keys are later deleted or overwritten, immediately or after a while, so
-//! that old values could reappear. Each key belongs to one writer, which sends one request at a time. After a write
-//! with an unknown outcome, its key is not used again.
+//! Writes unique keys at a limited rate. It deletes or overwrites some keys, immediately or after a while, so that the
+//! checker can detect old values that reappear. Each key belongs to one writer, which sends one request at a time.
+//! After a write with an unknown outcome, the writer does not use that key again.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -20,7 +20,7 @@ use crate::{
 /// Number of keys per writer that wait to be deleted or overwritten. At the default rate, a key waits about 7 s,
 /// so that a fault often starts or ends between its two writes.
 const WAITING_KEYS: usize = 40;
-/// Maximum attempts for a write. Each uses a new key.
+/// Maximum number of attempts to write a new key, with `Retry::FreshKeys`. Each attempt uses a different key.
 const ATTEMPTS_MAX: u32 = 3;
 /// Time to live of the values that expire.
 const LIFE: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ pub(crate) struct LoadOptions {
     /// Steps of `Writer::run` per second, over all writers.
     pub(crate) rate: u32,
     pub(crate) retry: Retry,
-    /// Whether atomic updates run in addition.
+    /// Whether to run atomic updates (counters and a lock) in addition to the writers.
     pub(crate) updates: bool,
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Starts the writers. Dropping this cancels them.
+    /// Starts the writers. Dropping the returned value cancels them.
     #[must_use]
     pub(crate) fn start(session: &Session, options: &LoadOptions) -> Self {
         let stop = CancellationToken::new();
@@ -96,7 +96,7 @@ impl Load {
 /// A key that will be overwritten or deleted.
 struct Waiting {
     key: String,
-    /// Label in the value that overwrites the key. `None` deletes the key.
+    /// Label that is part of the key's next value, such as `v2`. `None` if the key will be deleted.
     round: Option<&'static str>,
 }
 
@@ -148,8 +148,8 @@ impl Writer {
         }
     }
 
-    /// Chooses what happens to a key. Of ten keys, two are changed immediately and three later, one expires, and four
-    /// stay.
+    /// Chooses what happens to a new key. Out of every ten keys, two are overwritten or deleted immediately, and three
+    /// later. One key expires, and four stay unchanged.
     async fn plan(&mut self, number: usize, key: String) {
         let (round, soon) = match number % 10 {
             0 => (None, true),
@@ -195,7 +195,8 @@ impl Writer {
         let second = self.write_at(other, key, value, life, 2).await;
         match effect {
             Effect::NotApplied => second,
-            // The first attempt may still take effect. The key is not used again, even if the second attempt succeeded.
+            // The first attempt may still take effect later. Returns its unknown outcome even if the retry succeeded,
+            // so that the key is not used again.
             Effect::Unknown => first,
         }
     }

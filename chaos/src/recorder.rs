@@ -1,4 +1,5 @@
-//! Records operations and events while they happen: in memory for the verdict, and as lines in a file.
+//! Records operations and events as they happen. Keeps them in memory for the verdict, and optionally writes them to a
+//! history file.
 
 use std::{
     borrow::Cow,
@@ -80,7 +81,7 @@ impl Recorder {
         u64::try_from(self.origin.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Records an operation. Its id is the number of its line.
+    /// Records an operation, and sets its id to its line number in the history.
     pub(crate) fn operation(&self, mut operation: Operation) {
         let mut log = self.log();
         operation.id = log.lines + 1;
@@ -190,8 +191,9 @@ impl Recorder {
         keys.into_iter().cloned().collect()
     }
 
-    /// The last acknowledged value of each key between two times (`None` for a delete). Leaves out keys that expire,
-    /// and keys with a later write or a write of unknown outcome.
+    /// The last value that was written to each key and acknowledged between `from_us` and `to_us`. The value is `None`
+    /// for a delete. Omits a key if it has an expiring value, a write that ended after `to_us`, or a write with an
+    /// unknown outcome.
     pub(crate) fn last_written(
         &self,
         from_us: u64,
@@ -228,7 +230,7 @@ impl Recorder {
         )
     }
 
-    /// Returns the history and completes the file.
+    /// Flushes the history file and returns the history.
     ///
     /// # Errors
     /// The file could not be written.

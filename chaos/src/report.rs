@@ -16,7 +16,7 @@ use crate::{
 /// Maximum number of violations that are listed individually.
 const SHOWN: usize = 10;
 
-/// Results between two points in time.
+/// Results of the load in one phase of a run, such as before, during or after a fault.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(crate) struct Phase {
     pub(crate) name: String,
@@ -25,7 +25,7 @@ pub(crate) struct Phase {
     pub(crate) counts: Counts,
     /// Longest latency of an acknowledged write.
     pub(crate) slowest_ack_ms: f64,
-    /// Longest time without an acknowledged write at any node.
+    /// Longest time in which no node acknowledged a write.
     pub(crate) longest_gap_ms: f64,
 }
 

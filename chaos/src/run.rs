@@ -159,9 +159,11 @@ impl Run<'_> {
         }
     }
 
-    /// Uses new connections, so that the result does not depend on the state of the old ones after the faults.
+    /// Reads all keys back at every node. Uses new connections, so that the result does not depend on how the faults
+    /// affected the connections of the load.
     async fn read_back(&self, updates: Option<Updates>) -> Result<(), StartError> {
-        // Waits for the hints of the last writes, because reads must not depend on them.
+        // Waits until the hints of the last writes are delivered, so that the final reads do not depend on pending
+        // hints.
         if let Some(Err(missing)) = self.cancelled.run_until_cancelled(self.settled()).await {
             eprintln!("not settled before reading back: {missing}");
             self.recorder.mark("reading back", FaultState::Unsettled);
@@ -184,7 +186,7 @@ impl Run<'_> {
             let removed = audit::remove(&session, &keys, self.cancelled).await;
             eprintln!("deleted {removed} keys");
         }
-        // Includes evictions during the final read.
+        // Polls once more, to record any evictions that happened during the final read.
         if let Err(missing) = cluster::poll(&self.arguments.nodes, &self.recorder).await {
             eprintln!("after reading back: {missing}");
         }

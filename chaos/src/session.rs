@@ -20,10 +20,10 @@ use crate::{
     recorder::Recorder,
 };
 
-/// How long a node gets no requests after a failure. Then a single request tests it.
+/// How long a node gets no requests after a failure, in microseconds. Then a single request tests whether it responds.
 const REST_US: u64 = 200_000;
-/// Maximum concurrent requests at one node, unless all responding nodes are at this limit. It prevents an unresponsive
-/// node from blocking all writers.
+/// Maximum number of concurrent requests to one node. The limit keeps an unresponsive node from blocking all writers.
+/// It is ignored if all responding nodes have reached it.
 const AT_ONE_NODE_MAX: usize = 3;
 
 /// Connections to all current nodes. Clones share them.
@@ -38,13 +38,13 @@ pub(crate) struct Session {
 /// A request for one key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action<'a> {
-    /// Stores a value, which is unique for the key. Without a time to live, it never expires.
+    /// Stores a value that no other write of this key uses. If the time to live is `None`, the value never expires.
     Set(&'a str, Option<Duration>),
     Delete,
     Get,
 }
 
-/// A node, and a circuit breaker that distributes requests over the nodes.
+/// A node, with the state of its circuit breaker. The breaker diverts requests to other nodes after a failure.
 #[derive(Debug)]
 struct Endpoint {
     address: String,
@@ -70,7 +70,8 @@ impl Endpoint {
         self.rests_until.load(Ordering::Relaxed) == 0
     }
 
-    /// Whether the caller may send a request now. After a pause, only the first caller may.
+    /// Whether the caller may send a request now. When the pause after a failure is over, only the first caller may
+    /// send one, to test the node.
     fn take(&self, now: u64) -> bool {
         let rests_until = self.rests_until.load(Ordering::Relaxed);
         if rests_until == 0 {
@@ -145,8 +146,8 @@ impl Session {
         self.places_from(0)
     }
 
-    /// The client of the node that `round` selects in round-robin order, whether or not that node responds. Its
-    /// requests are not recorded.
+    /// Selects a node in round-robin order by `round`, whether or not the node responds, and returns its client.
+    /// Requests that are sent through this client are not recorded.
     pub(crate) fn client(&self, round: usize) -> Option<Client> {
         let indices = self.indices();
         let index = round.checked_rem(indices.len())?;
@@ -161,7 +162,8 @@ impl Session {
             .collect()
     }
 
-    /// The first node from this index on that accepts another request now. If there is none, the first that responds.
+    /// Selects the first node, starting at `index`, whose circuit breaker admits a request now. If there is no such
+    /// node, selects the first node that responds.
     pub(crate) fn pick(&self, index: usize) -> usize {
         let now = self.recorder.now_us();
         let indices = self.places_from(index);
@@ -172,14 +174,15 @@ impl Session {
         })
     }
 
-    /// The node for a retry: another one that responds, if there is one.
+    /// Selects the node for a retry. Prefers a node that responds, and returns `excluded` only if there is no other
+    /// node.
     pub(crate) fn pick_other(&self, index: usize, excluded: usize) -> usize {
         let mut indices = self.places_from(index);
         indices.retain(|node| *node != excluded);
         self.first_answering(&indices).unwrap_or(excluded)
     }
 
-    /// The nodes that receive requests, starting at an index.
+    /// Indexes of the nodes that receive requests, starting at `first` and wrapping around.
     fn places_from(&self, first: usize) -> Vec<usize> {
         let count = self.nodes.len();
         let indices = (0..count).map(|step| (first + step) % count);
@@ -280,7 +283,7 @@ impl Session {
         let version = |it: client::Version| Version::new(it.millis, it.counter, it.writer);
         let written = match action {
             Action::Set(value, life) => {
-                // An explicit value, because this tool does not know the cluster's default time to live.
+                // Always sends an explicit time to live, because this tool does not know the cluster's default.
                 let ttl = life.map_or(Ttl::Never, Ttl::After);
                 let set = client.set(key, Value::from(value), ttl, &options);
                 set.await?.version

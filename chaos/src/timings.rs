@@ -1,4 +1,5 @@
-//! Measures the effects of faults from a history: time to detect and to recover, and what requests experienced.
+//! Computes the effects of each fault from a history: the time to detect it, the time to recover, and the results of
+//! requests meanwhile.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -70,8 +71,8 @@ pub(crate) fn longest_gap_ms(times_us: impl Iterator<Item = u64>) -> f64 {
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(crate) struct Timing {
     pub(crate) fault: String,
-    /// Time from the start of the fault until every responding node saw fewer members alive. `None` if that never
-    /// happened.
+    /// Time from the start of the fault until every responding node saw at least one member as not alive. `None` if
+    /// that did not happen before the fault ended.
     pub(crate) known_ms: Option<f64>,
     /// Time from the end of the fault until all nodes saw all members alive.
     pub(crate) members_ms: Option<f64>,
@@ -179,8 +180,8 @@ fn first(
     to_us: u64,
     holds: impl Fn(&BTreeMap<usize, &View>) -> bool,
 ) -> Option<u64> {
-    // The views are not sorted by time: a poll without a response has the time of its start, but is appended only at
-    // its timeout.
+    // The views must be sorted by time first. A poll without a response is recorded only when it times out, but with
+    // the time at which it started.
     let mut changes: Vec<&View> = history.views.iter().collect();
     changes.sort_by_key(|view| view.at_us);
     let mut changes = changes.into_iter().peekable();

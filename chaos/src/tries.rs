@@ -29,7 +29,8 @@ impl RetryCounts {
                 tries.requests += 1;
                 tries.failed_first += usize::from(failed);
                 if failed {
-                    // Each key belongs to one writer, which sends one request at a time.
+                    // The key identifies the request, because each key belongs to one writer, which sends one request
+                    // at a time.
                     failures.insert(&operation.key, operation.ended_us());
                 }
             } else {

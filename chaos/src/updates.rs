@@ -38,7 +38,7 @@ impl UpdateLoad {
         Self { tasks, results }
     }
 
-    /// Waits for the requests in flight after `stop` was cancelled.
+    /// Waits for the requests in flight and returns the results. The caller must have cancelled the `stop` token.
     pub(crate) async fn finish(mut self) -> Updates {
         while self.tasks.join_next().await.is_some() {}
         std::mem::take(&mut *self.results.lock())

@@ -1,5 +1,5 @@
-//! The verdict on a run: what [`shard_cache_checker`] finds in its history, whether the run was complete, and the figures
-//! that reports show.
+//! The verdict on a run: what [`shard_cache_checker`] finds in its history, whether the run was complete, and the
+//! figures that reports show.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,12 +42,12 @@ pub(crate) struct Violation {
 /// Number of keys by result of the final read at one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub(crate) struct ReadBack {
-    /// Legally found.
+    /// Keys for which the read returned a legal value.
     pub(crate) present: usize,
-    /// Legally missing.
+    /// Keys for which the read returned a legal miss.
     pub(crate) absent: usize,
     pub(crate) illegal: usize,
-    /// Not answered in any attempt.
+    /// Keys for which every attempt to read failed.
     pub(crate) unread: usize,
 }
 
@@ -107,8 +107,8 @@ impl Verdict {
     }
 }
 
-/// Judges a history by all guarantees. The run is inconclusive with less than `acked_min` acknowledged writes, or if a
-/// smaller share of them than `during_min` started during a fault.
+/// Judges a history by all guarantees. The run is inconclusive if it has fewer than `acked_min` acknowledged writes. It
+/// is also inconclusive if the share of these writes that started during a fault is below `during_min`.
 pub(crate) fn judge(history: &History, acked_min: usize, during_min: f64) -> Verdict {
     let recorded = &history.recorded;
     let found = check_describing(recorded, &Promises::default(), u64::MAX);
@@ -154,7 +154,7 @@ pub(crate) fn judge(history: &History, acked_min: usize, during_min: f64) -> Ver
                 found: read.found().map(text),
             });
         } else if violation.invariant != Invariant::MembershipAgreement {
-            // Faults after which the nodes do not agree are in `unsettled`.
+            // Violations of `MembershipAgreement` are left out, because `unsettled` already lists them.
             let key = violation.key.as_deref().unwrap_or("the lock");
             let what = format!("{}: {key}: {}", violation.invariant, violation.explanation);
             verdict.broken.push(what);
@@ -169,8 +169,8 @@ pub(crate) fn judge(history: &History, acked_min: usize, during_min: f64) -> Ver
     verdict
 }
 
-/// The kind of a read that violates an invariant; none if the invariant is not about reads. `before` is the operation that
-/// the read contradicts.
+/// Classifies a read that violates `invariant` as one of `KINDS`. Returns `None` if the invariant is not about reads.
+/// `before` is the operation that the read contradicts.
 fn kind_of(invariant: Invariant, read: &Operation, before: &Operation) -> Option<&'static str> {
     let is_hit = read.found().is_some();
     Some(match invariant {
@@ -210,7 +210,8 @@ fn faults_in(history: &History, state: FaultState) -> Vec<String> {
     marks.map(|mark| mark.fault.clone()).collect()
 }
 
-/// Entries evicted by all nodes. The counter of a node restarts with the node.
+/// Number of entries that all nodes evicted. A node's counter restarts at 0 with each boot id, so this adds up the
+/// highest count of each boot id.
 fn evicted(history: &History) -> u64 {
     let mut lives: BTreeMap<(u32, u64), u64> = BTreeMap::new();
     for mark in &history.recorded.marks {
@@ -227,7 +228,7 @@ fn evicted(history: &History) -> u64 {
     lives.values().sum()
 }
 
-/// Reasons why the run is incomplete, independent of the nodes' behaviour.
+/// Reasons why the run is inconclusive even if no guarantee was violated, such as too few writes or failed final reads.
 fn incomplete(
     history: &History,
     verdict: &Verdict,
@@ -236,7 +237,7 @@ fn incomplete(
 ) -> Vec<String> {
     let (acked, evicted) = (verdict.acked, verdict.evicted);
     let [share, least] = [verdict.during_share(), during_min].map(|share| share * 100.0);
-    // A node that has left does not answer.
+    // Nodes that have left cannot answer, so their unread keys do not count.
     let nodes = verdict.read_back.iter().enumerate();
     let staying = nodes.filter(|(index, _)| !history.left.contains(index));
     let unread: usize = staying.map(|(_, node)| node.unread).sum();

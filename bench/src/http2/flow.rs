@@ -1,4 +1,4 @@
-//! Flow control of sent data: the server's windows, and request bodies that wait for them.
+//! Flow control of sent data: the server's flow-control windows, and request bodies that wait until these windows grow.
 
 use std::collections::VecDeque;
 
@@ -37,13 +37,14 @@ impl FlowControl {
         }
     }
 
-    /// Whether bodies wait for a window. No request should start then.
+    /// Whether any body waits for a window to grow. If so, the caller should not start a request.
     pub(super) fn is_blocked(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Frames the request body that the caller has appended to `out`, after space for a frame header at `head_at`. Any
-    /// part that exceeds the windows is removed from `out`, and waits.
+    /// Turns a request body into DATA frames. The caller has reserved space for a frame header at `head_at` in `out`,
+    /// and has appended the body after it. Any part of the body that exceeds the windows is removed from `out`, and
+    /// `flush` sends it later.
     pub(super) fn send(&mut self, stream: u32, head_at: usize, out: &mut Vec<u8>) {
         let body_at = head_at + frame::HEAD_BYTES;
         let length = out.len() - body_at;

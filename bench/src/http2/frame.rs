@@ -41,7 +41,7 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// Parses the head at the start of `bytes`. `None` if it is incomplete.
+    /// Parses the frame header at the start of `bytes`. Returns `None` if the header is incomplete.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let head: &[u8; HEAD_BYTES] = bytes.first_chunk()?;
         Some(Self {
@@ -96,7 +96,7 @@ pub(super) fn write_number(kind: u8, stream: u32, number: u32, out: &mut Vec<u8>
     write(kind, 0, stream, &number.to_be_bytes(), out);
 }
 
-/// The number at the start of a payload.
+/// The 32-bit number at the start of a payload. `None` if the payload is too short.
 pub(super) fn number(payload: &[u8]) -> Option<u32> {
     payload
         .first_chunk()
@@ -113,7 +113,7 @@ pub(super) fn settings(payload: &[u8]) -> Option<impl Iterator<Item = (u16, u32)
     })
 }
 
-/// The payload without padding and priority. `None` if it is too short for them.
+/// The payload without its padding and priority fields. `None` if the payload is too short to contain these fields.
 pub(super) fn content(head: Head, payload: &[u8]) -> Option<&[u8]> {
     let (mut from, mut to) = (0, payload.len());
     if head.has(PADDED) {

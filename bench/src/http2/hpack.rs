@@ -5,16 +5,16 @@ use std::collections::VecDeque;
 use super::huffman::Huffman;
 use crate::wire::ProtocolError;
 
-/// Initial and maximum size of the decoder's dynamic table, in bytes as defined by the standard.
+/// Initial and maximum size of the decoder's dynamic table, in bytes. Each entry counts with its overhead.
 const TABLE_BYTES_MAX: usize = 4096;
 /// Overhead that the standard adds to the size of each entry, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 32;
-/// Maximum size of a decoded header list, in bytes as defined by the standard.
+/// Maximum size of a decoded header list, in bytes. Each header counts with `ENTRY_OVERHEAD_BYTES` of overhead.
 const LIST_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of an integer after its prefix, in bytes. Enough for 32 bits.
 const INTEGER_OCTETS_MAX: u32 = 5;
 
-/// The error for a header block that cannot be decoded. After it, the decoder's table is no longer valid.
+/// The error for a header block that cannot be decoded. After this error, the decoder's dynamic table is invalid.
 fn invalid(message: impl Into<String>) -> ProtocolError {
     ProtocolError::Headers(message.into())
 }
@@ -30,11 +30,12 @@ fn too_large() -> ProtocolError {
 /// A header: name and value.
 pub(super) type Header = (Vec<u8>, Vec<u8>);
 
-/// Decodes the header blocks of one connection. Must read all of them, in order.
+/// Decodes the header blocks of one connection. The caller must pass all blocks in order, because each may change the
+/// dynamic table.
 #[derive(Debug)]
 pub(super) struct Decoder {
     huffman: Huffman,
-    /// The newest entry first.
+    /// The dynamic table, with the newest entry first.
     entries: VecDeque<Header>,
     bytes: usize,
     bytes_max: usize,
@@ -50,8 +51,8 @@ impl Decoder {
         }
     }
 
-    /// Decodes a block. Also returns whether the dynamic table is unchanged, so that an equal block has the same
-    /// meaning.
+    /// Decodes a block. Returns its headers, and whether the block left the dynamic table unchanged. While the table is
+    /// unchanged, identical blocks decode to the same headers.
     pub(super) fn decode(&mut self, block: &[u8]) -> Result<(Vec<Header>, bool), ProtocolError> {
         let mut rest = Reader { bytes: block };
         let (mut headers, mut list_bytes, mut unchanged) = (Vec::new(), 0, true);

@@ -3,7 +3,8 @@
 //! The code is canonical, so the lengths of the codes determine it: codes of equal length are consecutive numbers in
 //! the order of their symbols, and shorter codes come first.
 
-/// Length of each byte's code, in bits. The code for the end of the string (30 ones) must not occur.
+/// Length of each byte's code, in bits. The table omits the end-of-string code (30 one-bits), which is invalid in
+/// input.
 const LENGTHS: [u8; 256] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28,
     28, 28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5,
@@ -24,7 +25,7 @@ const PADDING_BITS_MAX: u32 = 7;
 pub(super) struct Huffman {
     /// All bytes, sorted by the length of their codes and then by value.
     symbols: [u8; 256],
-    /// The first code of each length, and the index of its symbol.
+    /// For each code length: the first code of this length, and the index of its byte in `symbols`.
     first: [(u32, u16); LENGTH_MAX + 1],
     /// Number of codes of each length.
     count: [u16; LENGTH_MAX + 1],

@@ -4,7 +4,7 @@
 use super::hpack;
 use crate::credentials::Credentials;
 
-/// Index of the newest entry of the dynamic table.
+/// HPACK index of the newest entry of the dynamic table. The indexes 1 to 61 belong to the static table.
 const NEWEST: usize = 62;
 /// Encoded instruction that sets the size of the dynamic table to 0.
 const NO_TABLE: u8 = 0x20;
@@ -17,7 +17,7 @@ pub(super) struct RequestHeaders {
     /// Headers that all requests have.
     common: Vec<(&'static str, String)>,
     scheme: &'static str,
-    /// The paths of previous requests, and the header block of further requests to each.
+    /// Each path that has been requested, with the cached header block for further requests to this path.
     paths: Vec<(&'static str, Vec<u8>)>,
     /// Headers in the server's dynamic table, the oldest first.
     added: Vec<(&'static str, String)>,
@@ -48,7 +48,8 @@ impl RequestHeaders {
         }
     }
 
-    /// Processes the server's limit for the dynamic table. Does not use the table if the limit is below the default.
+    /// Processes the server's size limit for the dynamic table. If the limit is below the default, stops using the
+    /// table.
     pub(super) fn limit_table(&mut self, bytes: u32) {
         if bytes < TABLE_BYTES && self.table {
             self.table = false;

@@ -1,5 +1,5 @@
-//! Interprets the header blocks of responses. Most blocks of a connection are equal. While the dynamic table does not
-//! change, equal blocks have the same meaning, so they are decoded only once.
+//! Interprets the header blocks of responses. Most blocks of a connection are identical. While the HPACK dynamic table
+//! does not change, identical blocks have the same meaning, so this module decodes them only once.
 
 use std::time::Duration;
 
@@ -15,14 +15,15 @@ const KNOWN_MAX: usize = 16;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum ResponseState {
-    /// The headers before the message.
+    /// The response has begun. These are the headers that precede its message.
     Begins,
     /// The call succeeded: `grpc-status: 0`.
     Done,
     Failed(Outcome),
 }
 
-/// Interprets the header blocks of one connection. Must read all of them, in order.
+/// Interprets the header blocks of one connection. The caller must pass all blocks in order, because each may change
+/// the dynamic table.
 #[derive(Debug)]
 pub(super) struct Answers {
     decoder: Decoder,

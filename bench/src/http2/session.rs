@@ -39,13 +39,13 @@ pub(crate) struct Http2<S> {
     streams: HashMap<u32, Stream, FixedState>,
     next_stream: u32,
     concurrent_max: usize,
-    /// Whether the server has sent its settings. No request starts before.
+    /// Whether the server has sent its settings. No request starts until then.
     ready: bool,
     /// Whether the connection accepts no further requests.
     closing: bool,
     /// Received data that no WINDOW_UPDATE has acknowledged yet, in bytes.
     unacknowledged: u32,
-    /// An incomplete header block, with the head of its first frame.
+    /// An incomplete header block, with the frame header of its first frame.
     block: Option<(Head, Vec<u8>)>,
     out: Vec<u8>,
 }
@@ -141,7 +141,7 @@ impl<S: Service> Http2<S> {
             frame::CONTINUATION => Err(ProtocolError::Protocol(
                 "a continuation without a header block",
             )),
-            // PRIORITY frames have no effect. The standard requires that unknown ones are ignored.
+            // PRIORITY frames have no effect. The standard requires that frames of unknown types are ignored.
             _ => Ok(()),
         }
     }

@@ -38,7 +38,8 @@ impl Service for Etcd {
     }
 
     fn judge(&mut self, operation: &Operation, message: &[u8]) -> Option<ResponseKind> {
-        // Field 1 of both answers is a header. Field 2 of a read has the key-value pair.
+        // In the answers to both Put and Range, field 1 is a header. In the answer to Range, field 2 is the key-value
+        // pair.
         let mut fields = Fields { bytes: message };
         let mut pair = None;
         while !fields.bytes.is_empty() {

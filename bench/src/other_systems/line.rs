@@ -12,9 +12,9 @@ use crate::{
     wire::{ProtocolError, Session},
 };
 
-/// Longest line in an answer, in bytes. A longer one breaks the connection.
+/// Longest line in an answer, in bytes. A longer line is a protocol error, which closes the connection.
 const LINE_BYTES_MAX: usize = 4096;
-/// Largest value in an answer, in bytes. A larger one breaks the connection.
+/// Largest value in an answer, in bytes. A larger value is a protocol error, which closes the connection.
 pub(super) const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A line-based protocol.
@@ -32,8 +32,8 @@ pub(crate) trait LineProtocol {
     ) -> Result<Parsed<'a>, ProtocolError>;
 }
 
-/// The input after an answer, and the outcome of the request. `None` if the answer is incomplete. The outcome is `None`
-/// if another answer to the same request follows.
+/// The result of parsing an answer, or `None` if the answer is incomplete. It consists of the input after the answer
+/// and the outcome of the request. The outcome is `None` if another answer to the same request follows.
 pub(super) type Parsed<'a> = Option<(&'a [u8], Option<Outcome>)>;
 
 /// A connection with pipelined requests.
@@ -82,7 +82,7 @@ impl<P: LineProtocol> Session for LineSession<P> {
             .encode(operation.kind, key, &self.value, &mut self.out);
     }
 
-    /// Discards the request's answer when it arrives, because the connection must still read it.
+    /// Marks the request as abandoned. It stays in the queue, because its answer must still be parsed and discarded.
     fn abandon(&mut self, ticket: Ticket) {
         let mut all = self.requests.iter_mut();
         if let Some((abandoned, _)) = all.find(|(one, _)| *one == Some(ticket)) {

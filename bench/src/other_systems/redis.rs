@@ -13,7 +13,7 @@ pub(crate) struct Redis {
     replicas: u32,
     /// Whether writes are HSET of one field instead of SET.
     hashes: bool,
-    /// Outcome of the oldest request's SET or HSET while its WAIT is unanswered.
+    /// The outcome of a SET or HSET, kept until the answer to the following WAIT arrives.
     set: Option<Outcome>,
     /// The encoded WAIT command.
     wait: Vec<u8>,

@@ -48,7 +48,7 @@ pub(crate) async fn run(arguments: &FigureArguments, cancelled: &CancellationTok
     }
 }
 
-/// The results, up to the first failure.
+/// Runs the measurements until one fails. Returns the table rows measured so far, and the error if there was one.
 async fn all(arguments: &FigureArguments) -> (Vec<String>, anyhow::Result<()>) {
     let mut rows = Vec::new();
     for figure in arguments.figures() {
@@ -88,7 +88,8 @@ fn publish(arguments: &FigureArguments, rows: &[String]) -> anyhow::Result<()> {
     std::fs::write(path, document).with_context(|| format!("cannot write {shown}"))
 }
 
-/// Starts the first nodes of a cluster and waits until they have settled. `most` is the maximum number of nodes.
+/// Creates a cluster of up to `most` nodes, starts `first` of them, and waits until they have settled. `special` is an
+/// additional setting for the nodes.
 async fn start(
     arguments: &FigureArguments,
     name: &str,

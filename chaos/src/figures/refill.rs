@@ -1,4 +1,4 @@
-//! Kills a node with data and restarts it empty, while clients continue at the other nodes.
+//! Kills a node that holds data and restarts it empty, while clients continue to send requests to the other nodes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ use crate::{
 const VALUE_BYTES: usize = 16 * 1024;
 /// Number of writers that fill the nodes with data.
 const FILLERS: usize = 24;
-/// Timeout and maximum number of attempts of these writes.
+/// Timeout and maximum number of attempts of a write that fills the nodes with data.
 const FILL_TIMEOUT: Duration = Duration::from_secs(5);
 const FILL_ATTEMPTS_MAX: u32 = 5;
 /// How long the load is measured before each kill.
@@ -157,13 +157,14 @@ async fn sample_node(nodes: &Nodes, index: usize) -> anyhow::Result<NodeSample> 
     sample(nodes.node(index).addresses.http).await
 }
 
-/// Number of pages that the node has copied, while it joined and afterwards.
+/// Number of pages (responses with records of a slot) that the node has copied, both before and after it entered the
+/// ring.
 fn pages(sample: &NodeSample) -> anyhow::Result<f64> {
     let joining = sample.sum("shardcache_pull_pages_total")?;
     Ok(joining + sample.sum("shardcache_slot_handoff_pages_total")?)
 }
 
-/// Waits until the node has requested a page.
+/// Waits until the node has copied its first page. Returns this time as an `Instant` and on the recorder's clock.
 async fn first_page(
     nodes: &Nodes,
     index: usize,
@@ -181,7 +182,7 @@ async fn first_page(
     anyhow::bail!("the node did not start to copy data")
 }
 
-/// Waits until the node is in a ring, lacks no slot, and holds as much data as before.
+/// Waits until the node is in a ring, has copied all its slots, and holds about `held` bytes of data again.
 async fn full(nodes: &Nodes, index: usize, held: f64) -> anyhow::Result<()> {
     let begun = Instant::now();
     let mut why = String::new();
@@ -191,7 +192,7 @@ async fn full(nodes: &Nodes, index: usize, held: f64) -> anyhow::Result<()> {
                 let wanting = seen.sum("shardcache_slots_wanting")?;
                 let unsettled = seen.sum("shardcache_slots_unsettled")?;
                 let share = seen.sum(MEMORY)? / held;
-                // Clients delete some keys meanwhile, and new keys do not replace all of them.
+                // 98 % suffices, because clients delete some keys meanwhile, and new keys do not replace all of them.
                 if seen.health.status == "ok" && wanting + unsettled == 0.0 && share > 0.98 {
                     return Ok(());
                 }

@@ -14,7 +14,7 @@ pub(crate) enum Worst {
     Smallest,
 }
 
-/// The row of a figure with all its measured values.
+/// The table row for one measurement: the number of values, their median and the worst value.
 pub(crate) fn row(label: &str, values: &[f64], unit: &str, worst: Worst) -> String {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

@@ -29,15 +29,15 @@ use self::{network::Namespaces, process::NodeProcess, sample::NodeSample};
 const RESPONSE_TIME: Duration = Duration::from_secs(2);
 /// Pause between two polls of views and rings.
 const POLL: Duration = Duration::from_millis(50);
-/// Number of consecutive polls in which the nodes must be settled. After only one poll, gossip about a change may still
-/// be on its way.
+/// Number of consecutive polls in which the nodes must be settled. One poll is not enough, because gossip about a
+/// change may not have reached all nodes yet.
 const AGREEMENTS: u32 = 3;
 
 /// Configuration of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterSpec {
     pub(crate) binary: PathBuf,
-    /// Maximum number of nodes. All of them are seeds of each node.
+    /// Maximum number of nodes. Each node gets the addresses of all nodes as its seeds.
     pub(crate) nodes: usize,
     /// Number of nodes that form the first ring.
     pub(crate) first: usize,
@@ -58,7 +58,7 @@ pub(crate) struct AgreementTimes {
 /// removes the network.
 #[derive(Debug)]
 pub(crate) struct Nodes {
-    // Dropped in this order.
+    // The order of the fields matters: the processes are killed before the namespaces are removed.
     list: Vec<NodeProcess>,
     namespaces: Option<Namespaces>,
 }
@@ -170,8 +170,8 @@ impl Nodes {
         Ok(since)
     }
 
-    /// Waits until all running nodes see each other and use the same ring. Returns the time from `from` until each of
-    /// these two conditions held.
+    /// Waits until all running nodes see each other and use the same ring. Returns how long each of these two
+    /// conditions took, counted from `from`.
     pub(crate) async fn agreement(
         &self,
         from: Instant,
@@ -187,7 +187,7 @@ impl Nodes {
                 let sees_all = |sample: &NodeSample| sample.health.members_alive == nodes;
                 let has_ring =
                     |sample: &NodeSample| Some(&sample.health.ring_hash) == first.as_ref();
-                // If the nodes disagree again, the earlier time does not count.
+                // If a condition no longer holds, the time at which it first held is discarded.
                 let note = |noted: Option<Duration>, holds| {
                     let now = from.elapsed();
                     if holds { noted.or(Some(now)) } else { None }

@@ -1,8 +1,8 @@
 //! Network namespaces, so that nodes can be partitioned.
 //!
-//! Each node has its own namespace, with a veth pair to a bridge in another namespace. This process also has a veth pair
-//! to the bridge. All names start with `sc` and the process id. A partition drops packets from the nodes on the other
-//! sides. Clients still reach all nodes.
+//! Each node has its own namespace, with a veth pair to a bridge in another namespace. This process also has a veth
+//! pair to the bridge. The names of the namespaces start with `sc` and the process id. During a partition, each node
+//! drops the packets from nodes on other sides of the partition. Clients still reach all nodes.
 
 use std::{
     collections::BTreeSet,
@@ -129,7 +129,7 @@ impl Namespaces {
         Ok(())
     }
 
-    /// Drops incoming packets from other sides silently, so that senders get no error.
+    /// The nftables rules that drop incoming packets from the nodes in `others`. The senders get no error.
     fn rules(&self, others: &BTreeSet<usize>) -> anyhow::Result<String> {
         let mut rules = format!(
             "table {TABLE} {{\nchain input {{\ntype filter hook input priority 0; policy accept;\n"
@@ -154,7 +154,8 @@ impl Namespaces {
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
-        // The kernel removes a veth pair with the namespace of either end, but asynchronously.
+        // Deletes the veth pair explicitly. The kernel would remove it together with the bridge's namespace, but only
+        // asynchronously.
         ip(&format!("link del {}", self.prefix)).ok();
         let names = (0..self.nodes).map(|node| self.namespace(node));
         for name in names.chain([self.hub()]) {

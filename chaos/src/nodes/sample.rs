@@ -26,12 +26,12 @@ impl NodeSample {
     /// The sum of a metric's series.
     ///
     /// # Errors
-    /// The node does not have this metric. A missing metric must not count as 0.
+    /// Returns an error if the node does not have this metric, so that a missing metric does not count as 0.
     pub(crate) fn sum(&self, metric: &str) -> anyhow::Result<f64> {
         Ok(self.series(metric)?.iter().map(|one| one.value).sum())
     }
 
-    /// The sum of a metric's series with the given value of a label. 0 if there are none.
+    /// The sum of the metric's series in which `label` has the given `value`. 0 if no series matches.
     pub(crate) fn sum_of(&self, metric: &str, label: &str, value: &str) -> anyhow::Result<f64> {
         let series = self.series(metric)?.iter();
         let matching = series.filter(|one| one.labels.get(label).is_some_and(|held| held == value));

@@ -51,8 +51,9 @@ impl Scenario {
         matches!(self, Self::Split | Self::EvenSplit)
     }
 
-    /// Whether atomic updates run in addition to the load. Nodes of earlier releases reject them, and the scenarios
-    /// `away` and `away-overflow` check only values that the load has written.
+    /// Whether atomic updates run in addition to the load. They do not run in the upgrade scenarios, because nodes of
+    /// earlier releases reject them. They do not run in `away` and `away-overflow`, because these scenarios check only
+    /// values that the load has written.
     pub(crate) const fn has_updates(self) -> bool {
         match self {
             Self::RollingRestart

@@ -21,8 +21,8 @@ use crate::{
 
 /// Index of the paused node.
 const AWAY: usize = 2;
-/// Number of values with a time to live that are written before the pause, and the interval between further ones during
-/// the pause.
+/// `FIRST_LIVES` values with a time to live are written before the pause. During the pause, another one is written
+/// every `LIFE_PAUSE`.
 const FIRST_LIVES: u64 = 300;
 const LIFE_PAUSE: Duration = Duration::from_millis(100);
 /// Number of different times to live: 2 s, 3 s and so on.
@@ -31,9 +31,9 @@ const LIVES_SPREAD: u64 = 40;
 const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
 /// Number of concurrent readers.
 const READERS: usize = 8;
-/// Maximum time until the node has all acknowledged writes.
+/// Maximum time after the pause until the node has all acknowledged writes, if hints for it were dropped.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
-/// Maximum time until the node has all acknowledged writes, if no hints were dropped.
+/// Maximum time after the pause until the node has all acknowledged writes, if no hints were dropped.
 const CATCH_UP_BY_HINTS: Duration = Duration::from_secs(15);
 /// Default limit for the hints that a node keeps for one other node, in bytes.
 const HINT_BYTES_MAX: f64 = 64.0 * 1024.0 * 1024.0;
@@ -46,11 +46,11 @@ const WATCH_MIN: Duration = Duration::from_secs(5);
 /// Maximum factor by which latency may rise while the node catches up.
 const SLOWER_MAX: f64 = 2.0;
 
-/// Keys, with the time by which they have certainly expired.
+/// Keys with a time to live, each with the time after which no node may serve its value.
 type Lives = Vec<(String, Instant)>;
 
-/// Pauses one of three nodes with SIGSTOP for minutes, and resumes it. `hints_kept` is whether all hints for it fit
-/// into the limit.
+/// Pauses one of three nodes with SIGSTOP for minutes, and resumes it. `hints_kept` is whether the other nodes are
+/// expected to keep all hints for this node, without reaching their size limit.
 pub(super) async fn away(
     context: &mut ScenarioContext<'_>,
     hints_kept: bool,
@@ -137,8 +137,8 @@ fn check_hints(context: &mut ScenarioContext<'_>, hints: &HintUsage, hints_kept:
     );
 }
 
-/// Compares latency while the node catches up with that before the pause. Both intervals are in microseconds since the
-/// start of the run.
+/// Compares the latency while the node catches up (`meanwhile`) with the latency before the pause (`quiet`). Both
+/// intervals are in microseconds since the start of the run.
 fn check_pace(context: &mut ScenarioContext<'_>, quiet: (u64, u64), meanwhile: (u64, u64)) {
     let [before, during] =
         [quiet, meanwhile].map(|(from, to)| context.recorder.p99_ms(from, to).unwrap_or_default());
@@ -235,8 +235,8 @@ async fn served_late(client: &Client, lives: &[(String, Instant)]) -> usize {
     late
 }
 
-/// Polls the node until it has every written value that has not changed since. Returns how many keys are still missing
-/// at the end.
+/// Polls the node until it has all values that `written` returns. Skips keys that clients change again meanwhile.
+/// Returns how many keys the node still lacks when the polling ends, at the latest after `GIVE_UP`.
 async fn catch_up(
     client: &Client,
     written: impl Fn() -> BTreeMap<String, Option<ValueId>>,
@@ -263,8 +263,8 @@ async fn catch_up(
     lacking.len()
 }
 
-/// Waits until no hints are pending, and at least for a minimum time. Returns how long hints were pending after the
-/// pause.
+/// Waits until no hints are pending and at least `WATCH_MIN` has passed since `back`, the end of the pause. Returns how
+/// long hints were pending after the pause.
 async fn until_paid(context: &ScenarioContext<'_>, back: Instant) -> anyhow::Result<Duration> {
     let mut paid = None;
     while back.elapsed() < GIVE_UP && (paid.is_none() || back.elapsed() < WATCH_MIN) {

@@ -28,12 +28,12 @@ use crate::{
 const QUIET: Duration = Duration::from_secs(3);
 /// Maximum extra time to reach the minimum number of acknowledged writes.
 const LONGEST_AFTER: Duration = Duration::from_secs(90);
-/// Number of slots in the partition scenarios, which read and write every slot. The upgrade scenarios also use this
-/// small number, because unoptimised builds move slots slowly. Other scenarios use the default.
+/// Number of slots in the partition scenarios. It is small because these scenarios read and write every slot. The
+/// upgrade scenarios use it too, because unoptimised builds move slots slowly. Other scenarios use the default.
 pub(super) const PROBED_SLOTS: u16 = 256;
 /// Number of slots in the `away` scenarios, which wait until anti-entropy has compared all slots.
 pub(super) const SLOTS: f64 = 16_384.0;
-/// Limit for the hints that a node keeps for one other node, in the scenario that exceeds it. In bytes.
+/// Limit in bytes for the hints that a node keeps for one other node, in the scenario `away-overflow`.
 pub(super) const OVERFLOWING_HINT_BYTES: u32 = 64 * 1024;
 /// Maximum number of entries per node. It is large enough for all keys, because a legal eviction looks like a lost
 /// write.
@@ -42,7 +42,7 @@ const CAPACITY: usize = 1_000_000;
 /// A guarantee, and whether it held.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Check {
-    /// What was observed, in words that fit whether or not the guarantee held.
+    /// What was observed. The text is neutral, because it is shown both if the guarantee held and if it was broken.
     what: String,
     held: bool,
 }
@@ -167,7 +167,8 @@ impl<'a> ScenarioContext<'a> {
         }
     }
 
-    /// Uses new connections, so that the result does not depend on the state of the old ones after the faults.
+    /// Reads all keys back at every running node. Uses new connections, so that the result does not depend on how the
+    /// faults affected the connections of the load.
     async fn read_back(&mut self, updates: Option<Updates>) -> anyhow::Result<()> {
         self.rest("reading back").await?;
         let (addresses, timeout) = (self.nodes.addresses(), self.arguments.timeout);
@@ -183,7 +184,8 @@ impl<'a> ScenarioContext<'a> {
         if let Some(updates) = updates {
             updates::read_back(&session, updates).await;
         }
-        // Records evictions during the final read. The nodes have already settled.
+        // Records any evictions that happened during the final read. Ignores whether the nodes are settled, which was
+        // checked above.
         let polled = cluster::poll(&session.addresses(), &self.recorder).await;
         polled.ok();
         self.nodes.all_run()
@@ -204,22 +206,23 @@ impl<'a> ScenarioContext<'a> {
     /// Waits until the nodes have settled after a fault, so that the next one can start.
     ///
     /// # Errors
-    /// The nodes do not settle in time, which is also recorded as a violation, or a node exited unexpectedly.
+    /// Returns an error if a node has exited unexpectedly, or if the nodes do not settle in time. The timeout is also
+    /// recorded as a violation.
     pub(super) async fn settled(&mut self, fault: &str) -> anyhow::Result<()> {
         self.rest(fault).await?;
         self.recorder.mark(fault, FaultState::Settled);
         Ok(())
     }
 
-    /// Waits until the nodes have settled, and records this as the end of the fault. For joins and leaves, which last
-    /// until the nodes have settled.
+    /// Waits until the nodes have settled, and records this moment as the end of the fault. Use it for joins and
+    /// leaves, which last until the nodes have settled.
     pub(super) async fn ended_settled(&mut self, fault: &str) -> anyhow::Result<()> {
         self.rest(fault).await?;
         self.end_settled(fault);
         Ok(())
     }
 
-    /// Records the end of a fault after which the nodes have already settled.
+    /// Records that a fault has ended and that the nodes have settled. The caller must already have waited for them.
     pub(super) fn end_settled(&self, fault: &str) {
         self.end(fault);
         self.recorder.mark(fault, FaultState::Settled);

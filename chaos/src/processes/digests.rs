@@ -11,20 +11,21 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// Pause between two polls.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Results of the nodes' comparisons since a point in time.
+/// Results of the nodes' digest comparisons since the first poll.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Digests {
     /// Number of slots that differed in two consecutive comparisons, over all pairs of nodes.
     pub(super) differing: f64,
     /// Time from the first poll to the last difference.
     pub(super) last: Duration,
-    /// Number of slots compared since the last difference, at the node with the fewest.
+    /// Number of slots that a node has compared since the last difference. This is the minimum over all nodes.
     pub(super) compared: f64,
     /// Whether each node has compared all slots with every other node since the last difference.
     pub(super) agree: bool,
 }
 
-/// Polls nodes that own all `slots`, until a whole round of comparisons finds no difference, or for `longest`.
+/// Polls the nodes until they have compared all slots with each other without finding a difference, or until `longest`
+/// has passed. `slots` is the number of slots, and every node must own all of them.
 pub(super) async fn follow(
     nodes: Vec<SocketAddr>,
     slots: f64,
@@ -55,7 +56,7 @@ pub(super) async fn follow(
     }
 }
 
-/// Number of slots that differed, over all nodes, and number of slots that each node compared.
+/// Returns how many slots differed (the sum over all nodes), and how many slots each node has compared.
 async fn counts(nodes: &[SocketAddr]) -> anyhow::Result<(f64, Vec<f64>)> {
     let samples = samples(nodes.iter().copied()).await?;
     let sum = |metric: &'static str| samples.iter().map(move |sample| sample.sum(metric));

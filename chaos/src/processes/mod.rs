@@ -158,7 +158,7 @@ async fn play(
     Ok(judged)
 }
 
-/// Makes the changes of a scenario.
+/// Injects the faults or membership changes of a scenario.
 async fn change(context: &mut ScenarioContext<'_>, scenario: Scenario) -> anyhow::Result<()> {
     match scenario {
         Scenario::RollingRestart => restarts::rolling(context).await,

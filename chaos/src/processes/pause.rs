@@ -1,4 +1,4 @@
-//! Pauses nodes for less than `cluster.ring_down_grace`. No slot may change its owners.
+//! Pauses nodes for less than `cluster.ring_down_grace`, so they stay in the ring. No slot may change its owners.
 
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};

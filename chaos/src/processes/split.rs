@@ -1,7 +1,8 @@
 //! Partitions the nodes, and reads and writes every slot from each side.
 //!
-//! The owners of each slot are known before the partition. With three owners and quorums of two, exactly one side has a
-//! quorum. The slot must stay writable there, and must not be writable on the other side.
+//! The scenario looks up the owners of each slot before the partition. With three owners and quorums of two, exactly
+//! one side has a quorum for each slot. The slot must stay writable on that side, and must not be writable on the other
+//! side.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,13 +30,13 @@ const CANDIDATES_MAX: usize = 20_000;
 const PROBERS: usize = 16;
 /// Pause between two rounds over all slots.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
-/// Maximum duration of a round. No round starts if less time is left in the partition.
+/// Time that is reserved for one round. If less time is left until the partition ends, no further round starts.
 const ROUND_TIME: Duration = Duration::from_secs(15);
 /// Maximum time after a partition until all nodes see each other again.
 const MEMBERS_TIME: Duration = Duration::from_secs(6);
 /// Maximum time after a partition until all nodes use the same ring again.
 const RING_TIME: Duration = Duration::from_secs(10);
-/// Maximum time to wait after a partition until the nodes agree on members and ring.
+/// Time after a partition at which the scenario stops waiting for the nodes to agree on members and ring.
 const PATIENCE: Duration = Duration::from_secs(40);
 
 /// A slot to test, with the number of its owners on each side of the partition. Each side has its own key in the slot,
@@ -80,7 +81,7 @@ pub(super) async fn split(
     context.settled(&fault).await
 }
 
-/// Finds keys for every slot, with its owners before the partition.
+/// Finds, for every slot, one key per side and the number of owners on each side. Runs before the partition.
 async fn find_probes(
     context: &ScenarioContext<'_>,
     sides: &[Vec<usize>],

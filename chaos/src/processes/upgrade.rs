@@ -1,4 +1,5 @@
-//! Runs nodes of an earlier and the current release in one cluster, and replaces each by one of the other release.
+//! Runs nodes of an earlier release and of the current release in one cluster, and restarts each node with the release
+//! that it was not running.
 
 use std::{
     path::{Path, PathBuf},
@@ -42,7 +43,7 @@ impl Release {
         }
     }
 
-    /// Name of the change to this release.
+    /// What a switch to this release is called: `upgrade` or `downgrade`.
     const fn change(self) -> &'static str {
         match self {
             Self::Earlier => "downgrade",
@@ -72,8 +73,8 @@ pub(super) fn cast(
     Ok(())
 }
 
-/// Replaces every node gracefully by one of the current release, and then every node by an earlier one again. Between
-/// two nodes, it waits only for the conditions that the documentation tells users to wait for.
+/// Upgrades the nodes one by one to the current release, and then downgrades them one by one, all with graceful stops.
+/// Before it stops the next node, it waits only for the conditions that the documentation tells users to wait for.
 pub(super) async fn rolling(context: &mut ScenarioContext<'_>) -> anyhow::Result<()> {
     let indices = context.nodes.running();
     let mut ordered = 0;
@@ -88,8 +89,8 @@ pub(super) async fn rolling(context: &mut ScenarioContext<'_>) -> anyhow::Result
 }
 
 /// Kills nodes of a mixed cluster and restarts them with the other release. The nodes of the earlier release are killed
-/// first, so that for a while all nodes have the current release. Then one node leaves gracefully, and its slots change
-/// owners until it is back.
+/// first, so that for a while all nodes have the current release. Then the remaining nodes are downgraded. The first of
+/// them stops gracefully instead of being killed, so its slots change owners until it is back.
 pub(super) async fn kills(context: &mut ScenarioContext<'_>) -> anyhow::Result<()> {
     let first = |index: &usize| Release::at_first(Scenario::UpgradeKills, *index);
     let (earlier, todays): (Vec<_>, Vec<_>) =

@@ -1,5 +1,6 @@
-//! Clients compete for one lock. The holder writes to a protected resource. It then releases the lock, or crashes, or
-//! loses the lock and continues to write with its old fencing token.
+//! Clients compete for one lock. The holder writes to a protected resource. Then it does one of three things: it
+//! releases the lock, it simulates a crash, or it lets the lock expire and continues to write with its old fencing
+//! token.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ use crate::{
 const CONTENDERS: usize = 4;
 /// Pause between two attempts of a client to acquire the lock.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The shortest time to live that the client library permits. If the holder crashes, other clients wait this long.
+/// The lock has the shortest time to live that the client library permits. If the holder crashes, other clients wait
+/// this long.
 const LOCK: LockOptions = LockOptions {
     ttl: Duration::from_secs(2),
     wait: Duration::ZERO,
@@ -118,8 +120,8 @@ impl Contender {
         }
     }
 
-    /// Writes to the protected resource, which rejects a fencing token that is lower than the highest one so far. Returns
-    /// whether it accepted the write.
+    /// Writes to the protected resource, which rejects a fencing token that is lower than the highest one so far.
+    /// Returns whether the resource accepted the write.
     fn write(&self, lock: &Lock) -> bool {
         let token = lock.token();
         let mut results = self.results.lock();
@@ -132,8 +134,8 @@ impl Contender {
     }
 }
 
-/// Runs the tasks that renew and release a client's lock. When this is dropped, the lock expires as after a crash of
-/// the client.
+/// The runtime for the tasks that renew and release a client's lock. Dropping it stops these tasks, so the lock expires
+/// as if the client had crashed.
 struct HolderRuntime(Option<Runtime>);
 
 impl HolderRuntime {
@@ -142,7 +144,8 @@ impl HolderRuntime {
             .worker_threads(1)
             .enable_all()
             .build();
-        // Without a runtime, the client acquires no lock. If no client acquires any, the verdict reports that.
+        // If the runtime cannot be built, this client never acquires the lock. The verdict is inconclusive if all
+        // clients together acquire the lock too rarely.
         Self(runtime.ok())
     }
 }

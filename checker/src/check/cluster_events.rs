@@ -11,7 +11,8 @@ use super::{
 use crate::history::{Clocks, Event, Header, Mark, Operation, Request, TimeToLive, Version};
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
-/// Nodes reject timestamps that are further ahead than this, so a fast clock moves other clocks by at most this much.
+/// Nodes reject timestamps that are more than this far ahead of their own clock. A fast clock can therefore advance the
+/// hybrid clocks of other nodes by at most this much.
 const DRIFT_MAX_NS: u64 = 500 * NANOS_PER_MILLI;
 
 /// Events in the cluster that affect verdicts.
@@ -19,13 +20,13 @@ pub(super) struct ClusterEvents {
     clocks: Clocks,
     /// How long nodes keep tombstones. Zero if unknown.
     tombstone_life_ns: u64,
-    /// Two operations are ordered if the first completes more than this before the second starts.
+    /// Twice the maximum error of recorded times. One operation precedes another only if it completes more than this
+    /// long before the other starts.
     pub(super) apart_ns: u64,
-    /// Start of the first interval in which an eviction is possible. `None` if there was no eviction.
+    /// Earliest time at which any node may have evicted an entry. `None` if there was no eviction.
     pub(super) evicted_since_ns: Option<u64>,
-    /// How far the hybrid clock of a node may be ahead of real time, if the node's wall clock is within bounds.
-    /// A hybrid clock can also be ahead because it has received a timestamp from a faster clock, and this limit
-    /// includes that case.
+    /// How far the hybrid clock of a node may be ahead of real time, if the node's wall clock is within bounds. This
+    /// includes the lead that a hybrid clock gains by receiving a timestamp from a faster clock.
     ahead_ns: u64,
     /// Maximum difference between any two clocks during the run.
     apart_clocks_ns: u64,
@@ -69,13 +70,14 @@ impl ClusterEvents {
         operation.completed_ns.saturating_add(self.apart_ns)
     }
 
-    /// Whether an eviction is possible up to this time.
+    /// Whether any node may have evicted an entry by this time.
     pub(super) fn may_be_evicted(&self, by_ns: u64) -> bool {
         self.evicted_since_ns.is_some_and(|since| since <= by_ns)
     }
 
-    /// Highest version that a write may have. An acknowledged write has its own version. Otherwise this is the highest
-    /// timestamp that a clock within bounds can have assigned before the coordinator stopped retrying.
+    /// Highest version that a write may have. For an acknowledged write, this is the version in the reply. For any
+    /// other write, it is the highest timestamp that a clock within bounds can have assigned before the coordinator
+    /// stopped retrying.
     pub(super) fn version_bound(&self, write: &Operation) -> Version {
         if let Some(version) = write.written_version() {
             return version;
@@ -96,8 +98,8 @@ impl ClusterEvents {
         }
     }
 
-    /// Earliest time at which the value of a set may have expired on a clock within bounds. `None` if it never expires.
-    /// On a clock out of bounds it may expire at once.
+    /// Earliest time at which the value of a set may have expired. `None` if it never expires. As soon as any node's
+    /// clock is out of bounds, the value may expire at once.
     pub(super) fn expires_earliest_ns(&self, set: &Operation) -> Option<u64> {
         let Request::Set { life, .. } = set.request else {
             return None;
@@ -107,8 +109,8 @@ impl ClusterEvents {
             TimeToLive::Unrecorded => 0,
             TimeToLive::AfterNs(life_ns) => life_ns,
         };
-        // The coordinator's clock may be behind by the bound, and the owner's clock ahead by it. Both are truncated to
-        // milliseconds.
+        // The value may expire early by twice `bound_ns`: the coordinator's clock may be behind by this bound, and the
+        // owner's clock ahead by it. Truncating the clocks to milliseconds adds one more millisecond.
         let early = self.apart_ns + self.clocks.bound_ns.saturating_mul(2) + NANOS_PER_MILLI;
         let within = set
             .invoked_ns
@@ -169,8 +171,8 @@ impl ClusterEvents {
     }
 }
 
-/// Earliest time at which any node may have evicted an entry: the time of its last sample without evictions, or else
-/// its start. `None` if no node has evicted anything.
+/// Earliest time at which any node may have evicted an entry. For each node that has evicted, this is the time of its
+/// last sample without evictions, or time 0 if it has no such sample. `None` if no node has evicted anything.
 fn evicted_since(marks: &[&Mark]) -> Option<u64> {
     let mut lives: BTreeMap<(u32, u64), (u64, u64)> = BTreeMap::new();
     let mut since: Option<u64> = None;
@@ -211,8 +213,8 @@ fn offsets(marks: &[&Mark]) -> impl Iterator<Item = (u64, u32, i64)> {
     })
 }
 
-/// Intervals in which each node's clock was out of bounds. A hybrid clock that was ahead stays ahead until real time
-/// has caught up.
+/// Intervals in which each node's clock was out of bounds. If the clock was ahead, the interval extends beyond its
+/// correction, because the node's hybrid clock stays ahead until real time has caught up.
 fn astray(marks: &[&Mark], bound_ns: u64) -> BTreeMap<u32, Vec<(u64, u64)>> {
     let mut astray: BTreeMap<u32, Vec<(u64, u64)>> = BTreeMap::new();
     let mut before: BTreeMap<u32, i64> = BTreeMap::new();

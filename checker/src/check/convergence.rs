@@ -4,14 +4,14 @@
 //! **Violation**: 60 s or more after a heal, one of the connected owners holds an older version of the key than another
 //! one. This applies only if, since the heal, no fault has started and no node has started, crashed, joined or left.
 //!
-//! **Excused**: an owner holds no value, and the newest value may have expired or been evicted, or the newest record is
-//! a tombstone that may have been purged. An owner that holds an older *value* is not excused, unless
-//! `Promises::gone_leaves_a_trace` is false. In that case, an owner forgets the version of an evicted or expired value.
-//! The owner may then hold nothing, or accept an older value again from another owner.
+//! **Excused**: an owner may hold no value if the newest value may have expired or been evicted, or if the newest
+//! record is a tombstone that may have been purged. An owner that holds an older *value* is not excused, unless
+//! `Promises::gone_leaves_a_trace` is false. With that setting, an owner forgets the version of an evicted or expired
+//! value, and may then accept an older value again from another owner.
 //!
 //! **Not checked**: the check skips a key if it has no copies, or if they were not recorded at least 60 s after a heal.
-//! It ignores copies on nodes that do not own the key. G2 applies only if owners differ by at most 100 MiB. The history
-//! does not show this amount, so the check applies the 60 s to any amount.
+//! It ignores copies on nodes that do not own the key. G2 applies only if at most 100 MiB of data differ between the
+//! owners. The history does not show this amount, so the check requires convergence within 60 s for any amount.
 
 use super::{Case, key_log::KeyLog, verdict_builder::VerdictBuilder, words::time};
 use crate::history::{Event, Invariant::Convergence, OwnerCopy, StoredRecord, Version};
@@ -98,7 +98,7 @@ fn agree(log: &KeyLog<'_, '_>, copy: &OwnerCopy, newest: &OwnerCopy, version: Ve
     };
     let leaves_a_trace = log.case.promises.gone_leaves_a_trace;
     match (copy.held, newest.held) {
-        // One version with two contents is reported by [`super::no_invention`].
+        // Equal versions agree here even if the values differ, because [`super::no_invention`] reports that case.
         (StoredRecord::Value { .. }, StoredRecord::Value { .. })
             if copy.held.version() == Some(version) =>
         {

@@ -1,11 +1,12 @@
 //! Finds the losses of memory and changes of owners that may have destroyed acknowledged writes.
 //!
-//! An acknowledged write is lost only if, in some configuration, fewer owners than a *cover* keep their memory until a
-//! later configuration is settled. A cover is enough owners to intersect every write quorum and every other cover.
-//! Losses are therefore counted per *period*, from one [`Event::Settled`] to the next. With three owners, the first
-//! loss in a period is harmless, but the loss of a second node is not. If one node is lost twice in a period, this
-//! counts as one loss, because the other owners are still a cover of every configuration since. If the owners of a key
-//! are not recorded, every node counts as a possible owner.
+//! A *cover* is enough owners of a configuration to intersect every write quorum and every other cover. An acknowledged
+//! write survives if a cover of each configuration keeps its memory until a later configuration is settled. Losses are
+//! therefore counted per *period*, from one [`Event::Settled`] to the next.
+//!
+//! With three owners, the first loss in a period is harmless, but the loss of a second node is not. If one node is lost
+//! twice in a period, this counts as one loss, because the other owners remain a cover of every configuration in the
+//! period. If the owners of a key are not recorded, every node counts as a possible owner.
 //!
 //! If two rings that formed independently meet, the nodes of the younger ring discard their data and join the older
 //! ring. ([`Event::Evictions`] then shows a new boot id of the node, although the node has not restarted.) Writes that
@@ -88,7 +89,7 @@ impl Disruptions {
                     if members > factor {
                         period.change_owners(mark.at_ns);
                     }
-                    // Failures may already have shrunk a ring of more than N nodes to N.
+                    // After a fault, failures may already have shrunk a larger ring to N (`replication_factor`) nodes.
                     let most = if is_disturbed { factor } else { members };
                     let fewest = members.min(most).saturating_sub(1);
                     sizes.push((mark.at_ns, fewest));
@@ -128,8 +129,9 @@ impl Disruptions {
         of_node.any(|discard| discard.begun_ns <= at_ns && at_ns <= discard.until_ns)
     }
 
-    /// The loss that may have destroyed a write between its start and `by_ns`. This requires that too many owners were
-    /// lost by then, in a period that had not ended when the write started. `owners` is empty if unknown.
+    /// The first loss or change of owners that may have destroyed a write between its start (`invoked_ns`) and `by_ns`.
+    /// A loss counts only if too many owners were lost by `by_ns`, in a period that had not ended when the write
+    /// started. `owners` is empty if the owners are unknown.
     pub(super) fn between(
         &self,
         owners: &BTreeSet<u32>,
@@ -218,7 +220,7 @@ pub(super) struct LifeSample {
     pub(super) at_ns: u64,
     pub(super) node: u32,
     pub(super) boot_id: u64,
-    /// Whether this sample is the start of the node.
+    /// Whether the sample comes from the start of the node (`Event::Boot`).
     pub(super) is_start: bool,
     pub(super) evicted: u64,
 }
@@ -272,7 +274,7 @@ fn discards(marks: &[&Mark]) -> Vec<Discard> {
     discards
 }
 
-/// Number of nodes that joined before they ever left, and thus were not initial members.
+/// Number of nodes that were not initial members. For such a node, a join is recorded before any leave.
 fn newcomers(marks: &[&Mark]) -> usize {
     let mut moved = BTreeSet::new();
     let joins_first = |mark: &&&Mark| match mark.event {

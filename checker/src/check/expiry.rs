@@ -1,13 +1,13 @@
 //! G6: no value is served more than 500 ms after its expiry.
 //!
-//! **Violation**: a read at any level started after the latest time at which the value may be served, and returned it.
-//! It is also a violation if the remaining time to live in a reply extends beyond that time, for example because the
-//! time to live started again when the value was copied.
+//! **Violation**: a read at any level returned a value, although the read started after the latest time at which this
+//! value may be served. It is also a violation if the remaining time to live in a reply extends beyond that time, for
+//! example because the time to live started again when the value was copied.
 //!
-//! The time to live of a set counts from its acknowledgement. If the history can convert versions to times
-//! (`Clocks::epoch_millis`), and the timestamp in the value's version is earlier, it counts from this timestamp.
+//! The check counts the time to live of a set from its acknowledgement, or from the timestamp in the value's version if
+//! that is earlier. It uses the timestamp only if the history can convert versions to times (`Clocks::epoch_millis`).
 //!
-//! **Excused**: the clock of the coordinator of the set or of the read was wrong by more than `Clocks::bound_ns`.
+//! **Excused**: the node that coordinated the set or the read had a clock error of more than `Clocks::bound_ns`.
 //!
 //! **Not checked**: the check skips a value if its set has an unknown outcome and versions cannot be converted to
 //! times. It also skips values with a default time to live that was not recorded. Early expiry is not a violation of

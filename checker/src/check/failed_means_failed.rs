@@ -1,8 +1,8 @@
 //! G7: a request that is reported as FAILED had no effect.
 //!
 //! **Violation**: a read at any level, or an owner's copy, has a value that only sets with the outcome FAILED wrote. It
-//! is also a violation if a read at QUORUM or ALL that is not degraded returns a miss with a higher version than that
-//! of the newest known value, and only a delete with the outcome FAILED can explain this miss.
+//! is also a violation if only a delete with the outcome FAILED can explain a miss. This applies to reads at QUORUM or
+//! ALL that are not degraded, if the miss has a higher version than the newest known value.
 //!
 //! **Not checked**: the check ignores operations with the outcome UNKNOWN, because they may take effect at any later
 //! time, or never. A miss without a higher version counts as a lost value (G1), not as the effect of a failed delete.

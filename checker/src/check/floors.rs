@@ -2,7 +2,7 @@
 
 use crate::history::{Operation, ValueId, Version};
 
-/// A version that the key had at some time, as a write or read shows.
+/// A version that the key has had, as proven by a write or read of this version.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProvenVersion<'a> {
     pub(super) version: Version,
@@ -13,7 +13,8 @@ pub(super) struct ProvenVersion<'a> {
 }
 
 impl ProvenVersion<'_> {
-    /// Among operations with the same version, a write ranks above a read, and a value above a miss.
+    /// The order in which the maximum is taken: by version first. If versions are equal, a write ranks above a read,
+    /// and a value above a miss.
     fn rank(&self) -> (Version, bool, bool) {
         (
             self.version,

@@ -16,7 +16,7 @@ use crate::history::{
     Change, Event, History, Operation, Outcome, OwnerCopy, Request, Response, ValueId, Version,
 };
 
-/// The operations and copies of one key, by start time.
+/// The operations of one key, sorted by start time, and its copies, sorted by node.
 #[derive(Default)]
 pub(super) struct KeyEvents<'a> {
     pub(super) key: &'a str,
@@ -85,12 +85,12 @@ pub(super) struct KeyLog<'a, 'c> {
     pub(super) acknowledged: RunningMax<'a>,
     /// Versions that covered deletes prove.
     pub(super) deleted: RunningMax<'a>,
-    /// Highest version that a delete may have. Each delete counts from its start.
+    /// Highest version that any delete may have. A delete is included from the time at which it starts.
     pub(super) deletes: RunningMax<'a>,
-    /// Highest version that a purged tombstone may have. Each delete counts from the earliest time at which its
+    /// Highest version that a purged tombstone may have. A delete is included from the earliest time at which its
     /// tombstone may be purged.
     pub(super) forgotten: RunningMax<'a>,
-    /// Highest version of a value that may have expired. Each value counts from the earliest time at which it may
+    /// Highest version of a value that may have expired. A value is included from the earliest time at which it may
     /// expire.
     pub(super) expirable: RunningMax<'a>,
     /// The first delete that failed.
@@ -139,7 +139,7 @@ impl<'a, 'c> KeyLog<'a, 'c> {
         origin
     }
 
-    /// The sets of a value, by time.
+    /// The set operations that wrote this value or tried to, sorted by start time.
     pub(super) fn writers(&self, value: ValueId) -> impl Iterator<Item = &'a Operation> {
         let from = self.sets.partition_point(|(other, _)| *other < value);
         let rest = self.sets[from..].iter();
@@ -294,10 +294,13 @@ impl<'a, 'c> KeyLog<'a, 'c> {
         self.deleted = RunningMax::new(deleted);
     }
 
-    /// The version and the value that an operation with a reply proves. A value that cannot have been written proves
-    /// nothing, so that one wrong read does not turn later correct reads into violations. A miss proves nothing either
-    /// if its version may be the slot's floor (the version up to which all records of the slot count as deleted),
-    /// because deletes of other keys raise the floor.
+    /// The version and the value that an operation with a reply proves. Two kinds of reads prove nothing.
+    ///
+    /// The first is a read of a value that cannot have been written. Otherwise, one wrong read would turn later correct
+    /// reads into violations.
+    ///
+    /// The second is a miss whose version may be the slot's floor (the version up to which all records of the slot
+    /// count as deleted). Deletes of other keys raise the floor, so the floor need not be a version of this key.
     fn vouches_for(&self, operation: &Operation) -> Option<(Version, Option<ValueId>)> {
         let over_ns = self.case.cluster_events.over_ns(operation);
         match operation.answered()?.answer {

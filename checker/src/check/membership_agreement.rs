@@ -1,5 +1,6 @@
-//! Nodes that reach each other see the same members within 6 s and have the same ring within 10 s after a heal. No ring
-//! contains a node that left gracefully. A *heal* is the moment from which a set of nodes is up and connected again.
+//! After a heal, nodes that reach each other see the same members within 6 s, and have the same ring within 10 s. No
+//! ring contains a node that left gracefully. A *heal* is the moment from which a set of nodes is up and connected
+//! again.
 //!
 //! The check uses the samples of members and rings that were taken after these time limits, and before the next fault,
 //! start, crash, join or leave.
@@ -9,9 +10,9 @@
 //! - A ring contains a node that has reported a clean graceful shutdown, and has not started since.
 //! - The history records that the nodes did not settle after a fault.
 //!
-//! **Not checked**: the check ignores all other samples, and nodes without a sample. After any crash, it ignores
-//! earlier graceful shutdowns, because the crashed node may have been the only one that knew of them. At most one
-//! violation is reported per heal and kind.
+//! **Not checked**: the check ignores samples from other times, and nodes without a sample. After any crash, it ignores
+//! earlier graceful shutdowns, because the crashed node may have been the only one that knew of them. For each heal, it
+//! reports at most one violation of each kind: different members, different rings, and a departed node in a ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 

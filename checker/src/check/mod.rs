@@ -1,10 +1,11 @@
 //! Judges a history, with one file per invariant. The comment at the top of each file says what violates the invariant,
 //! which events make such a result legal (*excuse* it), and what the file does not check.
 //!
-//! The history contains the versions of writes, which determine their order. Only keys with atomic updates need a
-//! search for a possible order ([`linearizable`]). Of the other checks, only [`convergence`] and [`no_silent_degrade`]
-//! apply to these keys. For all other keys, the checks sort the operations of each key once, and compute the highest
-//! version that was known at each time. Binary searches in this list answer all queries, so the checks take O(n log n).
+//! The history contains the versions of writes, which determine their order. For a key without atomic updates, the
+//! checks sort the operations once, and compute the highest version that was known at each time. Binary searches in
+//! this list answer all queries, so the checks take O(n log n). A key with atomic updates needs a search for a possible
+//! order instead ([`linearizable`]). Of the other checks per key, only [`convergence`] and [`no_silent_degrade`] apply
+//! to such a key.
 //!
 //! Three rules apply to every invariant:
 //! - **A write with an unknown outcome may have been applied.** It may have any version and may take effect at any time
@@ -71,7 +72,7 @@ struct Case<'a> {
 /// Maximum number of violations of one invariant that [`check`] describes. Further ones are only counted.
 const DESCRIBED_MAX: u64 = 100;
 
-/// Judges a history by the promises in force. The result is deterministic.
+/// Judges a history by the invariants and tolerances in `promises`. The result is deterministic.
 pub fn check(history: &History, promises: &Promises) -> Verdict {
     check_describing(history, promises, DESCRIBED_MAX)
 }

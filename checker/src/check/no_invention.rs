@@ -6,8 +6,8 @@
 //! its set was acknowledged.
 //!
 //! **Allowed**: a value may be visible with several versions up to the acknowledged one, because the coordinator
-//! assigns a new version if an owner holds a newer one. A set with an unknown outcome may have any version.
-//! [`super::failed_means_failed`] reports values of failed sets.
+//! retries a set with a higher version if an owner holds a newer record. A set with an unknown outcome may have any
+//! version. [`super::failed_means_failed`] reports values of failed sets.
 
 use super::{
     key_log::{KeyLog, Origin},
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::history::{Invariant::NoInvention, Operation, Response, StoredRecord, ValueId, Version};
 
-/// The version, value and source of an observation. The value is `None` for a delete.
+/// A version, its value, and the operation that wrote or read it. The value is `None` for a delete.
 type Content<'a> = (Version, Option<ValueId>, &'a Operation);
 
 pub(super) fn check(log: &KeyLog<'_, '_>, verdict_builder: &mut VerdictBuilder<'_>) {
@@ -82,7 +82,8 @@ fn report(
     });
 }
 
-/// Each version has one content. [`super::write_order`] reports two acknowledged writes with the same version.
+/// Checks that no version belongs to two different values, or to a value and a delete. Skips pairs of acknowledged
+/// writes, because [`super::write_order`] reports them.
 fn check_contents(
     log: &KeyLog<'_, '_>,
     mut contents: Vec<Content<'_>>,

@@ -11,9 +11,9 @@
 //!
 //! **Excused**: by default, neither an eviction nor the loss of owners allows a deleted value to return. But a slot
 //! that lost too many owners starts empty, so a value that is written afterwards may have a lower version than the
-//! delete. After such a loss, an older value is also legal if nodes have discarded their data to join an older ring. If
-//! `Promises::gone_leaves_a_trace` is false, evictions and expiries are excuses. If `Promises::owners_change_safely` is
-//! false, changes of owners are excuses.
+//! delete. After such a loss, a value from before the delete is also legal if nodes have discarded their data to join
+//! an older ring, because that ring keeps its data. If `Promises::gone_leaves_a_trace` is false, evictions and expiries
+//! are excuses. If `Promises::owners_change_safely` is false, changes of owners are excuses.
 //!
 //! **Allowed**: a set that started before the delete was acknowledged may have a higher version, so reads may return
 //! its value. A value may also return after a delete that is not covered.

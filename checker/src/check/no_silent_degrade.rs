@@ -9,8 +9,8 @@
 //! ring. Such a separate ring may have had fewer members, and therefore smaller quorums.
 //!
 //! The required quorum depends on how many owners the key has. If the reply does not include this number, the check
-//! assumes that the ring has the smallest size that it has had up to this reply. The assumption is exact if all nodes
-//! have been members since the start.
+//! derives it from the smallest size that the ring had before the reply. The result is exact if all nodes have been
+//! members since the start.
 
 use super::{Case, key_log::KeyLog, verdict_builder::VerdictBuilder};
 use crate::history::{

@@ -4,8 +4,8 @@
 //!
 //! The *expected* version is the highest one that covered operations wrote or returned before the read started. A read
 //! is correct if it returns this version or a newer one. An older value is *resurrected* if an acknowledged delete has
-//! a version between the two, and otherwise *stale*. If the expected version belongs to a value, a miss needs an
-//! explanation. A miss can have a version too, such as that of a tombstone, and the explanation depends on it:
+//! a higher version than this value, and otherwise *stale*. If the expected version belongs to a value, a miss needs an
+//! explanation. A miss can have a version too, such as that of a tombstone. The explanation depends on this version:
 //!
 //! - The miss has a higher version. If this is the version of an acknowledged delete, the delete explains the miss. If
 //!   it is the version of an acknowledged set, the value of this set must have had time to expire. Otherwise, some
@@ -37,7 +37,7 @@ struct Observation {
 pub(super) enum ReadVerdict<'a> {
     /// No covered operation preceded the read.
     Unjudged,
-    /// The read returned a value that cannot have been written. Another invariant reports that.
+    /// The read returned a value that cannot have been written. `no_invention` or `failed_means_failed` reports it.
     NotWritten,
     /// The read returned the expected version or a newer one.
     Fine,
@@ -51,8 +51,9 @@ pub(super) enum ReadVerdict<'a> {
     Stale { newer: ProvenVersion<'a> },
     /// The read returned a miss, although a set was acknowledged.
     Lost { set: &'a Operation },
-    /// The read returned a miss, although an earlier read returned a newer value from a set that was not acknowledged.
-    /// This does not prove a lost write, because the miss may have a higher version than all acknowledged writes.
+    /// The read returned a miss, although an earlier read returned a value from a set that was not acknowledged. This
+    /// does not prove that an acknowledged write was lost, because the miss may have a higher version than all
+    /// acknowledged writes.
     WentBack { known: ProvenVersion<'a> },
     /// The read returned a miss with a newer version that only a failed delete can have.
     DeletedByFailure { delete: &'a Operation },
@@ -61,8 +62,8 @@ pub(super) enum ReadVerdict<'a> {
 pub(super) struct Verdicts<'a> {
     /// Every covered read.
     pub(super) reads: Vec<(&'a Operation, ReadVerdict<'a>)>,
-    /// The owners' final copies, judged as one read, and the time at which they were inspected. `None` if the inspected
-    /// owners do not intersect every write quorum.
+    /// The time at which the owners' final records of the key were inspected, and the verdict on these records, judged
+    /// as one read. `None` if the inspected owners do not intersect every write quorum.
     pub(super) copies: Option<(u64, ReadVerdict<'a>)>,
 }
 
@@ -182,7 +183,7 @@ fn judge_value<'a>(
     reason(&known).map_or(ReadVerdict::Stale { newer: known }, ReadVerdict::Excused)
 }
 
-/// Why a read may return an older value than the newest known one.
+/// The excuse for a read that returned `value` although `newer` was known. `None` if there is no excuse.
 fn explain_value(
     log: &KeyLog<'_, '_>,
     by_ns: u64,
@@ -191,7 +192,8 @@ fn explain_value(
 ) -> Option<DeviationReason> {
     let (promises, cluster_events) = (log.case.promises, &log.case.cluster_events);
     if let Some(disruption) = log.disruption(newer.by, by_ns) {
-        // Later writes belong to the new data of a slot that started empty, even if their versions are lower.
+        // A slot that lost too many owners starts empty. A value written after the loss is legal even if its version is
+        // lower.
         let is_new = || {
             log.writers(value)
                 .any(|set| set.answered().is_none() || set.completed_ns > disruption.from_ns)
@@ -229,8 +231,8 @@ fn judge_miss<'a>(log: &KeyLog<'a, '_>, seen: &Observation) -> ReadVerdict<'a> {
     let failed = log.failed_delete.filter(|d| d.invoked_ns <= seen.to_ns);
     match (failed, above, log.acknowledged.before(seen.from_ns)) {
         (Some(delete), Some(_), _) => ReadVerdict::DeletedByFailure { delete },
-        // The miss has a higher version than the newest acknowledged write, so that write is not lost. But a covered
-        // read has already returned a value that is at least as new as the miss.
+        // The miss has a higher version than the newest acknowledged write, so that write is not lost. The miss is
+        // still wrong, because a covered read has already returned a value whose version is at least as high.
         (_, None, Some(acknowledged)) if seen.version > Some(acknowledged.version) => {
             ReadVerdict::WentBack { known }
         }
@@ -241,7 +243,7 @@ fn judge_miss<'a>(log: &KeyLog<'a, '_>, seen: &Observation) -> ReadVerdict<'a> {
     }
 }
 
-/// Why a read may return a miss although a value is known.
+/// The excuse for a miss although `known` proves that the key had a value. `None` if there is no excuse.
 fn explain_miss(
     log: &KeyLog<'_, '_>,
     seen: &Observation,

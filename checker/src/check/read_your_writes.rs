@@ -7,9 +7,10 @@
 //! although an earlier covered read returned a value from a set that was not acknowledged (see
 //! [`super::read_verdict`]).
 //!
-//! **Excused**: a miss is legal after a delete, an expiry, an eviction, or the loss of too many owners. By default, an
-//! older *value* is legal only after its slot has lost too many owners and started empty. The value must have been
-//! written after this loss, unless nodes have discarded their data to join an older ring.
+//! **Excused**: a miss is legal after a delete, an expiry, an eviction, or the loss of too many owners. By default, a
+//! *value* with a lower version is legal only after its slot has lost too many owners and started empty. The value must
+//! then have been written after this loss. A value from before the loss is legal only if nodes have discarded their
+//! data to join an older ring, because that ring keeps its data.
 //!
 //! **Allowed**: reads at ONE and degraded reads may return any older value. Operations that overlap in time may take
 //! effect in either order. [`super::durability`] reports a miss after an acknowledged set, and

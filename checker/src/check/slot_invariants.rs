@@ -1,7 +1,7 @@
 //! The invariants of slot reconfiguration, flushes and scans. The simulator checks them (`sim/src/invariants`,
 //! `sim/src/keyspace.rs`) and records violations as [`Event::Broken`].
 //!
-//! **Violation**: each of these events is a violation.
+//! **Violation**: the history contains such an event.
 //!
 //! **Excused**: the event is about a write that may have been lost legally. That is the case if, after the write, too
 //! many owners lost their memory, or nodes discarded their data to join an older ring.

@@ -54,7 +54,7 @@ pub struct UpdateCounts {
     pub unread: usize,
     /// Acquisitions of the lock.
     pub taken: usize,
-    /// Acquisitions after the lock had expired, because the previous holder did not release it.
+    /// Acquisitions of a lock that had expired, which means that the previous holder had not released it.
     pub taken_over: usize,
     /// Writes to the protected resource.
     pub guarded: usize,
@@ -86,7 +86,7 @@ pub struct Counts {
     pub updates: u64,
     /// Keys with updates that were judged completely.
     pub ordered_keys: u64,
-    /// Keys with updates that were not judged, or only in part, because the search took too long.
+    /// Keys with updates that were not judged, or only in part, because the search for an order ran out of steps.
     pub unordered_keys: u64,
     /// Reads that deviate for a legal reason, by reason.
     pub excused: BTreeMap<DeviationReason, u64>,
@@ -97,7 +97,7 @@ pub struct Counts {
     pub during_faults: u64,
     /// Acknowledged writes that started while a fault was active.
     pub acknowledged_during_faults: u64,
-    /// Counters and the lock that the chaos tool updated. `None` if it did not.
+    /// Counts of the chaos tool's updates to its counters and its lock. `None` if the run had no such updates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recorded_updates: Option<UpdateCounts>,
     /// Number of violations, including those that are not described.

@@ -40,7 +40,7 @@ pub(super) fn check(log: &KeyLog<'_, '_>, verdict_builder: &mut VerdictBuilder<'
         let [(version, one), (other_version, other)] = pair else {
             continue;
         };
-        // The check above has already reported equal versions of ordered writes.
+        // If one covered write completed before the other started, the loop above has already checked their versions.
         let is_ordered = one.is_covered()
             && other.is_covered()
             && log.case.cluster_events.over_ns(one) < other.invoked_ns;

@@ -110,8 +110,8 @@ impl Default for Cluster {
     }
 }
 
-/// The quorum for `owners`, if `configured` is the quorum for `replication_factor` owners. With fewer owners it is a
-/// majority.
+/// The quorum of a key with `owners` owners. This is the `configured` quorum, or a majority if the key has fewer than
+/// `replication_factor` owners.
 const fn quorum(configured: u8, owners: u8, replication_factor: u8) -> u8 {
     if owners < replication_factor {
         owners / 2 + 1
@@ -138,8 +138,8 @@ impl Cluster {
         quorum(self.write_quorum, owners, self.replication_factor)
     }
 
-    /// How many of the owners may lose their memory at once without the loss of an acknowledged write: those that are
-    /// not needed for a cover. A cover intersects every write quorum and every other cover.
+    /// How many of the owners may lose their memory at once without the loss of an acknowledged write. The remaining
+    /// owners must be a *cover*: enough owners to intersect every write quorum and every other cover.
     pub fn losses_tolerated(&self, owners: u8) -> u8 {
         let cover = (owners + 1)
             .saturating_sub(self.write_quorum_of(owners))

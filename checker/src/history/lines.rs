@@ -32,7 +32,7 @@ pub enum Line<'a> {
     Operation(OperationLine<'a>),
     Mark(Cow<'a, Mark>),
     Copy(Cow<'a, OwnerCopy>),
-    /// Data for the recorder's own use. The checker reads only its field `updates`.
+    /// Data for the program that recorded the history. The checker reads only the note's field `updates`.
     Note(Cow<'a, Value>),
 }
 
@@ -89,7 +89,7 @@ pub struct OperationLine<'a> {
     /// update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     condition: Option<Condition>,
-    /// Required for an update: `"delete"`, `{"set":V}`, `{"append":V}` or `{"add":V}`, with the id V.
+    /// Required for an update: `"delete"`, `{"set":V}`, `{"append":V}` or `{"add":V}`, where V is a value id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     change: Option<Change>,
     /// `one`, `quorum` or `all`.

@@ -1,5 +1,5 @@
-//! Events and samples of a cluster, apart from requests. The glossary in `docs/internals/architecture.md` defines terms
-//! such as *ring*, *slot* and *hint*.
+//! The events and samples in a history: everything that is recorded about the cluster, except requests. The glossary in
+//! `docs/internals/architecture.md` defines terms such as *ring*, *slot* and *hint*.
 
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +39,7 @@ pub enum Event {
     Join { node: u32 },
     /// A node left the ring: gracefully, or because it was down for longer than `cluster.ring_down_grace`.
     Leave { node: u32 },
-    /// A graceful shutdown has ended, and so has the process.
+    /// The node has completed a graceful shutdown, and its process has exited.
     Drained {
         node: u32,
         /// Whether the node reported that all data was handed over and that other nodes know of its departure.
@@ -141,8 +141,9 @@ impl Resource {
     }
 }
 
-/// What an owner holds of a key at the end, read from its store. If the history contains a copy of a key from one
-/// owner, it contains one from every owner that is up, including owners that hold nothing.
+/// A *copy*: the record that an owner holds of a key at the end of the history, read directly from its store. If the
+/// history contains any copy of a key, it contains a copy from every owner that is up, including owners that hold
+/// nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OwnerCopy {

@@ -1,8 +1,8 @@
 //! G9: atomic updates are linearizable. Each operation on a key with updates takes effect at one moment between its
 //! start and its reply, and the reply shows the value of that moment.
 //!
-//! **Violation**: there is no order of the operations that explains all replies and in which versions rise. It is also
-//! a violation if a Redis transaction succeeded although a watched key had changed (see `watch`).
+//! **Violation**: no order of the operations both explains all replies and has rising versions. It is also a violation
+//! if a Redis transaction succeeded although a watched key had changed (see `watch`).
 //!
 //! A write with an unknown outcome may take effect at any time after its start, or never. A plain set or delete may be
 //! visible several times before its reply, once for each version that it gets on retries. An update takes effect once.
@@ -11,9 +11,9 @@
 //! the loss of too many owners until the cluster has settled. It also skips the time that a node spent in a ring whose
 //! data it later discarded to join an older ring. After such an interval, the key may have any value.
 //!
-//! **Not checked**: the search for an order has a budget of steps (see `orders`). If the budget runs out at some time
-//! of the history, a new search starts at that time, and assumes that the key may have any value. The key then counts
-//! as not completely judged.
+//! **Not checked**: the search for an order has a budget of steps (see `orders`). If the budget runs out, a new search
+//! starts at the time of the history that the previous search had reached. The new search assumes that the key may have
+//! any value at that time. The key then counts as not completely judged.
 
 pub(super) mod counters;
 mod orders;
@@ -33,10 +33,10 @@ use super::{
 };
 use crate::history::{Change, Invariant::Linearizable, Operation, Request, ValueId};
 
-/// Maximum number of new searches in one interval after a search has run out of steps. Beyond it, the rest of the
-/// interval is not checked.
+/// How often the search may restart in one interval after it has run out of steps. If it runs out once more, the rest
+/// of the interval is not checked.
 const RESUMED_MAX: u32 = 5;
-/// Maximum number of recent operations in an explanation.
+/// Maximum number of operations that a violation lists. It lists the most recent ones.
 const SHOWN_MAX: usize = 16;
 
 /// An interval in which the operations must be linearizable, and the key's state at its start.
@@ -76,9 +76,10 @@ pub(super) fn check(log: &KeyLog<'_, '_>, verdict_builder: &mut VerdictBuilder<'
     counts.unordered_keys += u64::from(!is_ordered);
 }
 
-/// Searches for the most likely order first: no value is evicted or expires, and writes with an unknown outcome take
-/// effect only if an operation observed them. If there is no such order, a second search allows evictions and expiries.
-/// A third search also allows the unobserved writes.
+/// Searches for an order up to three times, with the most likely assumptions first. The first search assumes that no
+/// value is evicted or expires, and that a write with an unknown outcome takes effect only if an operation observed it.
+/// If there is no such order, a second search allows evictions and expiries. A third search also allows the unobserved
+/// writes.
 fn find(
     log: &KeyLog<'_, '_>,
     interval: &Interval,
@@ -113,9 +114,9 @@ fn find(
     found
 }
 
-/// The intervals in which no acknowledged write can have been lost with its owners. If nodes forget the versions of
-/// evicted values (`Promises::gone_leaves_a_trace` is false), the last interval ends at the first eviction, because
-/// older values may then reappear.
+/// The intervals to check, which exclude the times at which the owners may have lost acknowledged writes. If nodes
+/// forget the versions of evicted values (`Promises::gone_leaves_a_trace` is false), the last interval ends at the
+/// first eviction, because older values may then reappear.
 fn intervals(log: &KeyLog<'_, '_>, counts: &mut Counts) -> Vec<Interval> {
     let cluster_events = &log.case.cluster_events;
     let mut intervals = Vec::new();
@@ -150,9 +151,9 @@ fn intervals(log: &KeyLog<'_, '_>, counts: &mut Counts) -> Vec<Interval> {
     intervals
 }
 
-/// The operations that the search has to order in an interval. It must explain the reply of each operation that lies
-/// within the interval, succeeded at QUORUM or ALL, and was not degraded. Any other write is optional, and may take
-/// effect until `seen_until`, the last time at which another operation may observe it.
+/// The operations that the search has to order in an interval. The search must explain the reply of each operation that
+/// lies within the interval, succeeded at QUORUM or ALL, and was not degraded. Any other write may or may not take
+/// effect. For such a write, `seen_until` returns the last time at which another operation may observe it.
 fn spans<'a>(
     log: &KeyLog<'a, '_>,
     interval: &Interval,

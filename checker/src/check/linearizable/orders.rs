@@ -10,8 +10,8 @@ use foldhash::fast::FixedState;
 use super::register::Register;
 use crate::history::{Operation, Request, Response};
 
-/// Initial budget of a search in steps, and the steps that each reply adds to it. A step examines one state. When the
-/// budget is used up, the search stops without a result.
+/// A search starts with a budget of `STEPS` steps, and each reply adds `STEPS_PER_ANSWER`. A step examines one state.
+/// When the budget is used up, the search stops without a result.
 const STEPS: usize = 20_000;
 const STEPS_PER_ANSWER: usize = 20;
 
@@ -20,7 +20,7 @@ pub(super) struct Span<'a> {
     pub(super) operation: &'a Operation,
     /// End of the operation. `None` if it has no reply that the search must explain.
     pub(super) over_ns: Option<u64>,
-    /// Time after which no operation observes its effect any more.
+    /// Time after which no other operation observes the effect of this operation.
     pub(super) gone_ns: u64,
 }
 
@@ -34,7 +34,8 @@ enum EventKind {
 }
 
 impl Span<'_> {
-    /// Whether this is a miss, which leaves the state unchanged.
+    /// Whether the operation found no value and changed nothing: a miss, or an update that was not applied to an absent
+    /// key.
     fn shows_nothing(self) -> bool {
         self.operation
             .answered()
@@ -50,7 +51,8 @@ impl Span<'_> {
 
 pub(super) enum SearchResult {
     Order,
-    /// No order explains this reply. `before` has the states that were possible before the reply.
+    /// No order explains the reply of the span with the index `answer`. `before` has the states that were possible
+    /// before this reply.
     NoOrder {
         answer: usize,
         before: Vec<Register>,
@@ -71,8 +73,8 @@ struct State {
 }
 
 impl State {
-    /// The next state. `done` is the operation that caused the change, or `None` if that operation may take effect
-    /// again.
+    /// The next state, with this register. `done` is the index of the operation that caused the change, which then
+    /// cannot take effect again. Pass `None` for an operation that may take effect again.
     fn then(&self, register: Register, done: Option<usize>) -> Self {
         let mut all = Vec::with_capacity(self.done.len() + 1);
         all.extend_from_slice(&self.done);
@@ -88,7 +90,8 @@ impl State {
     }
 }
 
-/// Searches for an order. `may_vanish` returns whether the key may have lost its value up to a time.
+/// Searches for an order, starting from the state `first`. `may_vanish` returns whether the key's value may have been
+/// evicted or have expired by a given time.
 pub(super) fn search(
     spans: &[Span<'_>],
     first: Register,
@@ -149,7 +152,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// All states that are possible after the reply to an operation. `None` if there are too many.
+    /// All states that are possible after the reply to an operation. `None` if the budget of steps runs out.
     fn answer(&mut self, index: usize, states: &[State], may_vanish: bool) -> Option<Vec<State>> {
         self.steps_left += STEPS_PER_ANSWER;
         let mut open = states.to_vec();
@@ -206,9 +209,9 @@ impl Search<'_> {
         }
     }
 
-    /// Removes each state that has the same register as another one, but has applied further operations without a
-    /// reply. These operations can still take effect from the other state, which therefore allows every order that the
-    /// removed state allows.
+    /// Removes redundant states. State B is redundant if a state A has the same register, and B differs from A only in
+    /// having applied additional operations that have no reply. These operations can still take effect after A, so A
+    /// allows every order that B allows.
     fn least(&self, found: BTreeSet<State>) -> Vec<State> {
         let is_open = |index: &usize| self.spans[*index].over_ns.is_none();
         let is_better = |one: &State, other: &State| {

@@ -23,7 +23,7 @@ impl Register {
         version: Version::new(0, 0, 0),
     };
 
-    /// The state after an operation with a reply. `None` if the operation would have replied differently.
+    /// The state after an operation with a reply. `None` if this reply is impossible in the current state.
     pub(super) fn after(&self, operation: &Operation, answered: &RecordedResponse) -> Option<Self> {
         let ids = &answered.ids;
         match (operation.request, answered.answer) {
@@ -71,7 +71,8 @@ impl Register {
         }
     }
 
-    /// This state, if it fits a value with `length` ids. `known` has all of these ids, or none if the reply omits them.
+    /// Returns this state if its value can be the one that a reply shows, and `None` otherwise. `length` is the number
+    /// of ids in the reply's value. `known` has these ids, or is empty if the reply omits them.
     fn shows(&self, length: usize, known: &[ValueId]) -> Option<Self> {
         let fits = |ids: &Vec<_>| ids.len() == length && (known.is_empty() || ids == known);
         let is_known = known.len() == length;
@@ -112,10 +113,10 @@ impl Register {
         self.ids.as_ref().map(Vec::is_empty)
     }
 
-    /// This state, if the condition is met in it.
+    /// Returns this state if the condition can be met in it, and `None` otherwise.
     fn meets(&self, condition: Option<Condition>) -> Option<Self> {
         match condition {
-            // [`super::watch`] compares the times of changes.
+            // `UnchangedSinceNs` always passes here, because [`super::watch`] checks it.
             None | Some(Condition::UnchangedSinceNs(_)) => Some(self.clone()),
             Some(Condition::Absent) => (self.is_empty() != Some(false)).then(|| Self {
                 ids: Some(Vec::new()),
@@ -128,7 +129,8 @@ impl Register {
         }
     }
 
-    /// This state, if the condition is not met in it or the change is impossible. `seen` is the version in the reply.
+    /// Returns this state if an update can have been refused in it, because its condition is not met or its change is
+    /// impossible. Returns `None` otherwise. `seen` is the version in the reply.
     fn fails(self, condition: Option<Condition>, seen: Option<Version>) -> Option<Self> {
         let is_empty = self.is_empty() == Some(true);
         match condition {

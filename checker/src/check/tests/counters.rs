@@ -23,7 +23,8 @@ fn judge(counters: Vec<Counter>, lock: Contest, marks: Vec<Mark>) -> Verdict {
     verdict
 }
 
-/// The sums that acknowledged additions returned, additions of unknown outcome, and what nodes return in the end.
+/// A counter. `sums` are the results of its acknowledged additions, and `unknown` is the number of additions with an
+/// unknown outcome. `found` has the final value that each node returns.
 fn counter(sums: &[i64], unknown: usize, found: &[&str]) -> Counter {
     let read = |(node, found): (usize, &&str)| CounterRead {
         node,

@@ -12,7 +12,8 @@ use crate::{
 #[test]
 fn a_value_may_be_missed_only_after_it_has_expired() {
     let story = |at: u64| format!("bound=100; 10 set a@1 lives=1000; {at} get -@1");
-    // 10 + 1000 - 2 x 100 - 1: the coordinator's clock is behind, and the owner's clock is ahead.
+    // The earliest expiry is at 10 + 1000 - 2 x 100 - 1 = 809 ms, if the coordinator's clock is behind and the owner's
+    // clock is ahead. A read takes 5 ms.
     kept(story(804));
     breaks(Durability, story(803));
     let verdict = judged_by(&Promises::full(), &story(2000));
@@ -34,7 +35,7 @@ fn a_newer_value_that_expired_explains_a_miss_and_an_older_one_does_not() {
 
 #[test]
 fn an_unknown_write_explains_a_miss_only_if_its_version_may_be_newer() {
-    // Versions are milliseconds since the epoch of the history, 1000.
+    // With `epoch=1000`, the version of a write is 1000 plus the time in milliseconds at which it was assigned.
     let early = "epoch=1000; 10-60 delete; 50 set a@1050; 300 get -@1051";
     let late = "epoch=1000; 10-60 delete; 200 set a@1200; 300 get -@1201";
     kept(late);
@@ -92,7 +93,8 @@ fn an_eviction_does_not_excuse_an_older_value() {
 
 #[test]
 fn a_miss_under_a_floor_does_not_bind_later_reads() {
-    // Another key of the slot may have raised the floor. The next quorum has the value.
+    // Version 9 may be the slot's floor, which a delete of another key raised. The next quorum may still have the
+    // value.
     kept("10 set a@1; 16 evictions node=2 boot_id=7 total=1; 20 get -@9; 30 get a@1");
 }
 
@@ -256,7 +258,8 @@ fn a_scan_may_lack_what_was_lost_with_too_many_owners() {
     kept(format!(
         "{lost}; 500 broken invariant=flush_final written_ns=100000000 what=flushed"
     ));
-    // One loss is tolerated. So are two if the cluster settles between them or before the write.
+    // A single loss excuses nothing. Two losses excuse nothing either if the cluster settles between them, or after
+    // them and before the write.
     breaks(
         ScanComplete,
         format!("200 crash node=0; {}", lacks(100_000_000)),

@@ -1,4 +1,4 @@
-//! Legal histories never contain violations.
+//! The checker reports no violations in legal histories, which the replicated register of `twin` generates.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ pub(super) const PLAN: Plan = Plan {
     bug: None,
 };
 
-/// Judges histories of many seeds. Returns the number of judged reads, and the excuses.
+/// Asserts that the histories of many seeds have no violations. Returns the number of judged reads, and the number of
+/// excused reads by reason.
 #[track_caller]
 fn are_legal(promises: &Promises, plan: Plan) -> (u64, BTreeMap<DeviationReason, u64>) {
     let (mut judged, mut excused) = (0, BTreeMap::new());
@@ -127,7 +128,7 @@ fn a_verdict_depends_on_the_history_alone_not_on_its_order() {
     history.operations.reverse();
     history.marks.reverse();
     history.copies.reverse();
-    // Marks with equal times keep their order.
+    // Restores the order by time. Marks with equal times stay reversed, because the sort is stable.
     history.marks.sort_by_key(|mark| mark.at_ns);
     assert_eq!(check(&history, &Promises::full()), verdict);
 }

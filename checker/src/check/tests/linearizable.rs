@@ -1,7 +1,7 @@
 //! Compares the checker with a search for a total order, by the algorithm of Wing and Gong, "Testing and verifying
-//! concurrent objects" (J. Parallel Distrib. Comput. 17, 1993): is there an order of the operations that respects real
-//! time and explains every read of a register? The checker also requires ordered versions. So if it accepts a small
-//! history of quorum operations, such an order must exist.
+//! concurrent objects" (J. Parallel Distrib. Comput. 17, 1993). The search looks for an order of the operations that
+//! respects real time and explains every read of a register. The checker is stricter, because it also requires rising
+//! versions. So if the checker accepts a small history of quorum operations, the search must find an order.
 //!
 //! The histories omit two cases that shard-cache allows and a register does not. A write that gets a new version on a
 //! retry may be visible twice before it is acknowledged, so here each value has one version. A write with an unknown
@@ -68,7 +68,8 @@ fn history(drafts: &[OperationDraft]) -> History {
     history
 }
 
-/// Whether an unknown set has a version at or below that of an operation that completed before it started.
+/// Whether a set with an unknown outcome has a version that is not above the version of an earlier operation. *Earlier*
+/// means that the operation completed before the set started.
 fn is_outdated(drafts: &[OperationDraft], history: &History) -> bool {
     let over = |set: &Operation, own: Version| {
         history

@@ -1,8 +1,8 @@
 //! Each *mutation* makes a random reply or copy in a legal history wrong, and the checker must report the matching
 //! invariant. A mutation skips histories that have no suitable operation.
 //!
-//! Other tests check the invariants without a mutation: `pairwise` for lost and outdated values, and short histories
-//! for rules about a single reply or about samples.
+//! Some invariants have no mutation here. `pairwise` tests those about lost and outdated values. Short histories in the
+//! other test files cover those about a single reply or about samples.
 
 use super::{
     legal::PLAN,
@@ -103,7 +103,8 @@ fn resurrect(history: &mut History, dice: &mut TestRng) -> Option<()> {
     serve(&mut history.operations[position], value, version)
 }
 
-/// Two consecutive writes swap their versions, in all reads as well.
+/// Swaps the versions of two sets of a key, of which the first completed before the second started. Reads of their
+/// values get the swapped versions too.
 fn swap_versions(history: &mut History, dice: &mut TestRng) -> Option<()> {
     let position = pick(history, dice, is_covered_set)?;
     let first = history.operations[position].clone();

@@ -112,7 +112,7 @@ fn nodes_that_disagree_long_after_a_heal_break_membership_agreement() {
     breaks(MembershipAgreement, story(8_000, 2, 1));
     kept(story(6_100, 2, 2));
     breaks(MembershipAgreement, story(6_101, 2, 2));
-    // The heal did not reach this node, or another fault followed.
+    // A different view is legal if the node is not among the healed nodes, or if another fault has started.
     kept(story(20_000, 1, 1) + &sees(20_001, 7, 2, 2));
     let (first, second) = (sees(20_000, 0, 1, 1), sees(20_002, 1, 2, 2));
     kept(format!(
@@ -139,7 +139,7 @@ fn a_ring_that_contains_a_departed_node_breaks_membership_agreement() {
     }
     let before = format!("30 crash node=1; 35 boot node=1 boot_id=9; {clean}");
     breaks(MembershipAgreement, story(&before, 20_000, all));
-    // It is reported only once.
+    // A second sample with the same ring does not cause a second violation.
     let again = "; 20001 membership node=0 members=1 ring=1 ring_members=[0,1,2]";
     breaks(MembershipAgreement, story(clean, 20_000, all) + again);
 }

@@ -1,5 +1,6 @@
-//! The invariants of reads and writes as direct comparisons of all pairs of operations. This takes quadratic time but
-//! follows the promises literally. The checker must agree with it on every operation of small random histories.
+//! A reference checker that tests the invariants of reads and writes by comparing all pairs of operations. It takes
+//! quadratic time, but follows the promises literally. The real checker must agree with it on every operation of small
+//! random histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ pub(super) struct OperationDraft {
     pub(super) takes: u64,
     /// Index of the set that a read returns.
     pub(super) seen: usize,
-    /// The milliseconds of the version. The index of the operation becomes its counter.
+    /// The milliseconds of the version. The version's counter is the index of the operation.
     pub(super) version: u64,
 }
 
@@ -209,8 +210,8 @@ fn missed(
 ) -> Option<Invariant> {
     let highest = known.iter().map(|(_, (version, _))| *version).max()?;
     let mut at_highest = known.iter().filter(|(_, (version, _))| *version == highest);
-    // If a write has this version, the write decides whether the version belongs to a value. Reads are less reliable,
-    // because a read of an expired value is a miss with the same version.
+    // Determines whether the highest version belongs to a value. Prefers the write with this version to the reads,
+    // because a read of an expired value is a miss with the value's version.
     let is_value = match at_highest.clone().find(|(by, _)| by.request.is_write()) {
         Some((write, _)) => write.request.value().is_some(),
         None => at_highest.any(|(_, (_, value))| value.is_some()),
@@ -245,7 +246,7 @@ fn missed(
     }
     let writes = known.iter().filter(|(by, _)| by.request.is_write());
     match writes.max_by_key(|(_, (version, _))| *version) {
-        // A miss with a version returns the state at that version, so only later writes can be missing.
+        // The miss shows the key's state at a version above all acknowledged writes, so none of these writes is lost.
         Some((_, (version, _))) if !names_newer && named > Some(*version) => {
             Some(Invariant::ReadYourWrites)
         }
@@ -270,7 +271,7 @@ proptest! {
         ];
         promises.invariants = invariants.into();
         let verdict = check(&history, &promises);
-        // [`pairwise`] checks only failed deletes, so violations by failed sets are left out here.
+        // [`pairwise`] checks `FailedMeansFailed` only for deletes, so the comparison omits violations by failed sets.
         let is_of_reads = |ids: &[u64]| {
             let first = ids.first().and_then(|id| usize::try_from(*id).ok());
             first.is_some_and(|first| history.operations[first].request.value().is_none())

@@ -1,5 +1,6 @@
-//! For each planted bug, the replicated register of `twin` generates 20 histories with 1000 operations each. A minimum
-//! number of them must violate the matching invariant. `legal` checks that histories without a bug have no violations.
+//! For each planted bug, the replicated register of `twin` generates 20 histories with 1000 operations each. Each bug
+//! has a minimum number of histories in which the checker must report the matching invariant. `legal` checks that
+//! histories without a bug have no violations.
 
 use super::{
     legal::PLAN,

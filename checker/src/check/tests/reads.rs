@@ -1,5 +1,5 @@
-//! Values that reads may and may not return: durability, no resurrection, read your writes, no invention, failed means
-//! failed.
+//! Tests which values a read may return. Covers the invariants `Durability`, `NoResurrection`, `ReadYourWrites`,
+//! `NoInvention` and `FailedMeansFailed`.
 
 use super::story::{breaks, breaks_by, kept};
 use crate::history::{
@@ -23,7 +23,7 @@ fn an_acknowledged_write_that_is_missed_breaks_durability() {
     breaks(Durability, "10 set a@1; 20 get -@7");
     // A later write of unknown outcome does not explain the miss.
     breaks(Durability, "10 set a@1; 20 set b; 30 get -");
-    // A concurrent, ONE or degraded read may miss it.
+    // A read may miss the write if it is concurrent with the write, at level ONE, or degraded.
     kept("10 set a@1; 15-25 get -");
     kept("10 set a@1; 20 get - one");
     kept("10 set a@1; 20 get - accepting degraded");
@@ -73,7 +73,7 @@ fn a_deleted_value_that_is_read_breaks_no_resurrection() {
     breaks(NoResurrection, story("30 get a@1"));
     kept(story("25-35 get a@1"));
     kept(story("30 get a@1 one"));
-    // Only a later set replaces the delete.
+    // A later set replaces the delete, but the value from before the delete still must not return.
     breaks(NoResurrection, story("30 set b@3; 40 get b@3; 50 get a@1"));
 }
 

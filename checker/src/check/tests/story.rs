@@ -1,5 +1,5 @@
-//! Histories as short texts. They describe key `k` on three nodes in steps separated by semicolons, with times in
-//! milliseconds.
+//! A short text notation for histories. Each text describes the key `k` on three nodes. Semicolons separate its steps,
+//! and each step starts with its time in milliseconds.
 //!
 //! ```text
 //! 10 set a@1          acknowledged with version 1, at QUORUM; takes 5 ms unless an end time is given

@@ -1,4 +1,4 @@
-//! Keys with atomic updates: replies that some order explains, and replies that none explains.
+//! Keys with atomic updates: a history is legal only if some order of its operations explains all replies.
 
 use std::fmt::Write as _;
 
@@ -44,7 +44,7 @@ fn an_update_of_unknown_outcome_takes_effect_once_or_never() {
         Linearizable,
         format!("{unknown} 30 get a@5 on=acb; 40 get a@6 on=acbb"),
     );
-    // An unknown update that no operation observed may explain the number of ids.
+    // No reply shows the id `b`, but its append with an unknown outcome explains why the next append found two ids.
     kept("0 put a@1; 10 append b; 20 append c@3 length=2; 30 set d@4");
 }
 
@@ -84,7 +84,7 @@ fn a_condition_is_compared_with_the_current_value() {
         Linearizable,
         "0 put a@1; 10 remove -@2 on=a; 20 put c@2 if=absent unmet length=0",
     );
-    // The value was stored again with a higher version to settle the key.
+    // A coordinator may store the same value again with a higher version, when it completes an unfinished update.
     kept(format!(
         "{there} 20 get a@7 on=ab; 30 put c@7 if=2 on=ab unmet"
     ));
@@ -92,7 +92,7 @@ fn a_condition_is_compared_with_the_current_value() {
 
 #[test]
 fn numbers_add_up() {
-    // As characters, ! is 33 and B is 66.
+    // An id is the ASCII code of its character: `!` is 33 and `B` is 66.
     kept("0 add !@1; 10 add !@2 on=!; 20 get B@2 on=B");
     breaks(Linearizable, "0 add !@1; 10 add !@2 on=!; 20 get !@2 on=!");
     kept("0 add !@1; 10 add !; 20 get B@2 on=B");
@@ -119,7 +119,7 @@ fn a_transaction_succeeds_only_if_its_key_has_the_value_that_was_read() {
     kept(format!(
         "{changed} 20 append c@9 unversioned watched=16 on=ab"
     ));
-    // The client read the value before the other change.
+    // The transaction found only `a`, although `b` had already been appended.
     breaks(
         Linearizable,
         format!("{changed} 20 append c@9 unversioned watched=12 on=a"),

@@ -30,7 +30,8 @@ fn a_duplicate_version_breaks_write_order() {
 
 #[test]
 fn a_value_served_after_its_expiry_breaks_expiry() {
-    // 15 + 1000 + 500, plus one millisecond because versions have whole milliseconds.
+    // The value may be served until 15 (acknowledgement) + 1000 (time to live) + 500 (margin of G6) + 1 ms. The last
+    // millisecond is added because versions have whole milliseconds.
     kept("10 set a@1 lives=1000; 1516 get a@1 one");
     breaks(Expiry, "10 set a@1 lives=1000; 1517 get a@1 one");
 }

@@ -1,4 +1,5 @@
-//! A small replicated register that keeps the promises, and the histories of its clients.
+//! A small model of the cluster: a replicated register that keeps all guarantees. It generates histories for the tests
+//! of the checker.
 //!
 //! Three nodes own every key. Requests consist of messages with random delays and losses. The coordinator gives a write
 //! a version from its hybrid clock and sends it to all nodes. The write is acknowledged after W nodes have stored it,

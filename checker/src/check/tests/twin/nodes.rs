@@ -31,7 +31,8 @@ impl Twin {
         self.plan.bug == Some(bug)
     }
 
-    /// Stores a newer record. Returns the stored version if that one is newer.
+    /// Stores the record if it is newer than the one that the node holds. If the node holds a higher version, returns
+    /// that version as the error.
     pub(super) fn store(&mut self, node: usize, key: u64, record: Record) -> Result<(), Version> {
         if self.has(Bug::NoTombstone) && record.value.is_none() {
             self.nodes[node].records.remove(&key);

@@ -54,7 +54,7 @@ pub(in crate::check::tests) enum Bug {
     NewerIgnored,
     /// A delete removes the record instead of leaving a tombstone.
     NoTombstone,
-    /// Late delivery restarts the time to live.
+    /// A record that is delivered late, like a hint, gets a later expiry time.
     LifeBegunAnew,
     /// Expired values are served.
     NeverExpires,
@@ -62,7 +62,7 @@ pub(in crate::check::tests) enum Bug {
     EmptyNodeCounts,
     /// A write is sent although it is reported as failed.
     FailedIsSent,
-    /// Too few owners suffice, and the reply does not say so.
+    /// A request succeeds with too few owners, and its reply is not marked as degraded.
     DegradesSilently,
     /// There are neither hints nor repair.
     NoRepair,

@@ -1,4 +1,4 @@
-//! The end of a history: repair, final reads of all keys, copies.
+//! The end of a history: repairs the nodes, reads all keys, and records what each node holds.
 
 use super::{super::story::MILLI, Bug, NODES, Record, Twin};
 use crate::history::{Consistency, Degrade, Event, History, OwnerCopy, Request, StoredRecord};
@@ -16,7 +16,8 @@ impl Twin {
         self.now += 61_000 * MILLI;
         self.plan.loss = 0;
         let mut id = self.plan.operations;
-        // With this bug there are no final reads, because their write-backs would repair the copies.
+        // With `Bug::NoRepair` there are no final reads, because their write-backs would repair the copies and hide the
+        // bug.
         let read_back = if self.has(Bug::NoRepair) {
             0
         } else {

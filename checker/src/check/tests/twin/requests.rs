@@ -48,7 +48,8 @@ impl Twin {
         }
     }
 
-    /// A node responds only in the configuration in which the operation started.
+    /// Whether the node responds to the operation. The node must be up, and no node may have crashed since the
+    /// operation started. A crash stands for a change of the configuration.
     fn counts(&self, index: usize, node: usize) -> bool {
         self.nodes[node].is_up && self.running[index].epoch == self.epoch
     }
@@ -179,7 +180,8 @@ impl Twin {
         }
     }
 
-    /// At the deadline, fewer owners suffice if the request accepts that.
+    /// Ends an operation at its deadline. If the request accepts degraded service, it can succeed with fewer owners.
+    /// Otherwise its outcome is unknown.
     fn give_up(&mut self, index: usize) {
         let running = &mut self.running[index];
         let is_silent = self.plan.bug == Some(Bug::DegradesSilently);
@@ -255,7 +257,7 @@ impl Twin {
     }
 }
 
-/// The newest answer. Of two answers with the same version, the one without a value.
+/// The answer with the highest version. If versions are equal, prefers an answer without a value.
 fn newest(answers: &[Option<Record>]) -> Option<Record> {
     let held = answers.iter().flatten();
     held.copied()
