@@ -25,8 +25,8 @@ pub enum HintTarget<'a> {
 
 /// # Operator commands
 ///
-/// `drain`, `reload`, `set_log_level`, `forget`, `accept_losses` and `drop_hints` require a user with the right
-/// `admin`. In a cluster without users, a node accepts them only from its own machine.
+/// `drain`, `reload`, `set_log_level`, `forget`, `accept_losses` and `drop_hints` require a user with the `admin`
+/// permission. In a cluster without users, a node accepts these commands only from clients on its own machine.
 impl Client {
     /// Checks whether the connected node can stop or fail without losing acknowledged writes. If not, the response
     /// lists the reasons.
@@ -42,8 +42,8 @@ impl Client {
     /// Starts a graceful shutdown of the connected node, which transfers its data first. Returns as soon as the drain
     /// has started.
     ///
-    /// The result reports the progress of the drain. Dropping the result does not stop the drain. This is an [operator
-    /// command](Self#operator-commands).
+    /// The returned stream reports the progress of the drain. Dropping the stream does not stop the drain. This is an
+    /// [operator command](Self#operator-commands).
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -83,8 +83,8 @@ impl Client {
         self.with_endpoint(bounded(self.timeout, call).await)
     }
 
-    /// Removes a lost member from the ring, by its name or id. Its data counts as lost, and it can rejoin only as an
-    /// empty node. This is an [operator command](Self#operator-commands).
+    /// Removes a permanently lost member from the ring. `node` is its name or id. Its data counts as lost, and it can
+    /// rejoin only as an empty node. This is an [operator command](Self#operator-commands).
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -118,8 +118,8 @@ impl Client {
         self.with_endpoint(bounded(self.timeout, call).await)
     }
 
-    /// Drops the node's hints for one member, or for all. These members lack the writes in the hints until repair
-    /// copies them from other owners. This is an [operator command](Self#operator-commands).
+    /// Drops the node's hints for one member, or for all members. A member that was waiting for these hints lacks their
+    /// writes until repair copies them from other owners. This is an [operator command](Self#operator-commands).
     ///
     /// # Errors
     /// See [`ClientError`].

@@ -173,12 +173,12 @@ impl Client {
         })
     }
 
-    /// Sends the token of a user with every further request of this client and its clones. Replaces the token of the
-    /// previous call.
+    /// Sets the token of a user. This client and its clones send it with every further request. Replaces any token that
+    /// was set earlier.
     ///
     /// # Errors
-    /// [`ClientError::Rejected`] if `token` contains characters that cannot be sent. The nodes check the token itself
-    /// with each request.
+    /// [`ClientError::Rejected`] if `token` contains characters that cannot be sent in a header. This method does not
+    /// check whether the token is valid. Nodes check that with each request.
     pub fn authorize(&self, token: &str) -> Result<(), ClientError> {
         self.node.channel.token.set(token)
     }
@@ -214,7 +214,7 @@ impl Client {
         explained(answer.await, |answer| answer.explain.take())
     }
 
-    /// Stores a value. Replaces an existing one and its time to live.
+    /// Stores a value. If the key already has a value, replaces both that value and its time to live.
     ///
     /// # Errors
     /// See [`ClientError`]. [`ClientError::outcome`] tells whether the value may have been stored.
@@ -471,8 +471,9 @@ impl Client {
         self.with_endpoint(bounded(self.timeout, call).await)
     }
 
-    /// Executes a call on keys at the connected node. With [`Routing::Owners`], chooses the node, and retries once at
-    /// another one if the call was certainly not applied and at least half of its timeout is left.
+    /// Executes a call on keys. By default, the call goes to the connected node. With [`Routing::Owners`], this method
+    /// chooses the node. If that node is unreachable or unavailable, the call was certainly not applied. The method
+    /// then retries once at another node, provided that at least half of the timeout is left.
     pub(crate) async fn call<M: Clone, T>(
         &self,
         subject: CallTarget<'_>,
@@ -540,7 +541,7 @@ impl Client {
         answer.map_err(|(error, explain)| (error.at(&node.endpoint), explain))
     }
 
-    /// Sets the endpoint of an error that lacks it.
+    /// Adds the endpoint of the connected node to an `Unreachable` error. Returns other results unchanged.
     pub(crate) fn with_endpoint<T>(
         &self,
         result: Result<T, ClientError>,
@@ -549,7 +550,8 @@ impl Client {
     }
 }
 
-/// Separates the explanation from a response or an error.
+/// Splits a response or an error into the call's result and the node's `Explain` message. `take` removes that message
+/// from a response.
 pub(crate) fn explained<W, T: TryFrom<W, Error = ClientError>>(
     answer: Result<W, (ClientError, Option<Explain>)>,
     take: impl FnOnce(&mut W) -> Option<Box<Explain>>,

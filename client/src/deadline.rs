@@ -1,7 +1,8 @@
 //! Deadlines of calls.
 //!
-//! tonic enforces `grpc-timeout` only from when the connection accepts a request until the first byte of the response.
-//! The functions here limit the whole call, including the wait for a connection and the transfer of the response.
+//! tonic enforces `grpc-timeout` only for part of a call: from the moment that the connection accepts the request until
+//! the first byte of the response. The functions here limit the whole call, including the wait for a connection and the
+//! transfer of the response.
 
 use std::{
     future::Future,
@@ -66,9 +67,9 @@ pub(crate) async fn pause(duration: Duration) {
 
 /// Detects whether a request was handed to a connection.
 ///
-/// A queued request keeps its extensions, and a connection drops them when it accepts the request. The reference count
-/// of an extension therefore shows whether the request is still queued. A queued request whose caller has given up is
-/// never sent.
+/// The tracker stores a clone of an `Arc` in the extensions of the request. The request keeps its extensions while it
+/// is queued, and the connection drops them when it accepts the request. The reference count therefore shows whether
+/// the request is still queued. If the caller stops waiting for a queued request, the request is never sent.
 pub(crate) struct SendTracker(Arc<()>);
 
 impl SendTracker {
@@ -78,7 +79,8 @@ impl SendTracker {
         Self(mark)
     }
 
-    /// Replaces the error of a call without a response by [`ClientError::unsent`] if its request is still queued.
+    /// If the call got no response and its request is still queued, returns [`ClientError::unsent`]. Otherwise returns
+    /// `error`.
     pub(crate) fn classify(&self, error: ClientError, timeout: Duration) -> ClientError {
         if error.is_silence() && Arc::strong_count(&self.0) > 1 {
             ClientError::unsent(timeout)

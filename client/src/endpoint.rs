@@ -36,7 +36,8 @@ pub(crate) fn parse(text: &str, is_tls: bool) -> Result<Endpoint, ClientError> {
             Some(_) => return Err(invalid(EXPECTED)),
         }
     };
-    // With `https`, tonic would open the TLS connection itself. The origin below sets the scheme of requests.
+    // The URI uses `http` even with TLS. With `https`, tonic would set up TLS itself, which is the job of `Connector`.
+    // The call of `origin` below makes requests use the `https` scheme.
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
     let endpoint = endpoint.map_err(|_| invalid(EXPECTED))?;
     if !is_tls {

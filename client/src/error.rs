@@ -9,9 +9,9 @@ use tonic_types::StatusExt as _;
 /// The message of a deadline error begins with this text if the node has not responded. [`ClientError::is_silence`]
 /// relies on it.
 const NO_ANSWER: &str = "no answer";
-/// Starts of error messages of requests that the server has certainly not processed: the connection no longer accepted
-/// them, the stream was refused, or its id is above the last one that a GOAWAY frame names. The error types of the
-/// libraries are private, so the client compares their text.
+/// Prefixes of the error messages which mean that the server has certainly not processed a request. In this order: the
+/// connection no longer accepted requests, the server refused the stream, and the stream's id is above the last id in
+/// the server's GOAWAY frame. The client compares text, because the error types of the libraries are private.
 const UNPROCESSED: [&str; 3] = [
     "operation was canceled",
     "stream error received: refused stream",
@@ -20,7 +20,7 @@ const UNPROCESSED: [&str; 3] = [
 /// Start of tonic's error message for a response above the size limit.
 const TOO_LARGE: &str = "Error, decoded message length too large";
 
-/// Stands for the endpoint until [`ClientError::at`] replaces it.
+/// Placeholder for the endpoint in an error, until [`ClientError::at`] sets the real endpoint.
 const UNNAMED: &str = "the node";
 
 /// Whether a failed call may have taken effect.
@@ -53,7 +53,7 @@ pub enum ClientError {
         /// The cause.
         message: String,
     },
-    /// The request is invalid or not permitted, for example because the key is too long or the user lacks the right.
+    /// The request is invalid or not permitted, for example because the key is too long or the user lacks a permission.
     /// Not applied. A retry would fail again.
     #[error("{message} ({code:?})")]
     Rejected {
@@ -99,7 +99,7 @@ pub enum ClientError {
     /// The connection broke before the response arrived. A write may still take effect.
     #[error("connection lost before the response: {message} ({code:?})")]
     Interrupted {
-        /// The gRPC status code that stands for the connection error.
+        /// The gRPC status code to which tonic maps the connection error.
         code: Code,
         /// The connection error.
         message: String,
@@ -130,8 +130,8 @@ impl ClientError {
         }
     }
 
-    /// The gRPC status code from the node, or the one that stands for a connection error. `None` if the call was not
-    /// sent or its response was invalid.
+    /// The gRPC status code that the node returned. For a broken connection, the code to which tonic maps the error.
+    /// `None` if the call was not sent or its response was invalid.
     #[must_use]
     pub const fn grpc_code(&self) -> Option<Code> {
         match self {
@@ -195,7 +195,7 @@ impl ClientError {
         }
     }
 
-    /// No connection accepted the request before the timeout, so it was never sent.
+    /// The error for a request that was never sent, because no connection accepted it before the timeout.
     pub(crate) fn unsent(timeout: Duration) -> Self {
         Self::Unreachable {
             endpoint: UNNAMED.to_owned(),
@@ -236,7 +236,8 @@ impl ClientError {
                 retry_after: pushback(&status),
             },
             Code::Unavailable => match reason(&status) {
-                // Nodes always give a reason. This status is from a proxy, which may have forwarded the request.
+                // Nodes always give a reason, so this status comes from a proxy. The proxy may have forwarded the
+                // request, so the outcome is unknown.
                 reason if reason.is_empty() => Self::Unknown { code, message },
                 reason => Self::Unavailable { reason, message },
             },
@@ -279,7 +280,8 @@ impl ClientError {
     }
 }
 
-/// The node's reason for UNAVAILABLE: from the error details, or else the part of its message before the colon.
+/// The reason that a node gives with the status `UNAVAILABLE`. Uses the error details if there are any, and otherwise
+/// the part of the message before the colon. Empty if there is no reason.
 fn reason(status: &Status) -> String {
     let detail = status.get_details_error_info().map(|info| info.reason);
     let word = || {

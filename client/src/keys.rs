@@ -27,8 +27,8 @@ pub struct Scan {
 impl Client {
     /// Lists the keys that begin with `prefix`, or all keys if it is empty.
     ///
-    /// The scan sends its first request when you call [`Scan::next_page`]. Of `options`, it uses only the timeout, for
-    /// each page.
+    /// The scan sends its first request when you call [`Scan::next_page`]. It ignores all `options` except the timeout,
+    /// which applies to each page separately.
     ///
     /// ```no_run
     /// # use shard_cache_client::{CallOptions, Client, ClientError};
@@ -54,8 +54,8 @@ impl Client {
     /// Deletes all keys of the cluster, except those that Redis clients have written to databases 1 to 15.
     ///
     /// Afterwards, reads at `QUORUM` and `ALL` no longer return values that were acknowledged before the call. Values
-    /// that are written during the call may or may not be deleted, and values that are written after it are kept. Of
-    /// `options`, only the timeout is used.
+    /// that are written during the call may or may not be deleted, and values that are written after it are kept. The
+    /// call ignores all `options` except the timeout.
     ///
     /// # Errors
     /// See [`ClientError`]. [`ClientError::outcome`] tells whether keys may have been deleted.

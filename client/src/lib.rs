@@ -34,8 +34,8 @@
 //! # Errors and retries
 //!
 //! Every call has a deadline: [`CallOptions::timeout`], or else [`ClientOptions::timeout`] (500 ms by default). The
-//! client never repeats a call that may have taken effect. [`ClientError::outcome`] tells whether a failed write was
-//! certainly not applied, so that you can retry it, or may still take effect.
+//! client never repeats a call that may have taken effect. After a failed write, check [`ClientError::outcome`]. It
+//! says either that the write was certainly not applied and is safe to retry, or that the write may still take effect.
 
 mod admin;
 mod authorized;

@@ -50,15 +50,15 @@ impl Default for LockOptions {
 
 /// A distributed lock, taken with [`Client::lock`] and renewed in the background.
 ///
-/// A lock normally keeps clients from doing the same work at the same time, even if a node fails. It is not a
-/// guarantee: two clients can hold it at once for a short time. This happens if the cache evicts the lock because
-/// memory is short, or if a holder is paused and continues before it notices that the lock has expired.
+/// A lock normally keeps clients from doing the same work at the same time, even if a node fails. Mutual exclusion is
+/// not guaranteed: two clients can hold the lock at once for a short time. This happens if the cache evicts the lock
+/// because it is low on memory, or if a holder is paused and resumes without noticing that the lock has expired.
 ///
 /// If two holders at once would corrupt data, use [`token`](Self::token) as a fencing token: send it with every write
 /// to the protected resource, and reject tokens there that are lower than the highest one seen.
 ///
-/// Dropping the lock releases it in the background, as long as the tokio runtime keeps running.
-/// [`release`](Self::release) waits for the result. A lock that is not released expires after [`LockOptions::ttl`].
+/// Dropping the lock releases it in the background, as long as the tokio runtime keeps running. To wait until the lock
+/// is released, call [`release`](Self::release). A lock that is not released expires after [`LockOptions::ttl`].
 #[derive(Debug)]
 #[must_use = "dropping a lock releases it"]
 pub struct Lock {
@@ -151,8 +151,8 @@ impl Lock {
 
     /// Whether the lock is still held, according to the last renewal and the local clock.
     ///
-    /// Unless the cache has evicted the lock, this returns false before another client can take it. Once false, it
-    /// stays false.
+    /// The result becomes false before another client can take the lock, unless the cache has evicted the lock. Once
+    /// the result is false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
         let until = *self.held.borrow();

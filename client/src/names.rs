@@ -23,8 +23,8 @@ static INSTALLED: OnceLock<HostResolver> = OnceLock::new();
 
 /// Installs a resolver for host names, which all clients of this process use instead of the system's.
 ///
-/// Call this before the first client connects. Returns `false` if a resolver is already installed. That one stays in
-/// use.
+/// Call this before the first client connects. If a resolver is already installed, keeps that resolver and returns
+/// `false`.
 pub fn install_resolver(resolver: HostResolver) -> bool {
     INSTALLED.set(resolver).is_ok()
 }

@@ -27,7 +27,7 @@ use crate::{
     options::ClientOptions,
 };
 
-/// Stub of the service for keys.
+/// gRPC stub of `CacheService`, which has the operations on keys.
 pub(crate) type Cache = CacheServiceClient<Authorized>;
 
 /// Timeout of health checks and of requests for the members.
@@ -35,8 +35,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval and timeout of HTTP/2 pings, which detect broken connections. Sent only while calls are in flight, because
 /// servers close idle connections that send pings.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Timeout of the health call that the client starts after another call got no response. Pings are sent while this call
-/// is in flight. The timeout exceeds ping interval plus ping timeout, so that a ping can detect a broken connection.
+/// Timeout of the health call that the client starts after another call got no response. The health call keeps a
+/// request in flight, so that the client sends HTTP/2 pings. Its timeout exceeds the sum of ping interval and ping
+/// timeout, so that the pings have time to detect a broken connection.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A node, and the connection to it, which is restored automatically.
@@ -47,7 +48,8 @@ pub(crate) struct Node {
     pub(crate) credentials: Credentials,
     pub(crate) cache: Cache,
     pub(crate) cluster: ClusterClient<Authorized>,
-    /// Name of the node. Empty until the first probe, unless the list of members contained it.
+    /// Name of the node. For a node from the list of members, it is set at creation. Otherwise the first successful
+    /// health check sets it.
     name: OnceLock<String>,
     is_ready: AtomicBool,
     was_ready: AtomicBool,
@@ -74,7 +76,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Creates a node from the list of members. Connects with the first call.
+    /// Creates the node for an entry in the list of members. The connection is opened by the first call.
     pub(crate) fn member(
         name: &str,
         endpoint: &str,
@@ -105,7 +107,8 @@ impl Node {
             cache: CacheServiceClient::new(channel.clone())
                 .max_decoding_message_size(bytes_max)
                 .max_encoding_message_size(bytes_max),
-            // Keeps tonic's limit of 4 MiB, because the status of a large cluster can exceed `message_bytes_max`.
+            // This stub keeps tonic's size limit of 4 MiB, because the status of a large cluster can exceed
+            // `message_bytes_max`.
             cluster: ClusterClient::new(channel.clone()),
             channel,
             credentials,
@@ -137,7 +140,8 @@ impl Node {
         }
     }
 
-    /// Updates whether the node is ready. A different node at the same address counts as not ready.
+    /// Runs a health check, and records whether the node is ready. If a node with another name responds at this
+    /// address, this node counts as not ready.
     pub(crate) async fn probe(&self) {
         let mut cache = self.cache.clone();
         let call = cache.health(request(HealthRequest {}, PROBE_TIMEOUT));
@@ -177,8 +181,8 @@ impl Node {
     }
 }
 
-/// Number of addresses that the connector tries sequentially: the larger number of IPv4 or IPv6 addresses. It tries
-/// both families in parallel.
+/// Number of addresses that the connector may have to try one after the other. It tries IPv4 and IPv6 in parallel, so
+/// this is the number of the host's IPv4 addresses or of its IPv6 addresses, whichever is larger.
 async fn sequential_addresses(uri: &Uri) -> u32 {
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let found = resolve_host(host, uri.port_u16().unwrap_or_default()).await;

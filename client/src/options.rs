@@ -2,8 +2,8 @@
 
 use std::{fmt, time::Duration};
 
-/// Default limit for the size of a message, well above the default `max_batch_bytes` of nodes. A batch that is too
-/// large then reaches the node, whose error names the limit.
+/// Default limit for the size of a message, in bytes. It is well above the default `max_batch_bytes` of nodes, so that
+/// an oversized batch reaches the node, and the caller gets the node's error, which names the exceeded limit.
 const MESSAGE_BYTES_MAX_DEFAULT: usize = 16 * 1024 * 1024;
 
 /// The node to which a client sends the calls for a key.
@@ -12,11 +12,11 @@ pub enum Routing {
     /// The node that the client is connected to, which forwards requests to the owners if necessary.
     #[default]
     Connected,
-    /// The first available owner of the key. This saves network hops, because an owner has a copy itself.
+    /// The first available owner of the key. This saves network hops, because an owner stores a copy of the key.
     ///
     /// The client refreshes the list of members every 5 seconds, and connects to all of them at their advertised
-    /// addresses, which must be reachable from the client. Batches, and keys without an available owner, go to the node
-    /// that the client was first connected to, or else to any other available node.
+    /// addresses, which must be reachable from the client. Batches, and calls for keys without an available owner, go
+    /// to the node that the client first connected to. If that node is unavailable, they go to any available node.
     ///
     /// If a node is unreachable or unavailable, and has certainly not applied the call, the client retries once at
     /// another node, provided that at least half of the call's timeout is left.

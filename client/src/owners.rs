@@ -17,7 +17,7 @@ const REFRESH_SOON: Duration = Duration::from_millis(250);
 /// The nodes of the cluster and the keys that they own. Clones of a client share it.
 #[derive(Debug)]
 pub(crate) struct Owners {
-    /// The node that the client was first connected to, by the endpoint that the application gave.
+    /// The node that the client first connected to, at the endpoint that the application passed.
     connected: Arc<Node>,
     known: watch::Receiver<Option<ClusterMap>>,
     failed: Arc<Notify>,
@@ -59,11 +59,12 @@ impl Owners {
         }
     }
 
-    /// Chooses the node for a call, other than `tried`: the first owner of the key that is ready, or else `connected`
-    /// if it is ready, or else any other ready node.
+    /// Chooses the node for a call. Never chooses `tried`. Prefers the first ready owner of the key, then `connected`
+    /// if it is ready, and then any other ready node.
     ///
-    /// If no node is ready, the process of this client may have been paused, so that responses came too late. This
-    /// method then chooses in the same way among the nodes that have ever been ready. Returns `None` if there is none.
+    /// If no node is ready, the health checks may have timed out only because the client's own process was paused. This
+    /// method then chooses in the same order among the nodes that have ever been ready. Returns `None` if there is no
+    /// such node.
     pub(crate) fn choose(&self, key: Option<&str>, tried: Option<&Arc<Node>>) -> Option<Arc<Node>> {
         let choose = |is_fit| self.choose_among(key, tried, is_fit);
         choose(Node::is_ready).or_else(|| choose(Node::was_ready))

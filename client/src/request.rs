@@ -15,7 +15,7 @@ pub const VALUE_BYTES_MAX_DEFAULT: usize = 1024 * 1024;
 /// How many owners of a key must respond before a call succeeds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Consistency {
-    /// The default of the node's configuration, which is `QUORUM` unless changed.
+    /// The default level in the node's configuration, which is `QUORUM` unless the operator has changed it.
     #[default]
     Default,
     /// One owner. The fastest level, but a read may return an outdated value.
@@ -72,7 +72,7 @@ pub enum Ttl {
 impl Ttl {
     pub(crate) fn to_wire(self) -> Option<cache::Ttl> {
         let of = |duration: Duration| cache::Ttl {
-            // If the duration does not fit, the node rejects the maximum as too long.
+            // If the seconds do not fit into `i64`, send the maximum, which the node rejects as too long.
             seconds: i64::try_from(duration.as_secs()).unwrap_or(i64::MAX),
             nanos: i32::try_from(duration.subsec_nanos()).unwrap_or_default(),
         };

@@ -5,8 +5,9 @@ use shard_cache_proto::cluster::{Member, MembersResponse};
 
 /// The owners of all keys, computed from a list of members.
 ///
-/// Get the list from [`Client::cluster_members`](crate::Client::cluster_members). A ring does not update itself. An
-/// outdated one only costs time, because a node that does not own a key forwards the request to the owners.
+/// Get the list from [`Client::cluster_members`](crate::Client::cluster_members). A ring does not update itself.
+/// Routing by an outdated ring only adds latency, because a node that does not own a key forwards the request to the
+/// owners.
 #[derive(Clone, Debug)]
 pub struct Ring {
     slots: u16,

@@ -1,7 +1,7 @@
-//! OpenTelemetry spans of calls, recorded with the application's global provider. Their context is sent to the node,
-//! whose spans become their children.
+//! OpenTelemetry spans of calls, recorded with the application's global provider. The client sends the trace context
+//! with each request, so that the node's spans become children of the client's span.
 //!
-//! They follow the conventions for database clients:
+//! The spans follow the conventions for database clients:
 //! <https://opentelemetry.io/docs/specs/semconv/database/database-spans/>.
 
 use std::borrow::Cow;

@@ -13,7 +13,7 @@ use crate::{
 
 /// An atomic update of a key: a change, and optionally a condition for it.
 ///
-/// An update has at most one condition. If you call several `if_` methods, the last one counts. Execute it with
+/// An update has at most one condition. If you call several `if_` methods, the last one counts. Execute the update with
 /// [`Client::update`].
 ///
 /// ```
@@ -106,8 +106,10 @@ impl Update {
         })
     }
 
-    /// Sets the time to live of the value. By default, an existing value keeps its expiry, and a new or touched value
-    /// gets the node's `default_ttl`. Ignored by [`delete`](Self::delete).
+    /// Sets the time to live of the value. Ignored by [`delete`](Self::delete).
+    ///
+    /// Without this call, an update keeps the expiry of an existing value. If the update creates the value or is a
+    /// `touch`, it uses the node's `default_ttl`.
     #[must_use]
     pub const fn ttl(mut self, ttl: Ttl) -> Self {
         self.ttl = ttl;
@@ -159,7 +161,7 @@ pub struct Updated {
     pub version: Option<Version>,
     /// Remaining time to live of the value after the update. `None` if it does not expire, or if the key has no value.
     pub ttl: Option<Duration>,
-    /// Fencing token: a number that is higher after every later change of the key. Send it with writes to a protected
+    /// Fencing token: a number that increases with every change of the key. Send it with writes to a protected
     /// resource, and reject lower tokens there.
     pub token: u64,
     /// Number of owners that had stored the change when the node responded.
@@ -207,8 +209,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// See [`ClientError`]. If [`ClientError::outcome`] is `Unknown`, the change may still take effect. Retry then only
-    /// if applying it twice does no harm.
+    /// See [`ClientError`]. If [`ClientError::outcome`] is `Unknown`, the change may still take effect. In that case,
+    /// retry only if applying the change twice does no harm.
     pub async fn update(
         &self,
         key: &str,

@@ -322,7 +322,8 @@ async fn calls_go_to_the_connected_node_while_owners_are_unreachable() {
         let client = Client::connect(&address.to_string(), options)
             .await
             .unwrap();
-        // Long enough for the client to learn of the owner and to try to reach it.
+        // Read 100 more times after the client has requested the members. That gives it time to try the unreachable
+        // owner.
         let mut knowing = 0;
         while knowing < 100 {
             let read = client.get("absent", &CallOptions::default()).await;
@@ -382,7 +383,7 @@ impl SpanExporter for Ended {
     }
 }
 
-/// This test sets the global provider. The other tests of this file do not record spans, so it does not affect them.
+/// This test sets the global tracer provider. That does not affect the other tests of this file, which record no spans.
 #[tokio::test]
 async fn calls_record_spans_and_send_their_context() {
     let ended = Ended::default();
@@ -404,7 +405,7 @@ async fn calls_record_spans_and_send_their_context() {
         client.delete("k", &call).await.unwrap_err();
         client.get_many(&["a", "b"], &call).await.unwrap();
         let silent = client.get("silent", &call);
-        // Started, and cancelled.
+        // Polls the call once and drops it, which cancels it.
         assert!(silent.now_or_never().is_none());
 
         let spans = ended.0.lock().unwrap().clone();

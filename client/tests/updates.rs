@@ -63,7 +63,7 @@ impl CacheService for Node {
     }
 }
 
-/// Runs `test` with a client that uses `Routing::Owners`, and the number of updates that the nodes have received.
+/// Runs `test`. Passes it a client that uses `Routing::Owners`, and a counter of the updates that the nodes receive.
 async fn with_two_nodes(test: impl AsyncFnOnce(Client, &AtomicU32)) {
     let listeners = [
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
@@ -121,7 +121,8 @@ async fn an_update_that_may_have_been_applied_is_never_sent_to_another_node() {
             let error = client.update(key, Update::add(1), &call).await.unwrap_err();
             (error, asked.load(Ordering::Relaxed) - before)
         };
-        // Wait until the client knows both nodes. It then retries an update that was not applied at the other node.
+        // Wait until the client knows both nodes. From then on, if an update was not applied, the client retries it at
+        // the other node, which makes two attempts.
         while let (error, 1) = attempts("contended").await {
             assert_eq!(error.outcome(), Outcome::NotApplied);
         }

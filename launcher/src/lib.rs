@@ -30,10 +30,10 @@ use tokio::time::{Instant, sleep};
 
 /// Pause between two checks of a condition.
 const POLL: Duration = Duration::from_millis(25);
-/// First port and number of ports to choose from. The kernel does not assign these ports to other sockets by itself, so
-/// a restarted node finds its ports free.
+/// First port and number of ports in the range from which `free_port` chooses. The kernel does not use this range for
+/// ephemeral ports, so a restarted node finds its ports still free.
 const OWN_PORTS: (u32, u32) = (20_000, 12_000);
-/// Prefixes of environment variables for nodes.
+/// Prefixes of the environment variables that configure a node.
 const PREFIXES: [&str; 2] = ["SHARD_CACHE", "OTEL_"];
 
 /// Ports of a node. 0 selects a free port.
@@ -84,14 +84,14 @@ impl Addresses {
     }
 }
 
-/// Returns a port that is free for TCP and UDP on the loopback interface, and another one with each call.
+/// Returns a port that is free for TCP and UDP on the loopback interface. Successive calls return different ports.
 ///
 /// # Errors
 /// No port is free.
 pub fn free_port() -> io::Result<u16> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let (first, count) = OWN_PORTS;
-    // Concurrent programs start at different ports.
+    // The search starts at a port derived from the process id, so that concurrent programs rarely choose the same port.
     let begin = std::process::id().wrapping_mul(61) % count;
     for _attempt in 0..count {
         let step = NEXT.fetch_add(1, Ordering::Relaxed) % count;
@@ -104,7 +104,7 @@ pub fn free_port() -> io::Result<u16> {
     Err(io::ErrorKind::AddrInUse.into())
 }
 
-/// Arguments of a node. `min_members` nodes form the first ring.
+/// Command-line arguments that start a node. `min_members` is the number of nodes needed to form the first ring.
 #[must_use]
 pub fn arguments(name: &str, ports: Ports, seeds: &[String], min_members: usize) -> Vec<String> {
     let Ports { grpc, http, gossip } = ports;

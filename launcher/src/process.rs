@@ -49,7 +49,7 @@ pub struct Process {
     name: String,
     child: Child,
     log: PathBuf,
-    /// Length of the log before the start, in bytes.
+    /// Length of the log before this process started, in bytes. The process's own output begins at this offset.
     earlier: usize,
 }
 
@@ -82,7 +82,7 @@ impl Process {
             if let Some(addresses) = lines.find_map(|line| serde_json::from_slice(line).ok()) {
                 return Ok(Ok(addresses));
             }
-            // A process that has ended prints no addresses.
+            // Keep waiting only while the process runs.
             match self.still_runs() {
                 Ok(()) => Err(log_end(&self.log, LOG_END_BYTES)),
                 Err(ended) => Ok(Err(ended)),

@@ -2,9 +2,9 @@
 //! and returns datagrams, views and push-pull targets, which are nodes to exchange the full member state with.
 //!
 //! The driver and the simulator run the same code, because the agent has no clock, socket, task or global randomness.
-//! After every [`Agent::handle`], the caller drains [`Agent::next_datagram`], [`Agent::view`], [`Agent::push_pull_due`]
-//! and [`Agent::duplicate_due`], which reports a second node with the name of this one. The caller calls `handle` again
-//! at [`Agent::next_deadline`] at the latest.
+//! After every [`Agent::handle`], the caller drains four outputs: [`Agent::next_datagram`], [`Agent::view`],
+//! [`Agent::push_pull_due`] and [`Agent::duplicate_due`]. The last of them reports another process that may be using
+//! this node's name or address. The caller must call `handle` again no later than [`Agent::next_deadline`].
 //!
 //! Invariants:
 //! - No input causes a panic.
@@ -61,20 +61,22 @@ pub const MEMBERS_MAX: usize = 4096;
 const TICK: Duration = Duration::from_millis(500);
 /// How often outdated records and peers are removed.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long members are remembered after they have left gracefully. After this time, no other node still lists them as
+/// How long the agent remembers a member that has left gracefully. By then, no other node still lists that member as
 /// alive.
 const LEFT_MEMORY: Duration = Duration::from_secs(3600);
-/// If `handle` is called more than this after its deadline, this node is slow, and its health score rises. With a
-/// higher score, it waits longer before it declares other members down (see `health`).
+/// If the call of `handle` is late by more than this, this node counts as slow, and its health score rises. With a
+/// higher score, the node waits longer before it declares other members down (see `health`).
 const LATE: Duration = Duration::from_millis(100);
-/// If `handle` is called more than this after its deadline, the process was stalled; see `Agent::note_lateness`.
+/// If the call of `handle` is late by more than this, the process counts as stalled, and `Agent::note_lateness`
+/// postpones all timers.
 const STALL: Duration = Duration::from_secs(1);
 /// Shortest time between two broadcasts of this node's unchanged record.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
-/// How far the bump may be ahead of the clock before its growth is slowed down, in milliseconds. The bump orders the
-/// identities of a node, and is initially the start time of the process. When other members have marked this node as
-/// down, it renews its identity: it raises the bump by a step that doubles with each renewal. If the bump is further
-/// ahead of the clock than this limit, the step is reset to 1 ms and stays below 3 ms. Renewals therefore do not reach
+/// Soft limit for how far this node's bump may be ahead of the clock, in milliseconds.
+///
+/// The bump orders the identities of a node, and is initially the start time of the process. When other members have
+/// marked this node as down, it renews its identity: it raises the bump by a step that doubles with each renewal.
+/// Beyond this limit, the step is reset to 1 ms and stays below 3 ms. The bump therefore does not reach the hard limit
 /// `BUMP_AHEAD_MILLIS_MAX`, beyond which other nodes reject the identity.
 const BUMP_AHEAD_SOFT_MILLIS: u64 = 24 * 3600 * 1000;
 
@@ -95,7 +97,7 @@ pub enum Input<'a> {
     Datagram(&'a [u8]),
     /// A deadline has passed. Every other input also advances time.
     Time,
-    /// Replaces the seed addresses. A push-pull is requested at once with each new one.
+    /// Replaces the seed addresses. The agent at once requests a push-pull with each seed that is new.
     Seeds(Vec<SocketAddr>),
     /// Changes this node's record, the description of itself that it gossips to other members.
     UpdateRecord {
@@ -109,8 +111,8 @@ pub enum Input<'a> {
     MergeState(&'a [u8]),
     /// Sets a new boot id, because the node has discarded its data.
     ChangeBoot(BootId),
-    /// Leaves the cluster gracefully and permanently. The agent first announces that it is leaving. It leaves when the
-    /// other members know, and after `within` at the latest.
+    /// Leaves the cluster gracefully and permanently. The agent first announces that it is leaving. It leaves as soon
+    /// as other members have confirmed the announcement, or when `within` has passed.
     Leave {
         /// How long to wait for the other members.
         within: Duration,
@@ -182,7 +184,7 @@ pub struct Agent {
     push_pull: PushPullSchedule,
     publication: Publication,
     health: LocalHealth,
-    /// The health score of this node for which foca is configured at present.
+    /// The health score from which foca's current suspicion timeout was computed.
     applied_score: u8,
     next_tick: Duration,
     next_prune: Duration,
@@ -317,7 +319,7 @@ impl Agent {
     }
 
     /// The peer address of the next node to exchange states with. For a seed, the gossip port is used as its peer port.
-    /// Nothing depends on the success of the exchange.
+    /// The caller need not retry or report a failed exchange.
     pub fn push_pull_due(&mut self) -> Option<SocketAddr> {
         self.push_pull.take_due()
     }
@@ -397,8 +399,10 @@ fn own_record(identity: &NodeIdentity, record: NodeRecord) -> Result<NodeRecord,
     })
 }
 
-/// Returns a key for timers that remove a member, so that a new timer replaces the old one for the same address. These
-/// timers run for a day, and only the newest identity of an address can be removed.
+/// For a timer that removes a down member, returns the member's address as the timer's key. Returns `None` for other
+/// timers. A new timer replaces the pending timer with the same key. Otherwise these timers would accumulate, because
+/// they run for a day by default. The replaced timer is not needed, because foca can remove only the newest identity of
+/// an address.
 const fn timer_key(timer: &Timer<NodeIdentity>) -> Option<SocketAddr> {
     match timer {
         Timer::RemoveDown(member) => Some(member.addr),
@@ -436,8 +440,8 @@ fn foca_member(theirs: &MemberState) -> Option<Member<NodeIdentity>> {
     Some(Member::new(theirs.identity, theirs.incarnation, state))
 }
 
-/// Converts the configuration for foca, which does not accept counts of 0. No gossip profile (`lan`, `wan`, `local`)
-/// has such a count.
+/// Converts the configuration for foca. foca does not accept counts of 0, so they become 1. The gossip profiles (`lan`,
+/// `wan`, `local`) contain no count of 0.
 fn foca_config(config: &AgentConfig, score: u8) -> foca::Config {
     let count = |count| NonZeroUsize::new(count).unwrap_or(NonZeroUsize::MIN);
     let periodic = |rounds: PeriodicFanout| {

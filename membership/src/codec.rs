@@ -1,9 +1,10 @@
 //! Encodes the values of the SWIM library foca, and checks those that are received.
 //!
 //! The encoding is bincode with variable-length integers and a length limit. Decoding never panics: bincode checks all
-//! lengths, and this module checks the decoded values. An invalid sender invalidates the datagram. An invalid member in
-//! a valid datagram is replaced by the sender itself, which foca has just marked as alive. The rest of the datagram
-//! remains usable, for example if one member uses an unsupported protocol version.
+//! lengths, and this module checks the decoded values. If the sender is invalid, the whole datagram is rejected. If an
+//! update about a member is invalid, the codec replaces it with an update that says that the sender is alive. That
+//! update has no effect, because foca has just marked the sender as alive. The rest of the datagram thus remains
+//! usable, for example if one member uses an unsupported protocol version.
 
 use std::{
     sync::{
@@ -34,8 +35,8 @@ const WIRE: bincode::config::Configuration<
     bincode::config::Limit<DECODED_BYTES_MAX>,
 > = bincode::config::standard().with_limit::<DECODED_BYTES_MAX>();
 
-/// State that the codec and the broadcast handler share with the agent. foca owns both and gives the agent no access to
-/// them.
+/// State that the codec and the broadcast handler share with the agent. The agent cannot read their fields, because
+/// foca owns the codec and the handler and offers no access to them.
 #[derive(Debug)]
 pub(crate) struct WireContext {
     pub(crate) counters: Arc<Counters>,
@@ -171,9 +172,9 @@ impl WireCodec {
         }
     }
 
-    /// Tracks probes by the messages that this node sends. A request for an indirect probe means that the direct one
-    /// was not answered. Several members receive this request, but it counts only once. The next probe ends the
-    /// previous one.
+    /// Tracks probes by the messages that this node sends. A request for an indirect probe means that the direct probe
+    /// was not answered. The node sends this request to several members, but counts only one unanswered probe. When a
+    /// new probe starts and the previous probe still has no answer, the previous probe counts as failed.
     fn note_sent(&mut self, header: &Header<NodeIdentity>) {
         match &header.message {
             Message::Ping(number) => {
@@ -188,7 +189,8 @@ impl WireCodec {
                     && !ended.is_answered
                 {
                     let counters = &self.context.counters;
-                    // There was no other member to ask.
+                    // Without an indirect probe, the missing answer has not been counted yet. This happens if there was
+                    // no other member to ask.
                     if !ended.is_indirect {
                         counters.probes_unanswered.add(1);
                     }
@@ -500,7 +502,7 @@ mod tests {
             let mut bytes = Vec::new();
             codec.encode_header(&header, &mut bytes).unwrap();
             if src != own {
-                // This node receives the messages of other nodes, and sends only its own.
+                // Only messages from other nodes are decoded, because this node does not receive its own.
                 codec.decode_header(bytes.as_slice()).unwrap();
             }
         };

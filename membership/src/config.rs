@@ -1,8 +1,8 @@
 //! Timings and limits of the gossip protocol, as profiles.
 //!
-//! Invariant: the SWIM library foca accepts a configuration that passed `validate`. At run time, only the suspicion
-//! timeout changes, which local health extends. The payload limit is a constant, because foca allocates its send buffer
-//! for the initial limit.
+//! Invariant: the SWIM library foca accepts a configuration that passed `validate`. The only value that changes at run
+//! time is the suspicion timeout, which grows while this node is slow (see `health`). The payload limit is a constant,
+//! because foca allocates its send buffer once, for the initial limit.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ pub struct AgentConfig {
     pub indirect_probes: usize,
     /// Time from suspect to down, multiplied by 1 + the local health score.
     pub suspect_timeout: Duration,
-    /// Number of times that each update is sent. This is a constant, because deriving it from the size of the cluster
-    /// would give only 2 transmissions for three nodes.
+    /// Number of times that each update is sent. It does not depend on the size of the cluster, because deriving it
+    /// from the size would give only 2 transmissions for three nodes.
     pub max_transmissions: u8,
     /// Gossip of pending updates.
     pub gossip: PeriodicFanout,
@@ -34,7 +34,8 @@ pub struct AgentConfig {
     pub announce_down: PeriodicFanout,
     /// How long members that are down are remembered.
     pub down_memory: Duration,
-    /// Interval of announcements to seeds and last-known peers that are not active. The announcements never stop.
+    /// Interval of announcements (requests to join) to seeds and last-known peers that are not active members. The
+    /// announcements never stop.
     pub seed_interval: Duration,
     /// Shortest time between two periodic push-pulls (exchanges of the full member state).
     pub push_pull_min: Duration,

@@ -115,8 +115,8 @@ counters! {
     rejected_seal,
     /// Encrypted datagrams that were received before, or are too old to check.
     rejected_replay,
-    /// Encrypted datagrams that were dropped, because their sender was unknown and did not report its valid sequence
-    /// numbers.
+    /// Encrypted datagrams from an unknown sender that were dropped, because this node could not learn which of the
+    /// sender's sequence numbers are valid.
     strangers_dropped,
     /// Identities or records whose bump (start time of the process) is too far in the future.
     rejected_bump,
@@ -126,9 +126,10 @@ counters! {
     records_rejected,
     /// Datagrams whose sender has this node's address.
     data_from_ourselves,
-    /// Datagrams whose sender has this node's address and another boot id. Another process uses the address.
+    /// Datagrams whose sender has this node's address but another boot id. They show that another process uses the
+    /// address.
     address_conflicts,
-    /// Suspicions of this node that it has refuted.
+    /// Number of times that other members suspected this node, and it refuted the suspicion.
     refutations,
     /// Number of times that this node was declared down and returned with a renewed identity.
     rejoins,

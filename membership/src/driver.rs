@@ -47,8 +47,8 @@ pub enum DriverError {
     Agent(#[from] AgentError),
 }
 
-/// Starts the thread. The returned receiver yields the peer addresses of nodes to exchange states with. Targets are
-/// dropped while its queue is full.
+/// Starts the thread. The returned receiver yields the peer addresses of nodes to exchange states with. While the
+/// receiver's queue is full, further addresses are dropped.
 ///
 /// If the system clock is behind the identity's bump (start time of the process), the bump is used as the current time.
 ///
@@ -83,7 +83,7 @@ pub fn start(
 
 fn drive(runtime: Runtime, pump: Pump<UdpSocket, MachineTime>) {
     runtime.block_on(async {
-        // tokio only knows that a socket is writable after it has polled it once. Without this, every send would fail.
+        // tokio knows that a socket is writable only after polling it once. Without this wait, every send would fail.
         if pump.datagrams.writable().await.is_err() {
             pump.counters.send_errors.add(1);
         }
@@ -119,8 +119,8 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The clocks of the machine. If the system clock is set back, the reported wall time continues to rise. Otherwise,
-/// this node would reject its peers, because they would seem to have started in the future.
+/// The clocks of the machine. If the system clock is set back, the reported wall time continues to rise. Otherwise the
+/// start times of peers would seem to be in the future, and this node would reject those peers.
 #[derive(Clone, Copy, Debug)]
 struct MachineTime {
     start: Instant,

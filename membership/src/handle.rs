@@ -125,8 +125,8 @@ impl Handle {
         self.ask(|reply| Command::ExportState { reply }).await
     }
 
-    /// Registers a node as the sender of encrypted datagrams. Returns what that node needs to accept this node's
-    /// datagrams.
+    /// Registers another node as a sender of encrypted datagrams. Returns this node's own introduction, which the other
+    /// node needs to accept this node's datagrams.
     pub async fn introduce(&self, theirs: Introduction) -> Result<Introduction, CommandError> {
         self.ask(|reply| Command::Introduce { theirs, reply }).await
     }
@@ -141,10 +141,10 @@ impl Handle {
             .await??)
     }
 
-    /// Leaves the cluster gracefully. The node announces that it is leaving, and leaves when the states of its peers
-    /// confirm that they know, or after `within`. It then keeps announcing its departure for `leave_linger`, after
-    /// which the call returns. If this method is called several times, the first `within` counts. The thread keeps
-    /// running.
+    /// Leaves the cluster gracefully. The node announces that it is leaving. It leaves when its peers have confirmed
+    /// the announcement, or when `within` has passed. It then keeps gossiping its departure for `leave_linger`, after
+    /// which the call returns. If this method is called several times, only the `within` of the first call applies. The
+    /// thread keeps running.
     pub async fn leave(&self, within: Duration) -> Result<LeaveOutcome, CommandError> {
         self.ask(|reply| Command::Leave { within, reply }).await
     }

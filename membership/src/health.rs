@@ -1,8 +1,9 @@
 //! Local health, as in Lifeguard: a slow node waits longer before it declares others down.
 //!
-//! Late timers, incomplete probe cycles and refuted suspicions of this node raise the score. It falls with time.
-//! Unanswered probes do not raise it. Without negative acknowledgements, a node that receives nothing looks the same as
-//! one whose peers have failed, and failures of peers must be detected quickly.
+//! The score rises when a timer is late, when a probe cycle is incomplete, and when this node has to refute a
+//! suspicion. It falls with time. Unanswered probes do not raise it. The protocol has no negative acknowledgements, so
+//! the node cannot tell whether it receives nothing or its peers have failed. Raising the score would then delay the
+//! detection of failed peers.
 
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 //! rejoins with the new identity.
 //!
 //! Invariants:
-//! - Identities with the same address have a strict total order. It compares the `bump` first, which is the start time
-//!   of the process and rises with each renewal. All nodes therefore agree which one is newer.
+//! - Identities with the same address have a strict total order, so all nodes agree which identity is newer. The order
+//!   compares the `bump` first, which is the start time of the process and rises with each renewal.
 //! - `renew` always returns a higher identity with the same boot id.
 
 use std::{
@@ -35,14 +35,14 @@ pub struct BootId(pub u64);
 /// The identity of a node in gossip. It is kept small: about 45 bytes with IPv4, and below 60 with IPv6.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeIdentity {
-    /// UDP address for gossip. Unique: of two identities with the same address, the one with the higher bump stays.
+    /// UDP address for gossip. The member table keeps one identity per address: the identity with the higher bump.
     pub addr: SocketAddr,
     /// Node id, stable across restarts.
     pub node_id: NodeId,
     /// Unix time of the process start in milliseconds, raised by every renewal. Of two identities with the same
     /// address, the one with the higher bump wins. The other fields only break ties.
     pub bump: u64,
-    /// Number of renewals since the process start, n. The next one raises `bump` by 2^n milliseconds.
+    /// Number of renewals since the process started. The next renewal raises `bump` by 2^`renews` milliseconds.
     pub renews: u8,
     /// Boot id. It is random, so a higher one is not newer.
     pub boot_id: BootId,
@@ -54,11 +54,11 @@ pub struct NodeIdentity {
     pub protocol_max: u8,
 }
 
-/// How far in the future a bump may be, in milliseconds. Identities beyond it are rejected, because a forged one would
-/// permanently outrank the identity of the real node at this address.
+/// How far in the future a bump may be, in milliseconds. Identities with a later bump are rejected. Otherwise a forged
+/// identity could permanently outrank the identity of the real node at the same address.
 pub const BUMP_AHEAD_MILLIS_MAX: u64 = 7 * 24 * 3600 * 1000;
 
-/// Maximum exponent of a renewal's step.
+/// Limits the step of a renewal: the bump rises by at most 2 to the power of this number, in milliseconds.
 const RENEW_SHIFT_MAX: u8 = 40;
 /// Prefix of IPv4-mapped IPv6 addresses (RFC 4291, section 2.5.5.2). Canonical IPv6 addresses never have it.
 const IPV4_MAPPED: u128 = 0xffff_0000_0000;
@@ -139,8 +139,8 @@ impl NodeIdentity {
     }
 }
 
-/// An address in a form that is cheap to compare, because foca finds members by linear search. Equal for equal
-/// canonical addresses.
+/// An address in a form that is cheap to compare, because foca finds members by linear search. Two keys are equal if
+/// their canonical addresses are equal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AddrKey {
     low: u64,
@@ -165,8 +165,8 @@ impl AddrKey {
 impl foca::Identity for NodeIdentity {
     type Addr = AddrKey;
 
-    /// Doubles the step with every renewal. If the clock was set back by an hour before a restart, the node exceeds its
-    /// earlier bump after about 22 renewals instead of millions.
+    /// Raises the bump by a step that doubles with every renewal. If the clock was set back by an hour before a
+    /// restart, the node thus exceeds its earlier bump after about 22 renewals instead of millions.
     fn renew(&self) -> Option<Self> {
         let step = 1_u64 << self.renews.min(RENEW_SHIFT_MAX);
         Some(Self {
@@ -199,8 +199,8 @@ impl fmt::Debug for NodeIdentity {
     }
 }
 
-/// Converts an IPv4-mapped address to IPv4, and removes IPv6 flow information and scope. The gossip encoding omits
-/// these two, so only an address without them arrives unchanged at other nodes.
+/// Converts an IPv4-mapped address to IPv4, and removes IPv6 flow information and scope. The gossip encoding omits flow
+/// information and scope, so an address that had them would differ between this node and other nodes.
 pub(crate) fn canonical_addr(addr: SocketAddr) -> SocketAddr {
     let ip: IpAddr = addr.ip().to_canonical();
     SocketAddr::new(ip, addr.port())

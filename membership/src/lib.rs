@@ -12,7 +12,7 @@
 //! | file | contents |
 //! |---|---|
 //! | [`view`] | the result: a complete, versioned list of members |
-//! | [`record`], [`identity`] | what a node announces about itself: in full, and in 45 bytes |
+//! | [`record`], [`identity`] | what a node announces about itself: its full description, and a 45-byte identity |
 //! | [`handle`], [`driver`], [`resolver`] | the running thread: commands, socket, clocks, lookups of seed names |
 //! | [`seed_lookups`] | repeated lookups of seed names |
 //! | [`pump`] | the event loop around the agent, over any socket and clock |
@@ -20,7 +20,7 @@
 //! | [`protection`], [`seal`], [`replay`] | encryption of datagrams, and protection against replays |
 //! | [`envelope`], `codec`, [`state`] | encodings: datagram frame, values of foca, state of a push-pull |
 //! | [`inquiry`] | asks a node for its identity and members without joining |
-//! | `records`, [`seeds`], [`push_pull`], `health`, `publication`, `timers` | parts of the agent without foca |
+//! | `records`, [`seeds`], [`push_pull`], `health`, `publication`, `timers` | agent parts that do not use foca |
 //! | [`config`], [`counters`] | profiles with checked values; counters for metrics |
 //!
 //! Only `agent`, `codec` and `identity` use foca. Only `driver` and `resolver` use clocks and sockets. The simulator

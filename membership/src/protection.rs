@@ -21,13 +21,13 @@ use crate::{
     seal::{self, DatagramId, SealKey},
 };
 
-/// Maximum number of senders that are asked at the same time. Beyond it, datagrams of unknown senders are dropped. That
-/// does no harm, because gossip repeats its information.
+/// Maximum number of unknown senders that this node asks for their valid sequence numbers at the same time. At the
+/// limit, datagrams of further unknown senders are dropped. That does no harm, because gossip repeats its information.
 const INTRODUCTIONS_MAX: usize = 64;
 /// Maximum number of datagrams that wait for one sender.
 const WAITING_MAX: usize = 8;
-/// When a new receiver asks which sequence numbers are valid, the answer includes the datagrams of at least this period
-/// before the request, and of at most twice this period.
+/// How far back a new receiver accepts this node's datagrams. When a receiver asks which sequence numbers are valid,
+/// the answer covers the datagrams that this node has sent during the last one to two of these periods.
 const FRESH: Duration = Duration::from_secs(2);
 
 /// How datagrams are encrypted.
@@ -43,20 +43,20 @@ pub struct Sealing {
 
 /// Exchanges the valid sequence numbers with another node.
 pub trait Introducer: Send + Sync + 'static {
-    /// Asks the node at a peer address. `None` if it does not answer. The future has to complete by itself, for example
-    /// after a timeout.
+    /// Sends this node's introduction to the node at `peer`, and returns the introduction of that node. Returns `None`
+    /// if it does not answer. The future must always complete, for example by a timeout, because the caller sets none.
     fn introduce(&self, peer: SocketAddr, ours: Introduction) -> Introducing;
 }
 
-/// The future answer of a node.
+/// A future that yields the introduction of another node, or `None` if that node does not answer.
 pub type Introducing = Pin<Box<dyn Future<Output = Option<Introduction>> + Send>>;
 
-/// The keys of a node, and the means to ask unknown senders.
+/// The keys of a node, and the `Introducer` that asks unknown senders for their valid sequence numbers.
 #[derive(Clone)]
 pub struct Protection {
     /// The keys and settings, which may change at run time.
     pub sealing: watch::Receiver<Sealing>,
-    /// Asks unknown senders.
+    /// Asks unknown senders for their valid sequence numbers.
     pub introducer: Arc<dyn Introducer>,
 }
 
@@ -93,7 +93,7 @@ pub(crate) enum Dropped {
 pub(crate) enum Received {
     /// A valid datagram for the agent.
     Datagram(Vec<u8>),
-    /// A datagram of an unknown sender, which has to be asked first.
+    /// A datagram of an unknown sender. This node must first ask the sender for its valid sequence numbers.
     UnknownSender(Waiting),
 }
 
@@ -180,8 +180,8 @@ impl DatagramGuard {
         }
     }
 
-    /// Asks the sender of a datagram at its peer address, and keeps the datagram until the answer arrives. Returns
-    /// false if there is no room.
+    /// Asks the sender of a datagram, at the address `peer`, for its valid sequence numbers. Keeps the datagram until
+    /// the answer arrives. Returns false and drops the datagram if `INTRODUCTIONS_MAX` or `WAITING_MAX` is reached.
     pub(crate) fn ask(&mut self, waiting: Waiting, peer: SocketAddr, now: Duration) -> bool {
         let boot = waiting.datagram_id.boot;
         if !self.asked.contains_key(&boot) {
@@ -209,9 +209,9 @@ impl DatagramGuard {
         has_room
     }
 
-    /// Waits for the next answer. Returns the boot id of the sender that was asked, and the answer; `None` if the
-    /// sender did not answer. Call [`Self::give_up`] before the next call. Pending while no sender is being asked.
-    /// Cancel-safe.
+    /// Waits until a request to an unknown sender completes. Returns the boot id of that sender, and its answer. The
+    /// answer is `None` if the sender did not respond. Call [`Self::give_up`] with this boot id before you call this
+    /// method again, so that the completed request is removed. Pending while no sender is being asked. Cancel-safe.
     pub(crate) async fn answered(&mut self) -> (u64, Option<Introduction>) {
         poll_fn(|context| self.poll_answered(context)).await
     }

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - Versions rise by one.
 //! - A view is published only if it differs from the previous one.
-//! - Changes within [`GATHER_MILLIS`] are published together. When many nodes join at once, that takes a few views
-//!   instead of thousands.
+//! - Changes within [`GATHER_MILLIS`] are published together. If many nodes join at once, consumers therefore get a few
+//!   views instead of thousands.
 
 use std::{cmp::Ordering, sync::Arc, time::Duration};
 
@@ -46,7 +46,7 @@ impl Publication {
         &self.current
     }
 
-    /// Schedules a new view after a change, at once or after the gathering time.
+    /// Schedules a new view after a change: at once, but no earlier than `GATHER_MILLIS` after the previous view.
     pub(crate) fn touch(&mut self, now: Duration) {
         let earliest = self
             .last
@@ -83,9 +83,9 @@ impl Publication {
     }
 }
 
-/// Builds the members of a view, with one entry for each node id. If two addresses have the same node id, the view
-/// shows the one that is alive or suspect. If that applies to both or neither, it shows the one with the higher bump,
-/// which is usually the process that started later. This node's own entry always wins.
+/// Builds the members of a view, with one entry for each node id. If several identities have the same node id, the view
+/// prefers an identity that is alive or suspect over one that is down. Next, it prefers the higher bump, which usually
+/// belongs to the process that started later. For this node's id, it always shows this node.
 pub(crate) fn members_of(
     own: (NodeIdentity, Liveness),
     others: impl Iterator<Item = (NodeIdentity, Liveness)>,

@@ -2,8 +2,8 @@
 //!
 //! The production driver and the simulator run the same code, because the loop accesses socket and clock through
 //! [`Datagrams`] and [`Time`], and needs no runtime. Received datagrams are processed before timers, so that an
-//! acknowledgement in the socket's buffer is seen before its timeout fires. They are processed in limited batches, so
-//! that a flood does not block the timers.
+//! acknowledgement in the socket's buffer is seen before its timeout fires. Datagrams are processed in limited batches,
+//! so that a flood does not block the timers.
 
 use std::{
     future::Future,
@@ -105,14 +105,14 @@ pub struct Pump<D, T> {
 }
 
 struct Leaving {
-    /// End of the linger time, after this node has left.
+    /// When the calls of `leave` return: `leave_linger` after this node has left. `None` until it has left.
     until: Option<Duration>,
     replies: Vec<Reply<LeaveOutcome>>,
 }
 
 impl<D: Datagrams, T: Time> Pump<D, T> {
     /// Creates the event loop, its handle, and a receiver that yields the peer addresses of nodes to exchange states
-    /// with. Targets are dropped while the receiver's queue is full.
+    /// with. While the receiver's queue is full, further addresses are dropped.
     ///
     /// # Errors
     /// If the setup is invalid.
@@ -304,7 +304,7 @@ impl<D: Datagrams, T: Time> Pump<D, T> {
         }
     }
 
-    /// Registers a sender of encrypted datagrams, and processes those that have waited for it.
+    /// Registers a sender of encrypted datagrams, and processes its waiting datagrams.
     fn admit(&mut self, introduction: Introduction) {
         for datagram in self.guard.admit(introduction, self.now()) {
             self.input(Input::Datagram(&datagram));
@@ -336,7 +336,7 @@ impl<D: Datagrams, T: Time> Pump<D, T> {
         self.reply_to_leave(now);
     }
 
-    /// Replies to callers of `leave` when the linger time is over.
+    /// Replies to the callers of `leave` once `leave_linger` has passed since this node left.
     fn reply_to_leave(&mut self, now: Duration) {
         let Some(outcome) = self.agent.leave_outcome() else {
             return;

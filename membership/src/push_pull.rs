@@ -1,8 +1,9 @@
 //! Schedules exchanges of the full member state (push-pulls).
 //!
-//! With gossip alone, it can take minutes until all nodes know all members after many have joined at once. A node
-//! therefore exchanges states when it joins and on first contact, again a few seconds later, and then every
-//! `push_pull_min` to `push_pull_max` with a random member that is alive or suspect.
+//! If many nodes join at once, gossip alone can take minutes until all nodes know all members. A node therefore
+//! exchanges states when it joins, when it meets its first other member, and again a few seconds later. After that, it
+//! exchanges states with a random member that is alive or suspect, at random intervals between `push_pull_min` and
+//! `push_pull_max`.
 //!
 //! Invariant: the queue is limited and has each target once.
 
@@ -12,7 +13,7 @@ use rand::{RngExt, rngs::SmallRng};
 
 /// Maximum number of waiting targets.
 pub const PUSH_PULL_TARGETS_MAX: usize = 32;
-/// Delay of the first periodic exchange after a contact, in milliseconds.
+/// Range of the random delay, in milliseconds, from meeting the first other member to the next periodic exchange.
 const FOLLOW_UP_MILLIS: std::ops::Range<u64> = 1_500..4_000;
 
 /// Waiting targets, and the time of the next periodic exchange.

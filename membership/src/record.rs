@@ -19,11 +19,12 @@ pub const ATTACHMENT_BYTES_MAX: usize = 64;
 /// The description that a node announces. Of two records of the same node, the one with the higher `(bump, sequence)`
 /// wins.
 ///
-/// Bincode encodes the fields by position, without names or lengths, and a push-pull contains many records in one
-/// vector. Nodes of other releases therefore cannot decode a record with an added or removed field. New data needs a
-/// new format of the state, or a new kind of record, that is sent only if all members can read it. Do not put it into
-/// `attachment`. Nodes decode the attachment as a `Bootstrap`: 16 bytes that identify the cluster's first ring. If it
-/// has another length, they treat the member as a node without a ring.
+/// Do not add or remove fields. Bincode encodes the fields by position, without names or lengths, and a push-pull
+/// contains many records in one vector. Nodes of other releases could therefore not decode the records. To add data,
+/// define a new format of the state or a new kind of record, and send it only if all members can read it.
+///
+/// Do not put new data into `attachment` either. Nodes decode the attachment as a `Bootstrap`: 16 bytes that identify
+/// the cluster's first ring. If the attachment has another length, they treat the member as a node without a ring.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeRecord {
     /// Id of the node.
@@ -50,9 +51,9 @@ pub struct NodeRecord {
     pub attachment: Vec<u8>,
 }
 
-/// What a node announces about its participation in the cluster. Part of the record, not of the identity, because foca
-/// treats a changed identity as another member. Each start and each graceful shutdown would then report a live member
-/// as down.
+/// What a node announces about its participation in the cluster. The phase is part of the record, not of the identity,
+/// because foca treats a changed identity as another member. If the phase were in the identity, foca would report a
+/// live member as down during each start and each graceful shutdown.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum Phase {
     /// The node copies the slots that it will own, but owns none yet.

@@ -23,7 +23,8 @@ const ORPHAN_KEEP: Duration = Duration::from_secs(60);
 pub(crate) struct RecordTable {
     own: Arc<NodeRecord>,
     others: BTreeMap<NodeId, Entry>,
-    /// The highest bump (process start time) in received records of this node that supersede its present record.
+    /// Set if this node receives a record of itself that supersedes its current record, such as one from an earlier
+    /// run. Contains the highest bump (process start time) of these records, which this node then has to exceed.
     outbid: Option<u64>,
     changed: bool,
 }
@@ -94,7 +95,8 @@ impl RecordTable {
         MergeOutcome::Newer
     }
 
-    /// Takes the highest bump in received records of this node that supersede its present record.
+    /// Returns and clears `outbid`: the bump that this node's record must exceed to supersede the records of this node
+    /// that peers still have.
     pub(crate) const fn take_outbid(&mut self) -> Option<u64> {
         self.outbid.take()
     }

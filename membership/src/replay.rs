@@ -1,9 +1,9 @@
 //! Replay protection: accepts each encrypted datagram once.
 //!
-//! Senders number their datagrams. For each sender, this module knows the newest number, and which recent ones were
-//! accepted. Older ones are rejected. An unknown sender first has to introduce itself: it reports from which sequence
-//! number on its datagrams are valid. Recorded datagrams therefore have no effect. These checks do not depend on the
-//! clocks of the nodes.
+//! Senders number their datagrams. For each sender, this module stores the newest sequence number, and which of the
+//! recent numbers it has accepted. It rejects numbers that are older than this window. An unknown sender first has to
+//! introduce itself: it reports the sequence number above which its datagrams are valid. An attacker therefore cannot
+//! replay datagrams that were recorded earlier. These checks do not depend on the clocks of the nodes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -79,7 +79,8 @@ impl Senders {
 struct Window {
     floor: u64,
     newest: u64,
-    /// One bit for each recent number. As in RFC 6479, a word is cleared when it is used for new numbers.
+    /// A ring buffer with one bit for each recent sequence number, set if the number was accepted. As in RFC 6479, a
+    /// word is cleared when it is reused for newer numbers.
     taken: [u64; WORDS],
 }
 

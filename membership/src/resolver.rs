@@ -4,15 +4,15 @@ use std::{future::Future, io, net::SocketAddr, pin::Pin};
 
 pub use shard_cache_resolver::{HostResolver, LookupError, interfaces};
 
-/// The future addresses of one name.
+/// A future that yields the addresses of one name.
 pub type Resolution<'a> = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'a>>;
 
 /// Resolves seed names.
 pub trait Resolver: Send + Sync + 'static {
     /// Resolves `host:port`.
     ///
-    /// The future must not block the thread. It has to complete by itself, even if no server answers, and may be
-    /// dropped at any await. Names are resolved repeatedly, so the resolver should not cache.
+    /// The future must not block the thread. It must complete even if no server answers, because the caller sets no
+    /// timeout. It may be dropped at any await. Names are resolved repeatedly, so the resolver should not cache.
     fn resolve<'a>(&'a self, name: &'a str) -> Resolution<'a>;
 }
 

@@ -1,8 +1,9 @@
 //! Encrypted (sealed) datagrams. Only nodes with the cluster secret can read or create them.
 //!
-//! A sealed datagram has a header, and the plain datagram of `envelope`, encrypted with XChaCha20-Poly1305. The header
-//! is authenticated. It contains a version, the id of the key, and the sender's boot id and sequence number. Boot id
-//! and sequence number are the nonce, so that no nonce is used twice. `replay` uses them to reject repeated datagrams.
+//! A sealed datagram consists of a header and a body. The body is the plain datagram that `envelope` produces,
+//! encrypted with XChaCha20-Poly1305. The header is authenticated. It contains a version, the id of the key, and the
+//! sender's boot id and sequence number. Boot id and sequence number form the nonce, so that no nonce is used twice.
+//! `replay` uses them to reject repeated datagrams.
 
 use std::fmt;
 
@@ -18,11 +19,11 @@ const VERSION: u8 = 1;
 const KEY_ID_BYTES: usize = 4;
 const HEADER_BYTES: usize = 1 + KEY_ID_BYTES + 2 * size_of::<u64>();
 const TAG_BYTES: usize = 16;
-/// Every IPv6 network transports packets of 1280 bytes without fragmentation, including 48 bytes of headers (RFC 8200).
-/// Fragments are often lost.
+/// Checks that a sealed datagram is never fragmented, because fragments are often lost. Every IPv6 network carries
+/// packets of 1280 bytes without fragmentation (RFC 8200), of which the IPv6 and UDP headers take 48 bytes.
 const _: () = assert!(DATAGRAM_BYTES_MAX + SEAL_BYTES <= 1280 - 48);
 
-/// A key for datagrams, with an id that does not reveal it.
+/// A key for datagrams, with a public id that reveals nothing about the key.
 #[derive(Clone)]
 pub struct SealKey {
     id: [u8; KEY_ID_BYTES],
@@ -152,7 +153,7 @@ mod tests {
     fn changed_or_truncated_datagrams_are_rejected() {
         let sealed = seal(&key(1, 1), DATAGRAM_ID, b"gossip");
         assert!(!sealed.windows(6).any(|part| part == b"gossip"));
-        // The first byte distinguishes sealed from plain datagrams.
+        // Skip the first byte, which only distinguishes sealed from plain datagrams.
         for at in 1..sealed.len() {
             let mut changed = sealed.clone();
             changed[at] ^= 1;

@@ -1,7 +1,7 @@
 //! Looks up the names of seeds repeatedly, one lookup of each name at a time.
 //!
-//! A lookup runs until it has an answer. If lookups were cancelled and repeated, a slow name server would never answer
-//! in time.
+//! A lookup in progress is never cancelled. If lookups were cancelled and restarted at each interval, the answers of a
+//! slow name server would always come too late.
 
 use std::{
     future::poll_fn,

@@ -1,9 +1,9 @@
 //! Selects the targets of periodic announcements (requests to join): seeds and last-known peers that are not active
 //! members at present.
 //!
-//! This heals partitions. The SWIM library foca stops all timers when a node is alone, so two separated nodes would
-//! never meet again. After a partition that lasts longer than `down_memory`, the members of each side have forgotten
-//! the other side.
+//! The announcements reconnect a cluster after a partition, which the SWIM library foca cannot always do. foca stops
+//! all timers when a node is alone, so two isolated nodes would never meet again. And if a partition lasts longer than
+//! `down_memory`, the members on each side forget those on the other side.
 //!
 //! Invariants:
 //! - The announcements never end.

@@ -93,9 +93,10 @@ impl MemberState {
         }
     }
 
-    /// Whether this state is newer than `known`, the state that the receiving node has for the same address. Filters
-    /// updates that foca would ignore, because each one costs a scan of the member table. An unknown member that is
-    /// down is not new. Otherwise, nodes would remind each other of forgotten members forever.
+    /// Whether this state is newer than `known`, the state that the receiving node has for the same address. The agent
+    /// uses this to skip updates that foca would ignore, because foca scans the member table for each update. If the
+    /// member is unknown and down, the state does not count as new. Otherwise nodes would send each other forgotten
+    /// members forever.
     pub(crate) fn is_new_to(&self, known: Option<&Self>) -> bool {
         let (Some(liveness), Some(known)) = (self.liveness(), known) else {
             return known.is_none() && self.liveness().is_some_and(Liveness::is_present);
@@ -207,7 +208,7 @@ mod tests {
         );
     }
 
-    /// All releases since commit 93cfa4f use this encoding.
+    /// Nodes of other releases must be able to decode the state, so these bytes must not change without a new `FORMAT`.
     #[test]
     fn the_encoding_is_compatible_with_earlier_releases() {
         let record = NodeRecord {

@@ -1,10 +1,11 @@
-//! An ordered queue of timers. It is generic, because the `Timer` of the SWIM library foca defines the order of timers
-//! with equal deadlines.
+//! An ordered queue of timers. It is generic over the timer type, whose `Ord` decides between timers with equal
+//! deadlines. The agent uses it with the `Timer` of the SWIM library foca.
 //!
 //! Invariants:
-//! - Timers fire in the order of deadline, the timer's own order, and submission.
-//! - A timer with a key replaces the pending one with the same key. The timers that remove a down member after a day
-//!   therefore do not accumulate while this member flaps.
+//! - Timers fire in the order of their deadlines. Ties are broken by the timer's `Ord`, and then by the order of
+//!   submission.
+//! - A timer with a key replaces the pending timer with the same key. If a member repeatedly goes down and returns, the
+//!   day-long timers that remove it therefore do not accumulate.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +20,7 @@ pub(crate) struct Timers<K, T> {
     submitted: u64,
 }
 
-/// The order of the fields is the order of the timers.
+/// A pending timer. The derived `Ord` compares the fields from top to bottom, which determines when timers fire.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Entry<T> {
     deadline: Duration,

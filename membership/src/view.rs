@@ -31,12 +31,12 @@ pub struct Member {
     pub gossip_addr: SocketAddr,
     /// TCP address for links between nodes.
     pub peer_addr: SocketAddr,
-    /// Newest protocol version between nodes that the member supports.
+    /// Newest version of the node-to-node protocol that the member supports.
     pub protocol_max: u8,
     /// Whether the node that this view belongs to considers the member to be up.
     pub liveness: Liveness,
-    /// The description that the member gossips about itself. `None` until it has arrived, which may be after this node
-    /// has learned of the member.
+    /// The description that the member gossips about itself. This node may learn of a member before it receives the
+    /// description. Until then, this is `None`.
     pub record: Option<Arc<NodeRecord>>,
 }
 

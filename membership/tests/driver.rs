@@ -170,7 +170,7 @@ async fn three_nodes_find_each_other_and_see_one_leave() {
     }
 }
 
-/// The nodes by address, so that they can introduce themselves without a link.
+/// The handles of all nodes by address. Lets nodes exchange their valid sequence numbers without a peer link.
 #[derive(Clone, Default)]
 struct AddressBook(Arc<Mutex<BTreeMap<SocketAddr, Handle>>>);
 

@@ -27,8 +27,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .file
         .retain(|file| !file.package().starts_with("shardcache.peer"));
     fs::write(out.join("client_descriptor.bin"), public.encode_to_vec())?;
-    // With default stubs, a new method of the cache service does not break mock servers in tests. The other services
-    // get none, because default stubs would change the signatures of their streaming methods.
+    // Only the cache service gets default implementations of its methods (stubs), so that a new method does not break
+    // mock servers in tests. For the other services, stubs would change the signatures of their streaming methods.
     let mut cache = descriptors.clone();
     cache.file.retain(|file| file.package() == "cache");
     for (files, has_stubs) in [(descriptors, false), (cache, true)] {

@@ -1,7 +1,7 @@
 //! The wire contract of shard-cache: protobuf messages and gRPC services generated from the `.proto` files in `proto/`.
 //! Run `make proto` after you change one of these files. This crate depends on no other crate of the project.
 
-// Generated code carries the comments of the .proto files where there are any, and none elsewhere.
+// Generated items have a doc comment only if the .proto file has a comment for them.
 #![allow(missing_docs, reason = "documented in the .proto files")]
 #![allow(clippy::derive_partial_eq_without_eq, reason = "generated code")]
 

@@ -1,8 +1,8 @@
 //! DNS lookups with the rules of the C library: the search list, and the name servers of /etc/resolv.conf in their
 //! order.
 //!
-//! If a server does not answer in time, the next one is asked as well, and the first answer is used, even if it is
-//! late.
+//! If a server does not answer in time, the lookup also asks the next server, and keeps waiting for both. It uses the
+//! first answer that arrives.
 #![allow(
     clippy::disallowed_methods,
     reason = "lookups use the machine's network in real time"
@@ -146,9 +146,9 @@ impl Dns {
 
     /// Asks the servers in order. The next one is asked when the previous one has failed or not answered in time.
     ///
-    /// Addresses are accepted from any server. If a server answers that the name does not exist, the lookup still waits
-    /// for the servers before it in the list, until one timeout has passed since its start. Those servers may know
-    /// private names.
+    /// The lookup returns the first addresses that any server sends. If a server answers that the name does not exist,
+    /// the lookup keeps waiting for the servers that precede it in the list, because they may know private names. This
+    /// wait ends when `timeout` has passed since the start of the lookup.
     async fn ask(&self, name: &Name) -> Result<Vec<IpAddr>, Failure> {
         let begun = Instant::now();
         let mut order = (0..self.servers.len()).cycle();
@@ -225,7 +225,8 @@ impl Server {
         let mut builder = Resolver::builder_with_config(servers, sockets);
         let options = builder.options_mut();
         options.timeout = answer_within;
-        // `Dns::ask` repeats queries, so that late answers to earlier ones still count.
+        // Turns off the library's retries. `Dns::ask` retries instead, and still accepts late answers to earlier
+        // queries.
         options.attempts = 0;
         options.edns0 = config.edns0;
         options.cache_size = 0;

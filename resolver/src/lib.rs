@@ -1,9 +1,9 @@
 //! Resolves host names without the C library.
 //!
-//! A statically linked C library loads the NSS modules of the machine to resolve names, and the process crashes if they
-//! were built for another version. Nodes and commands therefore do not call `getaddrinfo`. They use /etc/hosts and the
-//! name servers in /etc/resolv.conf. Both files are read for each lookup, so that changes apply at once, and nothing is
-//! cached.
+//! To resolve names, a statically linked C library loads the NSS modules of the machine. The process crashes if these
+//! modules were built for another version of the library. Nodes and commands therefore do not call `getaddrinfo`. They
+//! use /etc/hosts and the name servers in /etc/resolv.conf. Both files are read for each lookup, so that changes apply
+//! at once. Nothing is cached.
 //!
 //! | module | content |
 //! |---|---|
@@ -86,7 +86,8 @@ impl Default for HostResolver {
 }
 
 impl HostResolver {
-    /// A resolver with other files than the machine's, and name servers on another port.
+    /// A resolver that reads the given files instead of /etc/hosts and /etc/resolv.conf, and contacts name servers at
+    /// `dns_port`.
     pub fn with_files(
         hosts: impl Into<PathBuf>,
         resolv_conf: impl Into<PathBuf>,

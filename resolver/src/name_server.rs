@@ -1,8 +1,8 @@
 //! Sockets for one name server.
 //!
-//! The library `hickory_resolver` identifies servers only by IP address, and does not connect its UDP sockets.
-//! Connected sockets report at once if no server listens, and can reach link-local servers, whose addresses need a
-//! zone.
+//! The library `hickory_resolver` identifies servers only by IP address, and does not connect its UDP sockets. This
+//! module gives it connected sockets instead. They report at once if no server listens. They can also reach link-local
+//! servers, whose addresses need an IPv6 zone, as in `fe80::1%eth0`.
 
 use std::{
     future::Future,
@@ -66,7 +66,8 @@ pub(crate) struct ConnectedUdp {
 }
 
 impl ConnectedUdp {
-    /// Waits for a socket error, which means that no server listens. Such an error does not make the socket readable.
+    /// Waits for a socket error, which means that no server listens. This needs a separate wait, because the error does
+    /// not make the socket readable.
     async fn error(&self) -> io::Error {
         let take = || match self.socket.take_error()? {
             Some(error) => Ok(error),

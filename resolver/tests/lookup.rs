@@ -24,7 +24,7 @@ const CNAME: u8 = 5;
 /// Largest response over UDP without extensions, in bytes.
 const DATAGRAM_BYTES_MAX: usize = 512;
 
-/// Names in lower case, and their addresses or an alias.
+/// The records of a name server: each name in lower case, with either its addresses or the name that it is an alias of.
 type Zone = &'static [(&'static str, &'static [&'static str])];
 
 /// A name server at 127.0.0.`host`.
@@ -215,7 +215,7 @@ async fn changes_to_both_files_apply_at_once() {
     );
     assert_eq!(machine.lookup("node2").await, known(&["10.0.0.2"]));
     machine.write("hosts", "");
-    // With a server that does not respond, this lookup would take minutes.
+    // No server listens at this address. The lookup must fail at once, instead of waiting minutes for these timeouts.
     let options = "options timeout:30 attempts:5\nnameserver 127.0.0.3\n";
     machine.write("resolv.conf", options);
     let error = timeout(Duration::from_secs(60), machine.lookup("node1"));

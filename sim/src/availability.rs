@@ -16,8 +16,8 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Number of keys that each check reads on every node.
 const KEYS: u32 = 8;
-/// Maximum number of attempts of a read, and the pause between them. A node may be adopting a new owner list at that
-/// moment.
+/// Maximum number of attempts of a read, and the pause between them. A single attempt may fail, because the node may be
+/// adopting a new list of owners at that moment.
 const TRIES: u32 = 4;
 const PAUSE: Duration = Duration::from_millis(500);
 /// Number of the client that sends these reads, for the history.

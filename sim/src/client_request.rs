@@ -14,7 +14,8 @@ pub const VALUE_BYTES_MIN: usize = 8;
 /// The id that identifies all empty values, because they have no room for an id.
 pub const EMPTY_ID: ValueId = ValueId(u64::MAX);
 
-/// Number of the first key with atomic updates. Even keys hold a list of ids, odd keys a number.
+/// Keys are numbered, and those from this number on receive atomic updates. Among them, even keys hold a list of ids,
+/// and odd keys hold a number.
 pub const UPDATED: u32 = 1 << 24;
 
 const SHORT_KEY: u32 = 1;
@@ -27,7 +28,7 @@ pub struct ClientRequest {
     pub request: Request,
     pub consistency: Consistency,
     pub degrade: Degrade,
-    /// Time from the start of the request to the deadline that it names.
+    /// Time from the start of the request to the deadline that the client sends with it.
     pub budget: Duration,
     pub value_bytes: usize,
     /// Whether the value gets the node's default time to live.

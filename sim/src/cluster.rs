@@ -41,7 +41,7 @@ struct Shared {
     options: Options,
     recorder: Recorder,
     repeats: Repeats,
-    /// Host of clients and fault injection. It never fails.
+    /// The simulated host on which the clients and the fault injectors run. It never fails.
     outside: HostId,
     nodes: Mutex<Vec<Slot>>,
     /// Nodes whose wall clocks are wrong, with the number of milliseconds that they are ahead of true time. The clocks
@@ -223,9 +223,9 @@ impl Cluster {
         });
     }
 
-    /// Sets a wrong wall clock, which stays wrong when the node restarts. `None` corrects it. A running node does not
-    /// follow such a large step of its wall clock. The history therefore does not record the step, and the checker must
-    /// find no violation.
+    /// Gives a node a wrong wall clock, which stays wrong when the node restarts. `None` corrects the clock. If the
+    /// node is running, the history does not record the step to the wrong time. A running node ignores a step this
+    /// large, so the checker must not accept it as an excuse for a violation.
     pub fn set_wrong_clock(&self, index: u16, offset_millis: Option<i64>) {
         match offset_millis {
             Some(offset) => lock(&self.shared.astray).insert(index, offset),
@@ -249,7 +249,7 @@ impl Cluster {
         self.nodes()[usize::from(index)].api.clone()
     }
 
-    /// Executes Redis commands on a node, if its process runs.
+    /// The Redis API of a node, if its process runs.
     pub(crate) fn redis(&self, index: u16) -> Option<Arc<resp::Port>> {
         self.nodes()[usize::from(index)].redis.clone()
     }
@@ -284,7 +284,7 @@ impl Cluster {
         self.nodes()[usize::from(index)].is_member
     }
 
-    /// For each running member, how often its process has been started.
+    /// For each running member, the number of times that its process has been started.
     pub fn lives(&self) -> BTreeMap<u16, u32> {
         let members = self.running().into_iter().filter(|it| self.is_member(*it));
         members
@@ -292,8 +292,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Whether a member has lost its memory since the method `lives` returned these start counts. Nodes that have left
-    /// since then do not count.
+    /// Whether any member has lost its memory since an earlier call of `Self::lives`, whose result is the argument.
+    /// Nodes that have left since then do not count.
     pub fn has_lost_memory_since(&self, lives: &BTreeMap<u16, u32>) -> bool {
         let now = self.lives();
         let mut members = lives.iter().filter(|(index, _)| self.is_member(**index));
@@ -423,9 +423,10 @@ pub struct RemainingWork {
     pub tasks: usize,
 }
 
-/// Number of hints that a node has yet to deliver, except those for members that are down and outside the ring, but not
-/// known to have left. Such hints may stay undelivered: if a node leaves before any other node has learned of its last
-/// restart, the other nodes consider it down, and keep the hints for it.
+/// Number of hints that a node has yet to deliver. Does not count hints for a member that is down and outside the ring,
+/// but not known to have left, because those hints may never be delivered. This happens if a member restarts, and
+/// leaves before any other node has learned of the restart. The other nodes then consider it down, and keep their hints
+/// for it.
 fn hints_owed(node: &Node) -> usize {
     let (view, ring) = (node.view(), node.ring());
     let may_be_back = |target: NodeId| {

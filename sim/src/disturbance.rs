@@ -1,4 +1,5 @@
-//! Tracks changes of the members and faults. After them, a cluster needs time to recover.
+//! Tracks whether the cluster has had time to recover from the last fault or change of its members. `availability` runs
+//! its check only when it has. This module causes no faults: `fault` defines them, and `faults` injects them.
 
 use std::time::Duration;
 

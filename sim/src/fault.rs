@@ -1,7 +1,8 @@
-//! The faults of a run, as scenario files describe them.
+//! The data types that describe faults, as scenario files contain them. `faults` injects these faults into a running
+//! cluster, and `disturbance` tracks when the cluster has had time to recover from them.
 //!
-//! Faults can overlap. If several faults affect the packets from one node to another, their effects add up. If a fault
-//! is impossible when it should start, it is skipped, for example the loss of a node that is already down.
+//! Faults can overlap. If several faults affect the packets from one node to another, their effects add up. A fault is
+//! skipped if it is impossible at its start time. For example, a node that is already down cannot be killed.
 
 use std::{fmt, ops::RangeInclusive, time::Duration};
 
@@ -92,7 +93,7 @@ impl fmt::Display for FaultKind {
     }
 }
 
-/// A fault. Only `at` and `kind` are required. The comments name the fields that apply only to certain kinds.
+/// A fault. Only `at` and `kind` are required. If a field applies only to certain kinds, its comment names them.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fault {
@@ -107,7 +108,7 @@ pub struct Fault {
     /// `leave` ignore it. The fault must end at most 5 minutes after the clients stop.
     #[serde(default = "ten_seconds", rename = "for")]
     pub lasts: Span,
-    /// For `kill`, `vanish` and `setback`: further losses of the same node after its restart.
+    /// For `kill`, `vanish` and `setback`: repetitions of the fault on the same node after its restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub again: Vec<RepeatedLoss>,
     /// For `deaf`: the packets that the node sends are lost, instead of those to it.
@@ -128,14 +129,13 @@ pub struct Fault {
     /// `setback`. 0 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draws: Option<u64>,
-    /// The *hand* of the fault: the number of a group of faults that run in sequence, see [`crate::plan`]. Faults of
-    /// the same hand never overlap: each waits until the previous one is over. A fault without a hand gets one of its
-    /// own.
+    /// Number of the fault's *hand*: a group of faults that run in sequence (see [`crate::plan`]). Faults of the same
+    /// hand never overlap: each waits until the previous one is over. If absent, the fault forms a hand by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hand: Option<u8>,
 }
 
-/// A further loss of the memory of the same node.
+/// A repetition of a fault in which a node loses its memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename = "Again", deny_unknown_fields)]
 pub struct RepeatedLoss {

@@ -1,5 +1,6 @@
-//! Injects the faults of a plan. An injector injects its faults one after the other, and several injectors work
-//! concurrently.
+//! Injects the planned faults into a running cluster. Each injector executes its faults one after the other, and
+//! several injectors run concurrently. `fault` defines the data types of faults, and `disturbance` tracks when the
+//! cluster has had time to recover from them.
 
 use std::{
     collections::BTreeMap,
@@ -21,11 +22,12 @@ use crate::{
     },
 };
 
-/// Maximum time until a restarted node is back in the ring. Only other faults can delay it for so long.
+/// Maximum time to wait until a started node is in the ring and all slots are settled. Only other faults can cause so
+/// long a delay.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Time that a ring has to remove a departed node. After that, the injector checks whether the node must be started
-/// again.
+/// How long the injector waits for the other nodes to remove a departed node from the ring. After this time, it checks
+/// whether they may have missed the departure. If so, it starts the node again.
 const UNHEARD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Defaults of faults that omit the delay, the percentage of affected packets, or the clock offset.
@@ -184,9 +186,10 @@ impl FaultInjector {
         let world = self.cluster.world();
         world.note(|| format!("node-{node} has left: {drained:?}"));
         while !self.settle(UNHEARD_TIMEOUT).await {
-            // The node must be started again if the other nodes consider it down instead of departed. This is possible
-            // in three cases: no node learned of the departure, the nodes that learned of it have since lost their
-            // memory, or they had not seen the node's last restart. Otherwise the ring must continue without the node.
+            // The cluster has not settled. If the other nodes consider the node down instead of departed, it must be
+            // started again. This is possible in three cases: no node learned of the departure, the nodes that learned
+            // of it have since lost their memory, or the other nodes had not seen the node's last restart. In all other
+            // cases, the cluster must settle without the node, so the loop keeps waiting.
             let is_heard = was_seen && drained == Some(Drained::Clean);
             if !is_heard || self.cluster.has_lost_memory_since(&lives) {
                 self.add(node);

@@ -8,7 +8,8 @@
 //!   required of keys that a flush may have removed from some owners only. It is not required at all in runs with
 //!   little memory, in which one owner may evict a value that another one still holds.
 //!
-//! The checker later excuses a violation if too many owners had lost their memory.
+//! The checker later discards a violation if the write may have been lost, for example because too many owners lost
+//! their memory after it.
 
 use std::{
     collections::BTreeSet,
@@ -41,8 +42,8 @@ use crate::{
 const DATABASE: u8 = 9;
 const KEYS: u32 = 30;
 const CLIENTS: u64 = 4;
-/// If the outcome of a flush is unknown, it may still remove writes that start within this time after its end, in
-/// nanoseconds.
+/// A flush with an unknown outcome may take effect late. It may still remove writes that start up to this long after
+/// the flush request ended. In nanoseconds.
 const FLUSHED_WITH: Nanos = 1_000_000_000;
 /// Number of attempts to get a page, each from a random node, before the scan is abandoned.
 const PAGE_TRIES: u32 = 40;
@@ -112,8 +113,8 @@ impl ChangeLog {
         flushes.find(|flush| set.ended < flush.began)
     }
 
-    /// Finds an acknowledged flush that ended before `asked`, and since whose start no write can have stored the key.
-    /// If there is one, a scan that started at `asked` must not list the key.
+    /// Finds an acknowledged flush that ended before `asked`, provided that no write can have stored the key after that
+    /// flush started. If there is such a flush, a scan that started at `asked` must not list the key.
     fn flush_of_key(&self, listed: u32, asked: Nanos) -> Option<&LogEntry> {
         let is_set =
             |entry: &&LogEntry| matches!(entry.change, Change::Set { key, .. } if key == listed);
@@ -150,7 +151,7 @@ impl ChangeLog {
             .filter(move |entry| entry.ended < time)
     }
 
-    /// Keys for which a set was acknowledged before this time. They may exist then.
+    /// Keys for which a set was acknowledged before `time`, and which may therefore exist at that time.
     fn stored_before(&self, time: Nanos) -> BTreeSet<u32> {
         let keys = self.changes.iter().filter_map(|entry| match entry.change {
             Change::Set { key, .. } if entry.result == Outcome::Done && entry.ended < time => {
@@ -406,7 +407,7 @@ async fn execute(
             };
             let ttl = Ttl::Never;
             if may_join && id % 2 == 1 {
-                // Redis commands that arrive together are executed as a batch.
+                // Uses the batch path, which nodes take for Redis commands that arrive together.
                 let names = [format!("beside-{key}"), format!("key-{key}")];
                 let sets = names.map(|name| Set {
                     key: named(name),

@@ -1,4 +1,5 @@
-//! The options of a run: cluster, network and load, as scenario files define them, and options that only seeds set.
+//! The options of a run: cluster, network, load and faults. They come from a scenario file or are derived from a seed.
+//! Some options are available from only one of these two sources.
 
 use std::{collections::BTreeSet, fmt, ops::Range, time::Duration};
 
@@ -34,7 +35,8 @@ pub struct Options {
     /// Interval at which a new node joins and an old one leaves, even if earlier changes are not complete. `None` if
     /// nodes are not replaced in this way.
     pub succession: Option<Duration>,
-    /// Whether the run updates keys while their owners change, as described in `turnover`.
+    /// Whether the run deliberately changes the owners of keys in the middle of atomic updates. See the module
+    /// `turnover`.
     pub has_turnover: bool,
     /// Kinds of faults that may happen.
     pub faults: BTreeSet<FaultKind>,
@@ -240,8 +242,8 @@ pub struct Load {
     pub set: u32,
     /// Share of deletes. The remaining requests are reads.
     pub delete: u32,
-    /// Share of sets with a random time to live, among the sets that do not use `default_ttl`. The values of the
-    /// remaining sets never expire.
+    /// Share of sets with a random time to live. Applies only to the sets that do not use `default_ttl`. The other sets
+    /// in that group store values that never expire.
     pub ttl: u32,
     /// Share of the requests at ONE.
     pub one: u32,
@@ -381,7 +383,7 @@ impl Options {
         cluster.replication_factor = usize::from(topology.replication_factor);
         cluster.min_members = Some(usize::from(self.min_members()));
         cluster.ring_down_grace = topology.ring_down_grace.0;
-        // The values of updates are short. With this limit, they are sent as patches nevertheless.
+        // With a threshold of 0, updates are sent as patches (only the changed bytes), although their values are short.
         config.updates.large_value_size = 0;
         config.client.quorum.read_quorum = usize::from(topology.read_quorum());
         config.client.quorum.write_quorum = usize::from(topology.write_quorum());
@@ -417,7 +419,8 @@ pub(crate) const fn first_nodes_of_joined(nodes: u16) -> u16 {
     nodes - if others == 0 { 1 } else { others }
 }
 
-/// A random generator for a single option. A new option then does not change what the seed draws for the other ones.
+/// A separate random generator for the option `name`. Because each option has its own generator, adding an option does
+/// not change the values that a seed produces for the other options.
 pub(crate) fn option_rng(seed: u64, name: [u8; 8]) -> SmallRng {
     SmallRng::seed_from_u64(seed ^ u64::from_be_bytes(name))
 }

@@ -6,17 +6,19 @@
 //!
 //! Verdicts depend on these rules for recorders:
 //! - One attempt is one operation. A retry is another operation.
-//! - [`Outcome::Failed`] means certainly not applied. If in doubt, the outcome is [`Outcome::Unknown`].
+//! - [`Outcome::Failed`] means that the request was certainly not applied. If the recorder cannot be sure, it records
+//!   [`Outcome::Unknown`].
 //! - Values are unique per key, so a read identifies the write that it observed.
 //! - All times are nanoseconds on one clock with an arbitrary zero, with an error of at most
 //!   [`Clocks::uncertainty_ns`].
-//! - If [`Header::evictions_recorded`] is set, the evictions of each node are recorded repeatedly, and once more before
-//!   the node stops.
+//! - If [`Header::evictions_recorded`] is set, the recorder samples each node's eviction count periodically, and once
+//!   more before the node stops.
 //!
 //! # Format
 //!
-//! A history is a file with one JSON object per line ([`read()`], [`write()`]). Each object has one member, which names
-//! the type of the line. The first line is the header. The order of the other lines is free. Unknown fields are errors.
+//! A history is a file with one JSON object per line ([`read()`], [`write()`]). Each object has one field, whose name
+//! is the type of the line. The first line is the header. The other lines can be in any order. Unknown fields are
+//! errors.
 //!
 //! | line | type |
 //! |---|---|

@@ -10,7 +10,7 @@ use super::version::{ValueId, Version};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {
     pub id: u64,
-    /// The client. It may start an operation before the previous one has completed.
+    /// Number of the client that sent the request. A client may have several operations in flight.
     pub client: u32,
     /// The node that received the request, as an index into [`super::Cluster::nodes`].
     pub node: u32,
@@ -21,12 +21,14 @@ pub struct Operation {
     /// Whether the request or the cluster's configuration accepts degraded service.
     pub degrade: Degrade,
     pub invoked_ns: u64,
-    /// Time of the reply, or of the client's timeout. The end of the history if there was neither.
+    /// Time of the reply, or of the client's timeout. If the request was still pending when the history ended, the time
+    /// of that end.
     pub completed_ns: u64,
     pub outcome: Outcome,
     /// Why the request was sent. Only the chaos tool records the purpose and the attempt. The checks ignore both.
     pub purpose: Option<Purpose>,
-    /// Number of the attempt, from 1. A retried write uses a new key, a retried read the same key.
+    /// Number of the attempt, starting at 1. The retry of a write uses a new key. The retry of a read uses the same
+    /// key.
     pub attempt: Option<u32>,
 }
 
@@ -37,7 +39,7 @@ pub enum Purpose {
     Load,
     /// Final read of all keys at every node.
     Audit,
-    /// Probe of a single slot, or of data that a node has just copied, during faults.
+    /// A request during faults that tests a single slot, or data that a node has just copied.
     Probe,
 }
 
@@ -72,9 +74,9 @@ pub enum Condition {
 pub enum Change {
     Set(ValueId),
     Delete,
-    /// Adds to a counter. The id of a counter's value is the number itself. A key without a value counts as 0.
+    /// Adds a number to a counter. For counters, a `ValueId` is the number itself. A key without a value counts as 0.
     Add(ValueId),
-    /// Appends an id.
+    /// Appends an id to the value, which is a list of ids.
     Append(ValueId),
 }
 
@@ -120,7 +122,7 @@ impl Request {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename = "Life", rename_all = "snake_case")]
 pub enum TimeToLive {
-    /// Until it is deleted or evicted.
+    /// The value stays until it is deleted or evicted.
     Never,
     /// The cluster's default, which the recorder does not know. The value may expire at any time.
     Unrecorded,
@@ -141,7 +143,7 @@ pub enum Consistency {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Degrade {
-    /// The request fails instead.
+    /// If too few owners take part, the request fails.
     #[default]
     Refuse,
     /// One owner suffices, and the reply says that it is degraded.
@@ -151,7 +153,7 @@ pub enum Degrade {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
     Ok(RecordedResponse),
-    /// Certainly not applied. Includes reads without a reply, because they change nothing.
+    /// The request was certainly not applied. This includes reads without a reply, because reads change nothing.
     Failed(NoResponse),
     /// May have been applied, or may be applied later.
     Unknown(NoResponse),
@@ -168,8 +170,9 @@ pub struct NoResponse {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecordedResponse {
     pub answer: Response,
-    /// For keys with atomic updates: all ids in the value that a read returned, or in the value before an update. In
-    /// the order in which they were appended. Empty if the reply does not include them.
+    /// For keys with atomic updates: the ids in the value, in the order in which they were appended. For a read, this
+    /// is the returned value. For an update, it is the value before the update. Empty if the reply does not include the
+    /// ids.
     pub ids: Vec<ValueId>,
     /// Whether the reply is marked as degraded: fewer owners took part than the consistency level requires.
     pub degraded: bool,
@@ -249,8 +252,8 @@ impl Operation {
         }
     }
 
-    /// Whether the guarantees G1 to G5 of `docs/consistency.md` apply to the operation: it succeeded at the level
-    /// `Quorum` or `All`, and was not degraded.
+    /// Whether the guarantees G1, G3, G4 and G5 of `docs/consistency.md` apply to the operation: it succeeded at the
+    /// level `Quorum` or `All`, and was not degraded.
     pub fn is_covered(&self) -> bool {
         let by_quorum = match self.consistency {
             Consistency::One => false,
@@ -280,7 +283,7 @@ impl Operation {
         }
     }
 
-    /// Whether this is a write that certainly had no effect.
+    /// Whether the operation was certainly not applied.
     pub const fn surely_had_no_effect(&self) -> bool {
         matches!(self.outcome, Outcome::Failed(_))
     }

@@ -37,9 +37,9 @@ pub enum Guarantee {
 /// An invariant.
 ///
 /// `checker/src/check` checks most invariants in a history, with one module for each. The first comment of a module
-/// says exactly what violates the invariant, and what excuses a violation. Histories lack the data for five invariants.
-/// The simulator checks them while it runs: `sim/src/invariants` those about slot configurations, and
-/// `sim/src/keyspace.rs` those about flushes and scans.
+/// says exactly what violates the invariant, and which exceptions apply. Five invariants need data that histories lack,
+/// so the simulator checks them while it runs. `sim/src/invariants` checks the three about slot configurations, and
+/// `sim/src/keyspace.rs` checks the two about flushes and scans.
 ///
 /// An *owner* of a key is a node that stores it. A *configuration* is a numbered list of the owners of a slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ pub enum Invariant {
     Convergence,
     /// A read returns no value that is older than an acknowledged delete.
     NoResurrection,
-    /// A read returns no value that is older than one that was acknowledged or read before.
+    /// A read returns no older version than any that was acknowledged or read before the read started.
     ReadYourWrites,
     /// A write that starts after another one was acknowledged gets a higher version.
     WriteOrder,
@@ -63,8 +63,8 @@ pub enum Invariant {
     FailedMeansFailed,
     /// If fewer owners take part than the consistency level requires, the reply says that it is degraded.
     NoSilentDegrade,
-    /// No node exceeds the limit of a [`super::Resource`], and its use of a resource without a limit does not grow
-    /// without end.
+    /// No node exceeds the limit of a [`super::Resource`]. If a resource has no limit, its usage does not grow
+    /// indefinitely.
     BoundedResources,
     /// When all faults have ended, all nodes see the same members after 6 seconds and have the same ring after 10
     /// seconds. No ring contains a node that left gracefully.
@@ -152,7 +152,7 @@ pub struct Floors {
     pub acknowledged_min: u64,
     /// Reads that returned a value.
     pub hits_min: u64,
-    /// Reads that could have violated an invariant, because an earlier operation restricts their result.
+    /// Reads that the checker could judge, because an earlier operation restricts which results are correct.
     pub judged_min: u64,
     /// Faults.
     pub faults_min: u64,
@@ -175,16 +175,16 @@ pub struct Promises {
     pub members_agree_within_ns: u64,
     /// Time limit for all nodes to have the same ring, from the end of all faults.
     pub ring_agrees_within_ns: u64,
-    /// Whether nodes still reject older versions after a value was evicted or has expired. If not, G3, G4 and G5 do not
-    /// apply to a key after a possible eviction or expiry.
+    /// Whether an owner remembers the version of an evicted or expired value, and still rejects older versions. If
+    /// false, G3, G4 and G5 do not apply to a key after a possible eviction or expiry.
     pub gone_leaves_a_trace: bool,
     /// Whether a slot that lost too many owners starts empty. If not, reads may return its older values again.
     pub lost_slot_starts_afresh: bool,
     /// Whether acknowledged writes survive a change of owners. If not, G1, G3, G4 and G5 do not apply to writes that
     /// were made before the new owners had copied the data.
     pub owners_change_safely: bool,
-    /// Whether a value keeps the version with which its set was acknowledged. If not, it may be stored again with a
-    /// higher version, for example when a coordinator completes an unfinished update of the key.
+    /// Whether a value keeps the version that the reply to its write reported. If false, the cluster may store the
+    /// value again with a higher version, for example when a coordinator completes an unfinished update of the key.
     pub versions_are_final: bool,
     /// Minimum counts for a verdict.
     pub floors: Floors,

@@ -17,7 +17,7 @@ use super::{
     updates::Updates,
 };
 
-/// First bytes of histories in the chaos tool's former format.
+/// First bytes of a history in an unsupported format that older versions of the chaos tool write.
 const FORMER_CHAOS: &str = r#"{"record":"run""#;
 
 /// Reads a history.
@@ -67,7 +67,7 @@ fn begin(first: &str) -> Result<History, ReadError> {
     })
 }
 
-/// Parses one line. An error contains the field.
+/// Parses one line. An error names the invalid field.
 fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: usize) -> Result<T, ReadError> {
     let mut parser = serde_json::Deserializer::from_str(text);
     let parsed = serde_path_to_error::deserialize(&mut parser)

@@ -123,7 +123,7 @@ fn the_examples_are_histories() {
     assert_eq!((history.marks.len(), history.copies.len()), (2, 1));
     let history = read(include_str!("examples/updates.jsonl").as_bytes()).unwrap();
     assert_eq!(history.operations.len(), 3);
-    // A history of the chaos tool, whose own tests create the same one.
+    // The tests of the chaos tool produce this same history.
     let history = read(include_str!("examples/chaos.jsonl").as_bytes()).unwrap();
     let ids: Vec<u64> = history.operations.iter().map(|it| it.id).collect();
     assert_eq!(ids, [2, 7]);

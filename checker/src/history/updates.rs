@@ -9,7 +9,7 @@ pub struct Updates {
     pub lock: Contest,
 }
 
-/// The additions of 1 to one key.
+/// The results of all requests that added 1 to one counter.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Counter {
     pub key: String,
@@ -27,7 +27,7 @@ pub struct Counter {
 pub struct CounterRead {
     /// Index of the node in the header.
     pub node: usize,
-    /// Empty if the key did not exist. `None` if the node did not respond.
+    /// The value that the node returned. Empty if the key did not exist. `None` if the node did not respond.
     pub found: Option<String>,
 }
 
@@ -53,7 +53,7 @@ pub struct Acquisition {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GuardedWrite {
     pub token: u64,
-    /// Whether the writer's client still held the lock after the write.
+    /// Whether the client, by its own check, still held the lock after the write.
     pub held: bool,
     /// Whether the resource accepted the write. It rejects tokens lower than the highest that it has seen.
     pub taken: bool,

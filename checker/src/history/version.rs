@@ -4,8 +4,8 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// The version of a record. Versions are totally ordered. The format is `millis.counter.writer`, because many JSON
-/// parsers cannot represent 64-bit integers.
+/// The version of a record. Versions are totally ordered. In JSON, a version is the string `millis.counter.writer`,
+/// because many JSON parsers cannot represent 64-bit integers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Version {
     /// Hybrid time in milliseconds since the Unix epoch.
@@ -75,8 +75,8 @@ impl<'de> Deserialize<'de> for Version {
     }
 }
 
-/// Identifies a value by a number from the recorder, or by the hash of its bytes. The format is up to 16 hexadecimal
-/// digits.
+/// Identifies a value. The id is either a number that the recorder chose, or the hash of the value's bytes. In JSON, it
+/// is a string of up to 16 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct ValueId(pub u64);
 
@@ -109,7 +109,7 @@ impl<'de> Deserialize<'de> for ValueId {
     }
 }
 
-/// Parses borrowed text, without an allocation per version.
+/// A serde visitor that parses a string without copying it, which avoids an allocation for each version.
 struct Parsed<T>(std::marker::PhantomData<T>);
 
 impl<T> de::Visitor<'_> for Parsed<T>

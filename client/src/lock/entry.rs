@@ -30,7 +30,8 @@ impl Entry {
     async fn place(&self) -> Result<Option<Updated>, ClientError> {
         let place = || Update::set(self.value()).if_absent();
         match self.update(place()).await {
-            // The retry reveals the outcome of the first attempt: if that was applied, the entry contains this holder.
+            // The retry reveals the outcome of the first attempt. If that attempt was applied, the entry already
+            // contains this holder's id, and `update` reports success.
             Err(error) if error.outcome() == Outcome::Unknown => {
                 self.update(place()).await.map_err(|_later| error)
             }
@@ -49,13 +50,13 @@ impl Entry {
         Ok(removed?.is_some())
     }
 
-    /// Timeout of one update of the entry, and time from a failed renewal to the next one. A ninth of the time to live,
-    /// so that several attempts to renew fit in before the lock expires.
+    /// Timeout of one update of the entry, and the interval at which a failed renewal is retried. It is a ninth of the
+    /// time to live, so that the client can try several renewals before the lock expires.
     pub(super) fn patience(&self) -> Duration {
         self.ttl / 9
     }
 
-    /// Executes an update. Returns `None` if the key has no value of this holder.
+    /// Executes an update. Returns `None` if the update was not applied and the key does not contain this holder's id.
     async fn update(&self, update: Update) -> Result<Option<Updated>, ClientError> {
         let options = CallOptions {
             // Set explicitly, because updates need a quorum, and the node's default may be lower.
@@ -128,8 +129,8 @@ impl Drop for Claim {
     }
 }
 
-/// A random number, from the random seeds of the standard library's hashers. A forked process inherits the seeds, so
-/// the process id is included.
+/// A random number, derived from the random seeds of the standard library's hashers. A forked process inherits these
+/// seeds, so the function hashes the process id to get different numbers in parent and child.
 pub(super) fn random() -> u64 {
     RandomState::new().hash_one(process::id())
 }

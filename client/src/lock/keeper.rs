@@ -10,10 +10,11 @@ use crate::{
     update::Updated,
 };
 
-/// Largest difference between the clocks of nodes. A lock can expire this much earlier than expected.
+/// Assumed maximum difference between the clocks of two nodes. A lock can expire this much earlier than its time to
+/// live says, so the client treats the lock as lost this much earlier.
 const CLOCKS_APART: Duration = Duration::from_millis(500);
 
-/// The period for which one successful renewal is valid.
+/// The period for which the client holds the lock after it has taken or renewed it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
     /// Before this time, no other client can take the lock.
@@ -22,7 +23,8 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Counts from when the request was sent, because the time to live began only after that.
+    /// Starts the lease at `sent`, the time at which the client sent the request. This is safe, because the entry's
+    /// time to live cannot have started earlier.
     pub(super) fn new(sent: Monotonic, placed: &Updated, ttl: Duration) -> Self {
         let left = placed.ttl.map_or(ttl, |left| left.min(ttl));
         Self {
@@ -65,7 +67,8 @@ impl Keeper {
                 answered = renewal => answered,
             };
             match answer {
-                // If the lease has expired, the lock stays lost, even if the timer above is late.
+                // A renewal counts only if its response arrives before the lease expires. The timer above can fire
+                // late, so this arm checks the time again.
                 Ok(Some(renewed)) if self.clock.now() < lease.until => {
                     lease = Lease::new(sent, &renewed, self.entry.ttl);
                     self.held.send_replace(Some(lease.until));

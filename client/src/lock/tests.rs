@@ -18,7 +18,7 @@ use crate::options::ClientOptions;
 
 /// A timeout that does not expire even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Much longer than the test takes in real time.
+/// Time to live of the locks. Much longer than a test takes in real time.
 const TTL: Duration = Duration::from_secs(900);
 
 /// An update that the client has sent, and the channel for its response.
@@ -95,7 +95,7 @@ impl Fixture {
         pending.update
     }
 
-    /// Takes a lock. Returns it, with the token 7, and its holder id.
+    /// Takes a lock, whose fencing token is 7. Returns the lock and its holder id.
     async fn locked(&mut self) -> (Lock, String) {
         let taking = self.take(Duration::ZERO);
         let (lock, update) = tokio::join!(taking, self.answer(Ok(applied(7))));
@@ -140,7 +140,7 @@ fn applied(token: u64) -> UpdateResponse {
     }
 }
 
-/// The update was not applied, because the key has this holder.
+/// The response to an update that was not applied, because `holder` holds the lock.
 fn held_by(holder: &str) -> UpdateResponse {
     UpdateResponse {
         applied: Some(false),

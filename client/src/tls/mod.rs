@@ -1,8 +1,9 @@
 //! TLS for connections to nodes.
 //!
-//! `rustls` selects its default crypto provider by crate features, which Cargo unifies across a program. If a library
-//! enables a second provider, rustls can panic in the application. The client therefore enables none. It uses the
-//! provider that the application has installed, or else its own, which is based on `ring`.
+//! `rustls` selects its default crypto provider by crate features, which Cargo unifies across a program. If these
+//! features enable two providers, rustls can panic in the application. The client therefore enables no provider
+//! feature. It uses the provider that the application has installed. If there is none, it uses its own provider, which
+//! is based on `ring`.
 
 mod aead;
 mod hash;
@@ -39,6 +40,8 @@ impl fmt::Debug for Tls {
 }
 
 impl Tls {
+    /// Builds the TLS configuration from the certificates and the key in `options`.
+    ///
     /// # Errors
     /// A message that names the invalid certificate or key.
     pub(crate) fn new(options: &TlsOptions) -> Result<Self, String> {

@@ -26,8 +26,10 @@ enum Sign {
     Ed25519(Arc<Ed25519KeyPair>),
 }
 
+/// Parses the private key of a client certificate into a key that signs TLS handshakes.
+///
 /// # Errors
-/// An error that lists the supported kinds of keys.
+/// If the key is not a valid RSA, P-256, P-384 or Ed25519 key.
 pub(super) fn key_of(der: &PrivateKeyDer<'_>) -> Result<Arc<dyn SigningKey>, Error> {
     let found = rsa(der).or_else(|| ecdsa(der)).or_else(|| ed25519(der));
     let key = found.ok_or_else(|| {
@@ -103,7 +105,8 @@ fn pkcs8_of_sec1(curve: AlgorithmIdentifier, sec1: &[u8]) -> Vec<u8> {
     tagged(SEQUENCE, &[&INTEGER_0[..], &algorithm, &key].concat())
 }
 
-/// Prepends a DER tag and length. Lengths up to 127 take one byte. Longer ones begin with the number of their bytes.
+/// Prepends a DER tag and length to `content`. A length up to 127 takes one byte. A greater length is preceded by a
+/// byte that says how many bytes encode it.
 fn tagged(tag: u8, content: &[u8]) -> Vec<u8> {
     let length = content.len().to_be_bytes();
     let length = &length[length.iter().take_while(|byte| **byte == 0).count()..];

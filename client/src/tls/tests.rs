@@ -152,7 +152,8 @@ fn sec1_keys_of_openssl_ecparam_are_accepted() {
         let pkcs8 = KeyPair::generate_for(algorithm).unwrap().serialize_der();
         let begin = [0x02, 0x01, 0x01, 0x04, length];
         let inside = pkcs8.windows(begin.len()).position(|it| it == begin);
-        // The tag and length of the sequence. Lengths from 128 on take two bytes.
+        // Step back to the tag of the enclosing sequence. The distance varies, because lengths from 128 on take two
+        // bytes.
         let tag = (1..=3).find_map(|back| {
             let at = inside?.checked_sub(back)?;
             (pkcs8[at] == 0x30).then_some(at)

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 /// A timeout that does not expire even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Options with long timeouts, so that only the timeouts of single calls expire.
+/// Options with long timeouts, so that a call times out only if the test gives it a shorter timeout.
 pub(crate) fn long_timeouts() -> ClientOptions {
     ClientOptions {
         connect_timeout: PATIENCE,

@@ -1,10 +1,14 @@
 //! Graceful departure: announces it, collects confirmations, and leaves.
 //!
-//! Members that do not know of a departure treat the node as down, and keep it as an owner for
-//! `cluster.ring_down_grace`. Gossip has no acknowledgements. The leaving node therefore requests push-pulls (exchanges
-//! of the full member state) until the states of its peers include its *leaving record*: its gossiped description with
-//! the phase `Leaving`. Such a state is a confirmation. The node leaves when all members that are present (alive or
-//! suspect) and not leaving have confirmed, or at the deadline.
+//! If a member does not learn of a departure, it treats the node as down, and keeps the node as an owner for
+//! `cluster.ring_down_grace`. The leaving node must therefore know that its announcement has arrived, but gossip has no
+//! acknowledgements.
+//!
+//! The announcement is the node's *leaving record*: its gossiped description with the phase `Leaving`. The node
+//! requests push-pulls (exchanges of the full member state). If the state of a peer includes the leaving record, that
+//! peer has *confirmed*. The node waits for confirmations from all members that are *present* (alive or suspect) and
+//! not leaving themselves. After `CONFIRMATION_WAIT`, one confirmation is enough. At the deadline, the node leaves even
+//! without any.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,8 +24,8 @@ use crate::{
 const LEAVE_ROUNDS: u32 = 2;
 /// Number of gossip rounds that repeat the departure.
 const REPEATS_MAX: u32 = 10;
-/// How long to wait for all confirmations. After that, one is enough, because the confirming members inform those that
-/// this node cannot reach.
+/// How long to wait for confirmations from all members. After this time, one confirmation is enough, because a member
+/// that has confirmed informs the members that this node cannot reach.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
 
 /// Progress of the departure.
@@ -35,10 +39,10 @@ pub(super) enum Departure {
         depart_from: Duration,
         /// Latest time to leave.
         deadline: Duration,
-        /// When to check again if no confirmation arrives before.
+        /// When to check again whether the node may leave, unless a confirmation triggers a check earlier.
         next_check: Duration,
     },
-    /// The node has left. It only repeats its departure, `repeats_left` more times.
+    /// The node has left. It only gossips its departure, `repeats_left` more times.
     Gone {
         outcome: LeaveOutcome,
         repeats_left: u32,
@@ -53,7 +57,7 @@ pub enum LeaveOutcome {
     Confirmed,
     /// No member has confirmed.
     Unconfirmed {
-        /// Number of members that may not know of the departure, present or down.
+        /// Number of members, present or down, that may not know of the departure.
         members: usize,
     },
 }
@@ -166,8 +170,8 @@ impl Agent {
                 && record.boot_id == own.boot_id
                 && record.phase == Phase::Leaving
         });
-        // Only members of the view count, which limits the number of confirmations. Other members are asked again
-        // later.
+        // Only confirmations from members of the view are stored, which bounds the size of `confirmed`. Any other peer
+        // is asked again once it is in the view.
         let is_known = self.publication.current().member(peer.node_id).is_some();
         if let Some(announcement) = &mut self.announcement
             && is_confirmed
@@ -191,8 +195,9 @@ impl Agent {
         }
     }
 
-    /// Announces the departure, unless the record already does. The node leaves after at least [`LEAVE_ROUNDS`] rounds
-    /// of gossip, when members have confirmed, and after `within` at the latest.
+    /// Starts the departure. Sets the phase in this node's record to `Leaving`, unless it is set already. The node
+    /// leaves when members have confirmed or `within` has passed, but not before its leaving record has spread for
+    /// [`LEAVE_ROUNDS`] rounds of gossip.
     pub(super) fn announce_departure(&mut self, at: Duration, within: Duration) {
         if self.departure != Departure::Staying {
             return;
@@ -227,7 +232,7 @@ impl Agent {
         if let Some(outcome) = announcement.outcome(self.publication.current(), at, deadline) {
             return self.depart(now, outcome);
         }
-        // Changes of the view and new confirmations trigger a check anyway.
+        // Only these two times need a timer. Changes of the view and new confirmations trigger their own checks.
         let times = [announcement.since + CONFIRMATION_WAIT, deadline];
         let next = times.into_iter().filter(|time| *time > at).min();
         self.departure = Departure::Announced {

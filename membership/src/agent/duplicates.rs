@@ -2,8 +2,9 @@
 //! describe an earlier run of this node. The agent therefore reports an address, and the caller asks the process at
 //! this address for its identity.
 //!
-//! If two running processes have the same name, the one whose identity outranks the other (`NodeIdentity::outranks`)
-//! keeps it, so exactly one exits. If two nodes advertise the same address, the one that is reached there keeps it.
+//! If two running processes have the same name, the process with the higher-ranking identity (`NodeIdentity::outranks`)
+//! keeps the name, and the other process exits. If two nodes advertise the same address, the node that answers at this
+//! address keeps it.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -13,7 +14,7 @@ use crate::identity::NodeIdentity;
 /// Shortest time between two checks.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The address of a pending check, and when the next one may follow.
+/// The address of the pending check, and the earliest time of the next check.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct DuplicateCheck {
     due: Option<SocketAddr>,
@@ -21,8 +22,9 @@ pub(super) struct DuplicateCheck {
 }
 
 impl Agent {
-    /// The peer address to ask whether another process uses the name or the address of this node. Returned at most
-    /// every five seconds while the evidence persists.
+    /// A peer address at which another process may be using the name or the address of this node. The caller asks the
+    /// process there for its identity. While the evidence persists, this method returns an address at most once every
+    /// five seconds.
     pub const fn duplicate_due(&mut self) -> Option<SocketAddr> {
         self.duplicate_check.due.take()
     }
@@ -43,8 +45,8 @@ impl Agent {
         }
     }
 
-    /// Requests a check if a peer knows this node's address under another boot id. That may be an earlier run of this
-    /// node, or another node.
+    /// Requests a check if a peer knows this node's address under another boot id. That boot id may belong to an
+    /// earlier run of this node, or to another node.
     pub(super) fn note_address_claim(&mut self, at: Duration, claim: &NodeIdentity) {
         let own = *self.swim.identity();
         if claim.boot_id != own.boot_id {

@@ -44,7 +44,8 @@ impl Agent {
     }
 
     pub(super) fn send(&mut self, to: SocketAddr, payload: &[u8]) {
-        // foca keeps earlier identities of this node as members that are down, and announces to them.
+        // Do not send to this node itself. foca keeps this node's earlier identities as down members, and sends
+        // announcements to them.
         if to == self.swim.identity().addr {
             return;
         }
@@ -87,7 +88,7 @@ impl Agent {
         self.record_due.get_or_insert(due.max(at));
     }
 
-    /// Changes the identity of this node. Members that know the old one learn that it is gone.
+    /// Changes the identity of this node. Members that know the old identity learn that it is down.
     pub(super) fn change_identity(&mut self, now: Now, identity: NodeIdentity) {
         let outcome = self.swim.change_identity(identity, &mut self.effects);
         self.reconnect(now);
@@ -95,8 +96,9 @@ impl Agent {
         self.publication.touch(now.monotonic);
     }
 
-    /// Restarts foca's timers after a change of the identity. foca would only do so with the next datagram to the new
-    /// identity, which may never arrive. Applying an empty update makes foca check its active members at once.
+    /// Restarts foca's timers after a change of the identity. By itself, foca restarts them only when a datagram for
+    /// the new identity arrives, which may never happen. Applying an empty update makes foca check its active members
+    /// at once, and restart the timers.
     pub(super) fn reconnect(&mut self, now: Now) {
         let nothing = std::iter::empty::<Member<NodeIdentity>>();
         let outcome = self.swim.apply_many(nothing, false, &mut self.effects);
@@ -107,8 +109,8 @@ impl Agent {
         self.incarnation = 0;
     }
 
-    /// Each renewal raises the bump by twice as much as the previous one. Resets this step if the bump is far ahead of
-    /// the clock.
+    /// Limits the growth of the bump. Each renewal doubles the step by which the bump rises. If the bump is more than
+    /// `BUMP_AHEAD_SOFT_MILLIS` ahead of the clock, this method resets the step.
     pub(super) fn limit_bump(&mut self, now: Now) {
         let own = *self.swim.identity();
         let ahead = own.bump.saturating_sub(now.wall_millis);
@@ -143,8 +145,8 @@ impl Agent {
             }
             Error::DataTooBig => &self.counters.rejected_oversize,
             Error::DataFromOurselves => &self.counters.data_from_ourselves,
-            // An indirect probe that names this node both as the forwarding node and as the other end. It has no
-            // effect.
+            // An indirect probe named this node both as the relay and as its origin or target. foca ignores it, so it
+            // is not counted.
             Error::IndirectForOurselves => return,
             // A timer was late.
             Error::IncompleteProbeCycle => return self.raise_health(at),

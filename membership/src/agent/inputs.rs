@@ -187,9 +187,9 @@ impl Agent {
         news
     }
 
-    /// Raises the bump above an earlier identity of this node that peers still know and that outranks the present one.
-    /// That happens if the clock was set back before a restart. Otherwise the node would have to rejoin many times,
-    /// with a slightly higher bump each time.
+    /// Raises the bump above that of `former`, if `former` outranks this node's current identity. `former` is an
+    /// earlier identity of this node that peers still know. It can rank higher if the clock was set back before a
+    /// restart. Without this jump, the node would have to rejoin many times, with a slightly higher bump each time.
     pub(super) fn outbid_former_identity(&mut self, now: Now, former: &NodeIdentity) {
         let own = *self.swim.identity();
         let bump = former.bump.saturating_add(1);

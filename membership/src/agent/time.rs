@@ -13,8 +13,9 @@ use super::{
 use crate::{identity::NodeIdentity, view::View};
 
 impl Agent {
-    /// Measures how late this call is. After a stall, all pending timers are postponed by the delay. No member could
-    /// answer or refute during the stall, so firing the timers at once would declare healthy members down.
+    /// Measures how late this call is. After a stall, all pending timers are postponed by the delay. During the stall,
+    /// this node could not process answers or refutations, so firing the timers at once would declare healthy members
+    /// down.
     pub(super) fn note_lateness(&mut self, at: Duration) {
         let Some(late) = self
             .next_deadline()
@@ -71,8 +72,9 @@ impl Agent {
         }
     }
 
-    /// Whether a timer belongs to a suspicion that was refuted. foca 2.0 does not declare such a member down, but still
-    /// informs it that it is down. The member would then rejoin with a new identity after each refuted suspicion.
+    /// Whether a timer belongs to a suspicion that the member has refuted. The agent skips these timers. If one fires,
+    /// foca 2.0 keeps the member alive, but still sends it a message saying that it is down. The member would then
+    /// rejoin with a new identity after each refuted suspicion.
     pub(super) fn is_refuted(&self, timer: &Timer<NodeIdentity>) -> bool {
         let Timer::ChangeSuspectToDown {
             member_id,
@@ -149,8 +151,9 @@ impl Agent {
         self.check_duplicate_name(at);
     }
 
-    /// Removes records without a member, and stops contacting members that have left gracefully. Those members are
-    /// forgotten after [`LEFT_MEMORY`]. Otherwise, nodes that come and go under new names would fill the tables.
+    /// Removes records whose node is not a member, and stops contacting members that have left gracefully. Those
+    /// members are forgotten after [`LEFT_MEMORY`]. Otherwise, nodes that join and leave under ever new names would
+    /// fill the tables.
     pub(super) fn prune(&mut self, at: Duration, view: &View) {
         self.context
             .records()
@@ -161,8 +164,8 @@ impl Agent {
         }
     }
 
-    /// Publishes a new view if the suspect members have changed, because foca does not report that. The tick interval
-    /// limits how often this happens.
+    /// Schedules a new view if the set of suspect members has changed. The agent polls this set once per tick, because
+    /// foca does not report suspicions.
     pub(super) fn poll_suspicions(&mut self, at: Duration) {
         let suspects: Vec<_> = (self.swim.iter_membership_state())
             .filter(|known| known.state() == State::Suspect)

@@ -34,8 +34,8 @@ impl Agent {
         self.publication.touch(at);
     }
 
-    /// Raises the record's bump if a peer still has a record of an earlier run of this node that supersedes the present
-    /// one.
+    /// Raises the bump of this node's record if a peer still has a record from an earlier run of this node, and that
+    /// old record supersedes the current record.
     pub(super) fn outbid_former_record(&mut self, at: Duration) {
         let Some(bump) = self.context.records().take_outbid() else {
             return;

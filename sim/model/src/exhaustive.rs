@@ -23,7 +23,7 @@ const OPERATIONS_MAX: usize = 2;
 const WORLDS_MAX: usize = 500_000;
 
 /// A small cluster: the number of nodes, and three sets of owners, with a letter for each node. The first set owns the
-/// slot in configuration 1. Each later configuration can have any of the three.
+/// slot in configuration 1. Each later configuration can have any of the three sets as its owners.
 pub struct Instance {
     nodes: usize,
     rings: [&'static str; 3],
@@ -99,7 +99,7 @@ pub fn explore(bug: Option<Bug>, instance: &Instance, depth: usize) -> Explored 
     explored
 }
 
-/// The initial state: a write quorum, which consists of the last owners in `ring`, has acknowledged a write.
+/// The initial state: one write has been acknowledged. Only a write quorum has stored it: the last owners in `ring`.
 fn first(bug: Option<Bug>, nodes: usize, ring: &[NodeId]) -> World {
     let mut world = World::new(bug, nodes, ring);
     world.start(ring[0], 0, Request::Write);

@@ -1,7 +1,7 @@
-//! A model of slot reconfiguration, which changes the owners of a slot. It runs the production state machine of one
-//! slot, and the production code that counts the answers of owners, with 3 to 6 nodes, 1 or 2 keys, a set of messages
-//! in flight, and no time. `docs/internals/slots.md` explains the terms, and the rules that comments refer to by
-//! number.
+//! A model of slot reconfiguration, which changes the owners of a slot. It runs two parts of the production code: the
+//! state machine of one slot, and the code that counts the answers of owners. The model has 3 to 6 nodes, 1 or 2 keys
+//! and a set of messages in flight, and does not model time. `docs/internals/slots.md` explains the terms, and the
+//! rules that comments refer to by number.
 //!
 //! ```text
 //! explore (random schedules) ──┐

@@ -134,8 +134,8 @@ fn mutants(arguments: &Arguments) -> bool {
     passed
 }
 
-/// Returns the mode and the lowest seed that reveal a bug, and the violation. Tries blocks of seeds in all modes, each
-/// block twice as large as the previous one, because some modes cannot reveal some bugs.
+/// Returns the mode and the lowest seed that reveal a bug, and the violation. Some modes cannot reveal some bugs, so
+/// the search does not exhaust one mode first. It tries a block of seeds in all modes, and then a block twice as large.
 fn first_caught(arguments: &Arguments, bug: Bug) -> Option<(usize, u64, Violation)> {
     let end = arguments.from + arguments.seeds;
     let (mut from, mut block) = (arguments.from, FIRST_BLOCK);

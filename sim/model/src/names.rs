@@ -8,8 +8,8 @@ use shard_cache::{
 };
 use shard_cache_membership::identity::{self, BootId};
 
-/// Number of boot ids that are reserved for each node. No two nodes share one, because a version names its writer by
-/// the boot id.
+/// Number of boot ids that are reserved for each node. Nodes must not share a boot id, because a version identifies its
+/// writer by the boot id alone.
 const BOOTS: u64 = 256;
 
 /// A node, regardless of its boot id. 0 is A.

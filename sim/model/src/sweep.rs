@@ -59,7 +59,7 @@ impl Sweep {
         outcome
     }
 
-    /// Runs the share of one thread: every `threads`th seed, starting with number `first` of the range.
+    /// Runs the seeds of one thread. Starts at offset `first` in the range, and advances in steps of `threads`.
     fn run_part(&self, first: u64, threads: u64) -> Outcome {
         let mut outcome = Outcome::default();
         let seeds = (self.from + first..self.from + self.seeds).step_by(threads as usize);

@@ -118,8 +118,8 @@ fn judge(history: &History, choice: PromisesChoice) -> Report {
         PromisesChoice::Recorded => recorded.unwrap_or_default(),
         PromisesChoice::Full => Promises::full(),
     };
-    // Below a minimum number of operations or faults, the checker gives no verdict. Both choices use the minimums that
-    // the history specifies.
+    // `floors` are the minimum numbers of operations and faults, below which the checker gives no verdict. They always
+    // come from the history, even with `--promises full`.
     promises.floors = floors.unwrap_or_default();
     Report::new(history, &check(history, &promises))
 }

@@ -1,4 +1,5 @@
-//! Measures the speed of runs as simulated time per processor time, because other programs share the machine.
+//! Measures the speed of runs as simulated time divided by processor time. Elapsed time would depend on the load from
+//! other programs on the machine.
 
 use std::{
     fs,

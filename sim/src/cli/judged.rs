@@ -27,7 +27,7 @@ pub struct JudgedRun {
 }
 
 impl JudgedRun {
-    /// Runs the options and judges the history. `print` prints every event.
+    /// Executes a run with these options, and judges its history. If `print` is true, prints every event.
     pub fn run(options: Options, print: bool) -> Self {
         let begun = cpu_time();
         let outcome = run::run(&options, print);

@@ -39,10 +39,11 @@ pub struct MutantsArguments {
 /// Result of one seed with a planted bug.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MutantResult {
-    /// The bug's invariant was violated, and nothing is violated without the bug. Contains all invariants that were
-    /// violated.
+    /// The run with the bug violated the invariant that the bug should violate, and the same run without the bug
+    /// passed. Contains all invariants that the run with the bug violated.
     Caught(BTreeSet<Invariant>),
-    /// The bug's invariant was violated, but something is violated without the bug as well, so the seed proves nothing.
+    /// The run with the bug violated the expected invariant, but the same run without the bug did not pass either. The
+    /// seed therefore proves nothing.
     Unclean,
     /// Only other invariants were violated.
     Other(BTreeSet<Invariant>),

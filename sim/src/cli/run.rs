@@ -7,8 +7,8 @@ use clap::{Args, ValueEnum};
 use super::{check::Exit, judged::JudgedRun, report_file::ReportArguments};
 use crate::{fault::FaultKind, history, logs, options::Options, plant::PlantedBug};
 
-/// Parses a name from a long list. This function replaces the parser of clap, which would print the whole list in the
-/// help text.
+/// Parses the name of a variant of `T`. For enums with many variants, use it instead of clap's own parser, which would
+/// list all names in the help text.
 pub fn named<T: ValueEnum>(name: &str) -> Result<T, String> {
     T::from_str(name, false).map_err(|_| {
         let known = T::value_variants().iter();

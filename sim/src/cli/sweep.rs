@@ -33,7 +33,7 @@ use crate::{
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A run is vacuous if too little happened for a verdict, for example because faults left no quorum for most of the
-/// time. One vacuous run is accepted per this many seeds.
+/// time. A sweep tolerates one vacuous run for every this many seeds.
 const SEEDS_PER_VACUOUS: u64 = 200;
 
 /// Arguments of `sweep`.

@@ -1,4 +1,5 @@
-//! Collects the acknowledged writes of each key, in the order of time.
+//! Collects the acknowledged writes of each key, in the order of time. `full_covers` compares the data of owners with
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,8 @@ use crate::{
 /// A value with a longer time to live than this, in nanoseconds, cannot expire during a check. All clock errors are
 /// much smaller.
 const LASTING_NANOS: u64 = 30 * 60 * 1_000_000_000;
-/// If the outcome of a write is unknown: maximum time after its end in which the coordinator may still assign its
-/// version. All pauses and clock errors are shorter.
+/// For a write with an unknown outcome: how long after the end of the request the coordinator may still assign the
+/// write a version, in milliseconds. All pauses and clock errors are shorter.
 const STAMPED_WITHIN_MILLIS: u64 = 180_000;
 
 /// An acknowledged write.
@@ -40,8 +41,9 @@ pub(super) struct KeyWrites {
 }
 
 impl KeyWrites {
-    /// The write with the highest version that was acknowledged by this time. `None` if its record may expire or be
-    /// purged, or if such a record may have replaced it.
+    /// The write with the highest version among those acknowledged by `by_ns`. Returns `None` if an owner may correctly
+    /// lack the write: either its own record may expire or be purged, or a write whose record may expire or be purged
+    /// may have replaced it.
     pub(super) fn highest(&self, by_ns: Nanos) -> Option<Acknowledged> {
         let past = self
             .acknowledged

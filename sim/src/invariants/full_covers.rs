@@ -5,8 +5,8 @@
 //! before any node entered this configuration or a higher one. Owners are checked when they become full, and in every
 //! 30th sample.
 //!
-//! **Not checked**: keys whose highest version may soon expire or be purged; all keys, after any node has evicted
-//! something; writes that started before all nodes were in the newest root.
+//! **Not checked**: keys whose highest version may soon expire or be purged, and writes that started before all nodes
+//! were in the newest root. The whole check stops as soon as any node has evicted something.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -31,7 +31,8 @@ use crate::{
 const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 /// Every Nth sample checks all full owners, not only those that have just become full.
 const THOROUGH_EVERY: u64 = 30;
-/// Minimum limits of the store. With lower ones, it may evict between two samples, and the check is off.
+/// The check runs only if the limits of the store are at least this high. With lower limits, a node may evict between
+/// two samples.
 const ENTRIES_MIN: usize = 10_000;
 const BYTES_MIN: u64 = 64 << 20;
 const TOMBSTONE_BYTES_MIN: usize = 1 << 20;
@@ -58,7 +59,7 @@ pub(super) struct FullCovers {
 /// Every configuration that has been the highest one of a slot, in rising order.
 #[derive(Default)]
 struct Timeline {
-    /// Each configuration with the time of the last sample in which no node was in it or in a higher one.
+    /// Each configuration, with the time of the last sample in which all nodes were still in lower configurations.
     highest: Vec<(Configuration, Nanos)>,
     /// Time of the last sample at which a node may still have been in an older root of the slot. Writes that started
     /// until then are not checked.
@@ -67,7 +68,7 @@ struct Timeline {
 
 /// A full owner that seems to lack an acknowledged write.
 struct Suspicion {
-    /// Time at which it is reported, unless the write may have been replaced.
+    /// Time at which the check reports a violation, unless the write may have been replaced.
     due: Nanos,
     key: usize,
     version: Version,
@@ -198,7 +199,8 @@ impl FullCovers {
             let held = match store.peek(&written.key, now_millis) {
                 Lookup::Hit(record) => Some(version_of(record.version)),
                 Lookup::Miss(absence) => absence.known().map(version_of),
-                // A key in doubt is not served until it is settled.
+                // Skip a key in doubt. The owner does not serve it until a coordinator has settled its unfinished
+                // update.
                 Lookup::InDoubt => continue,
             };
             if held >= Some(write.version) {

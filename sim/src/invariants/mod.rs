@@ -6,6 +6,8 @@
 //! - `full_covers`: a full owner has every write that was acknowledged in lower configurations
 //! - `one_configuration`: at most one configuration of a slot can acknowledge writes
 //!
+//! The file `acknowledged` is not an invariant. It collects the acknowledged writes that `full_covers` needs.
+//!
 //! Violations are recorded in the history as [`Event::Broken`].
 
 mod acknowledged;

@@ -1,6 +1,7 @@
-//! Random schedules. Nodes adopt configurations at any time, some of them with outdated boot ids. They pull, coordinate
-//! operations, restart, and declare the slot lost. Messages are lost, duplicated and reordered. After that, all owners
-//! must become full, and reads must succeed. One seed determines all choices.
+//! Random schedules. Nodes adopt configurations at any time, including configurations that name outdated boot ids. The
+//! nodes also pull, coordinate operations, restart, and declare the slot lost. Messages are lost, duplicated and
+//! reordered. After these faults have ended, all owners must become full, and reads must succeed. One seed determines
+//! all choices.
 
 mod calm;
 
@@ -31,8 +32,8 @@ pub struct Mode {
 }
 
 impl Mode {
-    /// Whether it is a violation if a node declares the slot lost. True if at most one owner at a time is without its
-    /// memory.
+    /// Whether declaring the slot lost is a violation in this mode. True if the mode leaves at most one owner at a time
+    /// without its memory.
     pub fn must_not_lose(&self) -> bool {
         self.crashes <= 1 || self.spaced
     }
@@ -82,7 +83,7 @@ pub fn schedule(bug: Option<Bug>, mode: Mode, seed: u64, is_logged: bool) -> Wor
     explorer.world
 }
 
-/// Probabilities, in percent. The first three are shares of the steps.
+/// Probabilities, in percent. `adopt`, `pull` and `operate` are the probabilities that a step is of that kind.
 struct Rates {
     adopt: usize,
     pull: usize,
@@ -194,8 +195,8 @@ impl Explorer {
         }
     }
 
-    /// A node adopts the configuration of another node, or a new one with the next number. If the other node is in a
-    /// higher root, the node follows it there.
+    /// The node `id` adopts either the configuration of `other`, or a new configuration with the next number. If
+    /// `other` is in a higher root, `id` enters that root instead.
     fn change_configuration(&mut self, id: NodeId, present: &Configuration, other: NodeId) {
         match self.world.configuration(other).cloned() {
             Some(seen) if seen.root() > present.root() => {
@@ -338,8 +339,8 @@ fn rings(random: &mut Random, nodes: usize, sizes_differ: bool) -> Vec<Vec<NodeI
     (0..count).map(|_| ring()).collect()
 }
 
-/// Whether another node may restart in a mode with [`Mode::spaced`]: the newest configuration is settled, its owners
-/// still have their memory, and no node is in a configuration with outdated boot ids.
+/// Whether the next restart is allowed in a mode with [`Mode::spaced`]. It is allowed if the newest configuration is
+/// settled, its owners still have their memory, and no node is in a configuration with outdated boot ids.
 fn may_crash(world: &World) -> bool {
     let Some(newest) = world.full.iter().map(|(held, _)| held).max() else {
         return false;

@@ -216,9 +216,9 @@ impl World {
         true
     }
 
-    /// Rule 16: the first owner of a configuration declares the slot lost and starts a new root. `present` nodes,
-    /// including itself, must have answered its pulls, and the nodes whose data it still needs must have lost their
-    /// memory.
+    /// Rule 16: the first owner of a configuration declares the slot lost and starts a new root. `present` is the
+    /// number of nodes, including this owner, that must have answered its pulls. In addition, the nodes whose data the
+    /// owner still needs must have lost their memory.
     pub fn declare(&mut self, id: NodeId, present: usize) -> bool {
         let (own, bug) = (self.member(id), self.bug);
         let Some(mut state) = self.node(id).state.clone() else {

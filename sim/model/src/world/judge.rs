@@ -173,8 +173,8 @@ impl World {
         }
     }
 
-    /// Checks that no acknowledged write or delete had replaced the value before the read started, even in another
-    /// root.
+    /// Returns a violation if an acknowledged write or delete had replaced the value before the read started. This
+    /// applies across roots as well.
     fn revived(&self, id: OpId, entry: Entry) -> Option<Violation> {
         let read = self.operation(id);
         let written = self.operation(entry.by).done_at?;

@@ -124,15 +124,15 @@ pub struct World {
     pub full: Vec<(Configuration, Vec<RingMember>)>,
     /// The first violation.
     pub violation: Option<Violation>,
-    /// A line for each step, for people. `None` if steps are not logged.
+    /// A human-readable line for each step. `None` if steps are not logged.
     pub log: Option<Vec<String>>,
     /// Number of successful reads.
     pub reads_done: u32,
     /// Number of acknowledged writes.
     pub writes_done: u32,
-    /// How often a node has declared the slot lost.
+    /// Number of times that a node has declared the slot lost.
     pub losses: usize,
-    /// How often a first ring has formed. A second one forms only after all nodes have restarted.
+    /// Number of times that a first ring has formed. That can happen again only after all nodes have restarted.
     rings_formed: u64,
     /// The highest versions that were acknowledged or read so far. Later reads and writes must not be below them.
     bounds: Vec<judge::Bound>,

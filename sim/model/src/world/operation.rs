@@ -102,7 +102,8 @@ pub struct Operation {
     pub done_at: Option<u32>,
     /// The result of a read.
     pub found: Option<Entry>,
-    /// The highest version in its root that was acknowledged or read before the operation started.
+    /// The highest version of the key that was acknowledged or read before the operation started, in the operation's
+    /// root.
     pub(super) bound: Version,
 }
 

@@ -50,7 +50,8 @@ pub(super) fn adopt(
     adopts
 }
 
-/// If only one of two owners has answered, counts its answer for the other one as well.
+/// Implements the bug `SmallCover`: if a configuration has two owners and only one has answered, counts that answer for
+/// both owners.
 fn report_for_two(state: &mut SlotState, own: RingMember) {
     let asked = state.configuration().id();
     let reports = reports(state, own);
@@ -145,7 +146,7 @@ pub(super) fn take_reply(
     if bug == Some(Bug::SmallCover) && !is_full {
         report_for_two(state, own);
     }
-    // The bug requires more answers, so the node discards the one that made it full.
+    // With these bugs the node needs more answers to become full. Restore its state from before this answer.
     if let Some(before) = before.filter(|_| is_full && !is_enough(bug, &reports)) {
         *state = before;
     }
@@ -170,7 +171,7 @@ fn is_enough(bug: Option<Bug>, reports: &[PullReply]) -> bool {
     })
 }
 
-/// Whether the node that declares a loss keeps data that may lack a delete.
+/// Whether a planted bug makes the node that declares the slot lost keep its data, although the data may lack a delete.
 pub(super) fn keeps_lost(bug: Option<Bug>, node: &Node, own: RingMember) -> bool {
     let Some(state) = &node.state else {
         return false;

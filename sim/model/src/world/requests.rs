@@ -113,8 +113,8 @@ impl World {
         }
     }
 
-    /// Rules 6 and 8: the coordinator retries in its current configuration. If this belongs to another root, the
-    /// operation fails.
+    /// Rules 6 and 8: the coordinator retries in its current configuration. If that configuration belongs to another
+    /// root than the operation, the operation fails.
     pub fn retry(&mut self, id: OpId, stamping: Stamping) -> bool {
         let operation = self.operation(id);
         let (coordinator, attempt) = (operation.coordinator, operation.attempt);

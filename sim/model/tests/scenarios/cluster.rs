@@ -1,8 +1,8 @@
 //! A few nodes with one slot. Tests change them step by step. Each step delivers its messages at once, unless its
 //! comment says otherwise.
 //!
-//! A letter names a node, and a digit after it the number of its restarts: `2 AB1C` is configuration 2 with the owners
-//! A, B after one restart, and C.
+//! A letter names a node, and a digit after the letter is the number of the node's restarts. For example, `2 AB1C` is
+//! configuration 2 with three owners: A, B (restarted once) and C.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -21,8 +21,8 @@ pub(crate) const E: NodeId = NodeId(4);
 pub(crate) const K1: u8 = 0;
 pub(crate) const K2: u8 = 1;
 
-/// Bugs that violate no guarantee of reads and writes. With them a node never becomes full, enters a configuration that
-/// it must not enter, or declares the slot lost unnecessarily.
+/// Bugs that violate no guarantee of reads and writes. Instead, they cause a node to never become full, to enter a
+/// configuration that it must not enter, or to declare the slot lost unnecessarily.
 const BUGS_WITHOUT_VIOLATION: [Bug; 6] = [
     Bug::CoveredForgotten,
     Bug::EveryMentionCovered,
@@ -141,14 +141,16 @@ impl Cluster {
         }
     }
 
-    /// The node copies from these sources. It is full after the last one, and not before: a full node does not pull.
+    /// The node pulls from these sources in order. Checks that it becomes full with the last source. If it became full
+    /// earlier, the next pull would fail, because a full node does not pull.
     #[track_caller]
     pub(crate) fn fill(&mut self, node: NodeId, sources: &str) {
         self.pull(node, sources);
         assert!(self.is_full(node), "{node} is full after {sources}");
     }
 
-    /// Returns false if the node does not pull because it is full or no owner, or if the source does not answer.
+    /// The node pulls from `source`. Returns false if the source does not answer. Also returns false if the node sends
+    /// no pull, because it is full or is not an owner.
     pub(crate) fn try_pull(&mut self, node: NodeId, source: NodeId) -> bool {
         let answer = self.pull_answer(node, source);
         let is_answered = answer.is_some();
@@ -267,7 +269,8 @@ impl Cluster {
         self.state(node).is_full()
     }
 
-    /// Whether the node answered a pull in its configuration, or an operation while it carried another one.
+    /// Whether the node has answered a pull in its current configuration, or has answered an operation there while it
+    /// carried an earlier configuration.
     pub(crate) fn is_seen(&self, node: NodeId) -> bool {
         self.state(node).is_seen()
     }
@@ -285,7 +288,8 @@ impl Cluster {
         names::configurations(self.world.configuration(node))
     }
 
-    /// The configuration that the node left as full owner, unless it has other predecessors by now.
+    /// The configuration that the node carries: it left that configuration as a full owner, and has no other
+    /// predecessor.
     pub(crate) fn carried(&self, node: NodeId) -> String {
         names::configurations(self.state(node).carried())
     }

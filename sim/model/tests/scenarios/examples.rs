@@ -49,7 +49,7 @@ fn a_ring_grows_from_one_node_to_three() {
     assert!(cluster.is_empty(B));
     cluster.write(A, K1, "AB", Acknowledged);
 
-    // A cover of 2 AB needs both owners, but only A carries it.
+    // A cover of 2 AB needs both owners, but only A carries 2 AB.
     cluster.adopt("A", "3 ABC");
     assert!(!cluster.is_full(A));
     assert_eq!(cluster.carried(A), "2 AB");

@@ -1,5 +1,5 @@
 //! Each schedule passes with production code, and fails with each planted bug that it names. Letters name nodes:
-//! `2 AB1D` is configuration 2 with the owners A, B after one restart, and D.
+//! `2 AB1D` is configuration 2 with three owners: A, B (restarted once) and D.
 
 use crate::cluster::{
     A, B, C, D, E, K1,
@@ -110,8 +110,8 @@ fn a_former_owner_keeps_its_copy_until_all_owners_are_full() {
     });
 }
 
-/// B and C have restarted, one after the other, and all owners are full again. D has not learned of the restarts. It
-/// proposes a configuration with the former boot ids of B and C, of which there can never be a cover.
+/// B and C have restarted, one after the other, and all owners are full again. D has not learned of the restarts, and
+/// proposes a configuration with the former boot ids of B and C. That configuration can never have a cover.
 #[test]
 fn a_stale_proposal_that_cannot_be_covered_blocks_no_owner() {
     expect_caught(&[Bug::EveryMentionCovered], 5, "ABC", |cluster| {
@@ -270,8 +270,9 @@ fn owners_with_intact_memory_are_sources_without_being_full() {
     });
 }
 
-/// B and C acknowledge a delete in 2 BC, and both restart empty. D declares the slot lost. Its only predecessor is 1
-/// AB, whose owner A still holds the deleted value. But A reports 2 BC as a further predecessor.
+/// B and C acknowledge a delete in 2 BC, and both restart empty. D declares the slot lost. D's only predecessor is
+/// `1 AB`, whose owner A still holds the deleted value. But A reports 2 BC as a further predecessor, so D must drop the
+/// data.
 #[test]
 fn a_declared_loss_drops_data_that_may_lack_a_delete() {
     expect_caught(&[Bug::OwnPredsSalvage], 4, "AB", |cluster| {
