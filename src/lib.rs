@@ -11,11 +11,13 @@
 //! modules that each module may use. [`coordinator`], [`hints`], [`slot_copy`], [`repair`] and [`keyspace`] share the
 //! components in [`context::NodeContext`].
 //!
-//! These parts have no I/O, no tasks and no clock, so that the simulator and the models can run them: [`version`],
+//! These modules have no I/O, no tasks and no clock, so that the simulator and the models can run them: [`version`],
 //! [`clock_skew`], [`key`], [`operation`], [`update`], [`survey`], [`trace`], [`store`], [`ring`],
-//! [`coordinator::quorum`] and the store of [`hints`]. Everything else reaches the system through interfaces that the
-//! simulator replaces: [`clock`] (time and randomness), [`workers`] (tasks), [`transport::dial`] (connections to
-//! peers), [`overload::system`] (CPU and memory), and the gossip socket of the membership crate.
+//! [`coordinator::quorum`] and the store of [`hints`].
+//!
+//! All other modules access the operating system through interfaces that the simulator replaces: [`clock`] (time and
+//! randomness), [`workers`] (tasks), [`transport::dial`] (connections to peers), [`overload::system`] (CPU and memory),
+//! and the gossip socket of the membership crate.
 
 #![allow(
     missing_docs,
@@ -67,8 +69,9 @@ pub mod update;
 pub mod version;
 pub mod workers;
 
-// Models that run under shuttle's scheduler. They belong to the library's unit tests, because a separate test target
-// would also build the `shard-cache` binary with shuttle's locks and overwrite the usable one.
+// Concurrency tests that run under the scheduler of the crate `shuttle`. They are compiled as unit tests of the
+// library. A separate test target would make Cargo build the `shard-cache` binary with shuttle's locks as well, and
+// overwrite the normal binary.
 #[cfg(all(test, feature = "race"))]
 #[path = "../tests/race/main.rs"]
 mod race;

@@ -11,9 +11,9 @@ use shard_cache_membership::resolver::HostResolver;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Options of jemalloc. Huge pages speed up key lookups, where the kernel lets programs request them. Unused pages are
-/// returned within a second. There are only two arenas, so that free memory is not spread over many of them. Heap
-/// profiles sample one allocation in 2 MiB.
+/// Options of jemalloc. It requests huge pages, which speed up key lookups if the kernel grants them. It returns unused
+/// pages within a second. It uses only two arenas, so that free memory is not spread over many arenas. For heap
+/// profiles, it takes one sample per 2 MiB allocated.
 #[cfg(feature = "profiling")]
 #[expect(
     unsafe_code,
@@ -31,8 +31,8 @@ fn main() -> ExitCode {
     });
     #[cfg(not(feature = "profiling"))]
     let allocator: Option<Allocator> = None;
-    // The resolver of the C library would load the NSS modules of the machine. A static binary crashes if they belong
-    // to another version of the C library.
+    // Replaces the resolver of the C library, which would load the machine's NSS modules. A static binary crashes if
+    // these modules belong to another version of the C library.
     shard_cache_client::install_resolver(resolve);
     shard_cache::cli::run(std::env::args_os(), allocator)
 }
@@ -60,7 +60,8 @@ fn allocator_figures() -> Option<shard_cache::telemetry::AllocatorFigures> {
 #[cfg(feature = "profiling")]
 fn purge() {
     use tikv_jemalloc_ctl::{Access, AsName as _};
-    // Reads the default for new arenas, because a concurrent call may have set the decay time of an arena to 0.
+    // The decay time is restored afterwards to the default for new arenas. An arena's own value cannot be used for
+    // this, because a concurrent purge may have just set it to 0.
     let Ok(default_decay) = Access::<isize>::read("arenas.dirty_decay_ms\0".name()) else {
         return;
     };

@@ -78,7 +78,7 @@ use crate::{
     workers::{IoThreads, TaskRegistry, TokioWorkers, Workers},
 };
 
-/// Replaceable dependencies of a node that uses the machine's sockets and tasks.
+/// Replaceable dependencies of a node that runs on real sockets and tokio tasks.
 pub struct Dependencies {
     pub clock: Arc<dyn Clock>,
     pub entropy: Entropy,
@@ -128,7 +128,8 @@ pub struct CoreDependencies {
     pub machine: Machine,
 }
 
-/// Handle of the running membership, and the peers that it selects for push-pulls (exchanges of the full member state).
+/// The handle of the running membership protocol, and a channel with the addresses of the peers that the protocol
+/// selects for push-pulls (exchanges of the full member state).
 pub type Membership = (Handle, mpsc::Receiver<SocketAddr>);
 
 /// Why a node did not start. All of its tasks have ended.
@@ -319,8 +320,8 @@ impl Node {
         BootId(self.context.boot.load(Ordering::Acquire))
     }
 
-    /// Completes when another process has the node's name or address and takes precedence. This process should then end
-    /// at once, because other nodes ignore it. Cancel-safe.
+    /// Completes when another process has this node's name or address and takes precedence over this process. This
+    /// process should then exit at once, because other nodes ignore it. Cancel-safe.
     pub async fn superseded(&self) -> DuplicateNode {
         let mut duplicate = self.duplicate.clone();
         if let Ok(found) = duplicate.wait_for(Option::is_some).await
@@ -468,7 +469,8 @@ impl Node {
             self.stop_clients.clone(),
         ));
         for listener in http {
-            // Health probes work until the node ends, and do not depend on the busy threads of the client port.
+            // The HTTP port stops with the peer port, so that health probes work until the node exits. It runs on the
+            // current runtime, so that busy client threads do not delay the probes.
             let stop = self.stop_peers.clone().cancelled_owned();
             let served = http::serve(
                 listener,
@@ -535,7 +537,7 @@ fn parameters(config: &Config) -> String {
     )
 }
 
-/// Converts a number of owners, which the configuration limits to 7.
+/// Converts a number of owners to `u8`. It always fits, because the configuration allows at most 7.
 fn owners(count: usize) -> u8 {
     u8::try_from(count).unwrap_or(u8::MAX)
 }

@@ -21,14 +21,14 @@ use crate::{
 /// An operation for one owner of a slot.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// Chosen by the coordinator, which finds the waiting request by the token of the answer.
+    /// Identifies the operation. The answer repeats the token, so that the coordinator can find the waiting request.
     pub token: u64,
     pub slot: Slot,
     /// The configuration of the slot that the coordinator knows. An owner that is in another configuration answers
     /// [`Failure::WrongConfig`], which does not count towards a quorum.
     pub configuration: SlotConfiguration,
-    /// Deadline of the request on the monotonic clock of this node. Messages to other nodes have the remaining time
-    /// instead.
+    /// Deadline of the request on the monotonic clock of this node. In messages to other nodes, it is sent as the
+    /// remaining time.
     pub deadline: Monotonic,
     /// The parent span, if the request is sampled.
     pub trace: Option<Box<TraceParent>>,
@@ -42,8 +42,8 @@ pub enum Kind {
         key: Key,
         record: Record,
         origin: Origin,
-        /// If set, the link sends this instead of the value. The record that the owner receives then has an empty value. If the
-        /// owner cannot apply the patch, the link sends the operation again with the value.
+        /// If set, the link to the owner sends this patch, and the record without its value. If the owner cannot apply
+        /// the patch, the link sends the operation again with the value.
         patch: Option<Arc<Patch>>,
     },
     Read {
@@ -53,12 +53,12 @@ pub enum Kind {
         /// Whether to return the cause of a miss.
         is_explained: bool,
         /// Set in the prepare round of an atomic update. A full owner returns the record and promises to store nothing
-        /// below this version for the key. Other owners reject the operation.
+        /// below this version for the key. An owner that is not full rejects the operation.
         ballot: Option<Version>,
         /// An encoded read-only function of the value, such as a Redis command. If the value exceeds the limit of the
         /// projection, the owner executes the function and returns its reply instead of the value.
         function: Option<Box<Bytes>>,
-        /// Set if the read belongs to a transaction with leases.
+        /// Set if the read belongs to a transaction that leases its keys.
         lease: Option<Box<Lease>>,
     },
     /// Atomic updates that a coordinator forwards to the coordinator of another node.
@@ -67,8 +67,10 @@ pub enum Kind {
     UpdateResults(Box<UpdateResults>),
 }
 
-/// The lease of a key for a transaction. While the transaction holds it, owners refuse other updates of the key. A read
-/// with a ballot uses the lease, and a read without one acquires or releases it.
+/// A transaction's lease of a key. While the transaction holds the lease, owners refuse other updates of the key.
+///
+/// In a read with a ballot, this identifies the lease under which the update runs. In a read without a ballot, it asks
+/// the owner to grant the lease, or to release it if `is_released` is set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lease {
     /// Identifies the transaction.
@@ -83,13 +85,13 @@ pub enum Origin {
     Client,
     /// Write-back of the newest version that a read found.
     Read,
-    /// The accept round of an atomic update. An owner that is in another configuration than the coordinator does not
-    /// store the record. Such an owner does store client writes and write-backs, but its answer never counts towards a
-    /// quorum.
+    /// The accept round of an atomic update. If the owner is in a different configuration than the coordinator, it does
+    /// not store this record. In the same situation, it does store client writes and write-backs, although its answer
+    /// does not count towards a quorum.
     Update,
 }
 
-/// An update of a key by its only owner.
+/// An update that a node executes directly in its own store, because it is the only owner of the key.
 pub struct OwnUpdate<'a> {
     pub key: &'a Key,
     pub compute: Compute<'a>,
@@ -226,7 +228,7 @@ pub enum WriteReply {
     /// Not stored. The owner has promised an atomic update to store nothing below a higher version for this key.
     ///
     /// A write-back also gets this answer if the owner holds a newer record that an atomic update may have computed
-    /// without the written one.
+    /// without seeing the record of the write-back.
     Promised {
         /// The promised version, or that of the newer record.
         version: Version,
@@ -246,8 +248,8 @@ pub enum Failure {
     /// use the answer. If the operation is a write, the owner has not stored the record. The coordinator keeps no hint
     /// for the owner, which normally holds a newer record.
     Ahead,
-    /// The owner had no memory for the value that a write would have stored, or has reached its limit of promises. A
-    /// write has still removed the older value of the key.
+    /// The owner had no memory for the value of a write, or has reached its limit of promises. A write that fails in
+    /// this way has still removed the older value of the key.
     Shed,
     /// The owner is not full, so it cannot take part in the prepare round of an atomic update.
     NotFull,
@@ -266,7 +268,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// How the owner's span names the failure. The coordinator's span for the same operation uses the same word.
+    /// The name of the failure in trace spans. The owner's span and the coordinator's span use the same name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

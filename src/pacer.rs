@@ -1,6 +1,10 @@
-//! Rate limit for work that costs far more than the request for it, such as TLS handshakes.
+//! Spaces out operations that a client can trigger cheaply but that cost the node CPU time: TLS handshakes, and
+//! rejections under overload.
 //!
-//! Without a limit, a client that opens many connections could use all the CPU time that other requests need.
+//! Without a limit, one client could use all the CPU time that other requests need.
+//!
+//! A pacer limits operations per second, at a rate that the caller sets. In contrast, `background::RateLimiter` limits
+//! the bytes per second of slot copies and hint delivery, and adapts its rate to the load.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -9,7 +13,7 @@ use std::{
 
 use crate::clock::Monotonic;
 
-/// Unused capacity that is kept for a burst: as much as accumulates in this time.
+/// Burst allowance. After an idle period, the operations that the rate allows in this duration start without waiting.
 const BURST: Duration = Duration::from_millis(100);
 
 /// Spreads operations evenly over time, at a given rate.
@@ -20,8 +24,8 @@ pub(crate) struct Pacer {
 }
 
 impl Pacer {
-    /// Reserves the next start. Returns the time until then, or `None` if that exceeds `wait_max`. In that case nothing
-    /// is reserved.
+    /// Reserves a start time for one operation, and returns how long the caller must wait until then. If the wait would
+    /// exceed `wait_max`, returns `None` and reserves nothing.
     pub(crate) fn reserve(
         &self,
         now: Monotonic,

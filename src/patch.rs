@@ -1,6 +1,6 @@
-//! Patches: the difference between two values of a key. An update of a large value sends a patch to the other owners, which
-//! apply it to their copy of the previous value. A version identifies exactly one value, so an owner that holds the base
-//! version gets the same bytes as the coordinator.
+//! Patches: the difference between two values of a key. An update of a large value sends a patch to the other owners,
+//! which apply it to their copy of the previous value, the *base*. A version identifies exactly one value, so an owner
+//! that holds the version of the base gets the same bytes as the coordinator.
 //!
 //! A patch is a list of parts. Each part has three varints and some bytes:
 //!
@@ -8,8 +8,8 @@
 //! number of new bytes | new bytes | start in the base | number of bytes to copy from there
 //! ```
 //!
-//! The search for differences assumes that values change in a few places and keep their order, as packed collections and
-//! appended strings do. It then takes about as long as a comparison of the two values.
+//! The search for differences assumes that values change in a few places and keep their order, as packed collections
+//! and appended strings do. It then takes about as long as a comparison of the two values.
 
 use std::ops::Range;
 
@@ -25,8 +25,8 @@ use crate::{
 /// Length of an *anchor*: a piece of the new value that is searched for in the old one, to find where the two match
 /// again after a difference.
 const ANCHOR_BYTES: usize = 16;
-/// Distance in bytes from a difference to the first anchor. It is multiplied by `REACH_GROWTH` until an anchor is found
-/// in the old value.
+/// Distance in bytes from a difference to the first anchor that is tried. If the old value does not contain the anchor,
+/// the distance is multiplied by `REACH_GROWTH` for the next attempt.
 const REACH_BYTES_MIN: usize = 32;
 const REACH_GROWTH: usize = 4;
 /// Maximum number of parts. The last one contains the rest of the value as new bytes.
@@ -44,7 +44,8 @@ pub struct Patch {
 }
 
 impl Patch {
-    /// The patch that turns the value of `base` into that of `new`. `None` unless it has at most half the size of the new value.
+    /// Computes the patch that turns the value of `base` into the value of `new`. Returns `None` if the patch would be
+    /// larger than half the new value.
     #[must_use]
     pub fn between(base: &Record, new: &Record) -> Option<Self> {
         let (Body::Value(before), Body::Value(after)) = (&base.body, &new.body) else {
@@ -56,8 +57,8 @@ impl Patch {
         })
     }
 
-    /// Returns `new` with the value that results from the patch. `None` if `base` has another version than the patch needs, or if
-    /// the patch is malformed.
+    /// Applies the patch to the value of `base`, and returns the record `new` with the resulting value. Returns `None`
+    /// if `base` is not the version that the patch was computed from, or if the patch is malformed.
     #[must_use]
     pub fn apply(&self, base: &Record, new: &Record) -> Option<Record> {
         let (Body::Value(before), Body::Value(Value { form, .. })) = (&base.body, &new.body) else {
@@ -147,7 +148,8 @@ fn common_prefix(one: &[u8], other: &[u8]) -> usize {
     start + rest.take_while(|(one, other)| one == other).count()
 }
 
-/// Applies encoded parts. They must copy from ascending positions, so that the result is at most as large as both inputs together.
+/// Applies encoded parts to `before`. Returns `None` unless the parts copy from ascending positions. This rule ensures
+/// that the result is at most as large as both inputs together.
 fn patched(before: &[u8], mut parts: &[u8]) -> Option<Vec<u8>> {
     let mut after = Vec::with_capacity(before.len() + parts.len());
     let mut read = 0;
@@ -194,7 +196,7 @@ mod tests {
         }
     }
 
-    /// The size of the patch between two values. Checks that it creates the second one.
+    /// Returns the size of the patch from `before` to `after`. Asserts that applying the patch yields `after`.
     fn patch_bytes(before: Bytes, after: Bytes) -> Option<usize> {
         let (base, new) = (record(1, before), record(2, after));
         let patch = Patch::between(&base, &new)?;

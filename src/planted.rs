@@ -1,7 +1,8 @@
 //! Intentional bugs, which the tests with real nodes must detect. This module exists only in builds with the feature
 //! `planted-bugs`, which are never released.
 //!
-//! [`VARIABLE`] selects the bug. Without it, such a build does not start a node. The bug of a process cannot change.
+//! The environment variable [`VARIABLE`] selects the bug. If it is not set, a build with this feature does not start a
+//! node. A process cannot switch to another bug.
 
 use std::{fmt, str::FromStr, sync::OnceLock};
 

@@ -1,7 +1,7 @@
 //! Versions of the protocol between nodes. Gossip carries the range that each member supports.
 //!
-//! A new kind of message gets a new version and a [`Feature`]. Nodes send it only while every member supports it, so
-//! that a cluster can be upgraded node by node.
+//! A new kind of message gets a new version and a [`Feature`]. Nodes send the new message only while every member
+//! supports its version, so that a cluster can be upgraded node by node.
 
 use shard_cache_membership::view::View;
 
@@ -14,14 +14,15 @@ pub const NEWEST: u8 = 6;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Feature {
-    /// Slots change owners in small batches. Older members move all slots at once.
+    /// The owners of a slot change in several steps. Older members replace all owners at once.
     GradualMoves = 2,
     /// Atomic updates. Older members do not support promises, and would store records that an owner has promised to
     /// reject.
     Updates = 3,
     /// Multi-slot queries and flushes. Older members would restore flushed keys.
     Surveys = 4,
-    /// Scan cursors below 2^53, which JavaScript clients can represent. Older members read them as other positions.
+    /// Scan cursors below 2^53, which JavaScript clients can represent. Older members would misread these cursors, and
+    /// continue the scan at the wrong key.
     SmallCursors = 5,
     /// Redis commands that are sent to other nodes as functions of a key's value. Also adds lists, sets and sorted
     /// sets.

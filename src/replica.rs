@@ -30,9 +30,9 @@ use crate::{
     version::{DRIFT_MAX_MILLIS, HybridClock, Version},
 };
 
-/// A read can include a *function* of the value, such as a Redis command, for the owner to execute. This is the largest
-/// reply of a function that an owner returns, in bytes. For a larger reply, the coordinator fetches the value, within
-/// its limit on large reads.
+/// Maximum size in bytes of a function's reply that an owner returns. A *function* is a computation on the value, such
+/// as a Redis command, that a read asks the owner to execute. If the reply is larger, the coordinator fetches the value
+/// instead, subject to its limit on large reads.
 const FUNCTION_REPLY_BYTES_MAX: usize = 64 * 1024;
 
 /// Applies operations to a node's store.
@@ -60,7 +60,8 @@ impl Replica {
         }
     }
 
-    /// Lets the replica execute the functions of reads. Without this, it returns only the versions of large values.
+    /// Lets the replica execute the functions that reads include. By default, the replica ignores these functions, and
+    /// returns only the version of a large value.
     #[must_use]
     pub fn with_functions(self, decode_function: DecodeFunction, value_bytes_max: usize) -> Self {
         Self {
@@ -157,9 +158,9 @@ impl Replica {
                     Some(None) => return OperationReply::Failed(Failure::NoBase),
                 };
                 let Some(vote) = vote else {
-                    // A plain write with the same root is stored, although it does not count towards a quorum. The
-                    // result of an atomic update is not stored, because another coordinator may have settled the key
-                    // without it in the present configuration.
+                    // This node's answer cannot count towards a quorum. It still stores a plain write that has the same
+                    // root. It does not store the result of an atomic update, because in the present configuration
+                    // another coordinator may have settled the key without this result.
                     if *origin != Origin::Update
                         && self.snapshot.root(operation.slot) == Some(configuration.root)
                     {
@@ -221,7 +222,8 @@ impl Replica {
         OperationReply::Failed(Failure::WrongConfig)
     }
 
-    /// The record of a write with the value that its patch creates. `None` if this node lacks the base of the patch.
+    /// Applies `patch` to the stored value of the key, and returns `record` with the resulting value. Returns `None` if
+    /// this node lacks the value that the patch was computed from.
     fn apply_patch(
         &self,
         key: &Key,
@@ -264,10 +266,12 @@ impl Replica {
         read_reply(found, projection, vote)
     }
 
-    /// Updates a key by a function of its value. Returns `false` if another request changes the key at the
-    /// same time, if the key is leased, or if the update needs promises. Nothing was changed then.
+    /// Updates a key directly in the store, with a function of its value. Returns `false` and changes nothing if
+    /// another request changes the key at the same time, if the key is leased, or if the update needs the owners'
+    /// promises.
     ///
-    /// Only for a coordinator that is the only owner of the key, and that blocks changes of slots meanwhile.
+    /// Call this only if this node is both the coordinator and the only owner of the key. The caller must block changes
+    /// of slot configurations during the call.
     pub fn update(&self, update: OwnUpdate<'_>) -> bool {
         let OwnUpdate {
             key,
@@ -354,7 +358,8 @@ impl Replica {
                 continue;
             }
             let version = record.version;
-            // Read after the clock has advanced to the version, so that an expired record becomes a ghost at once.
+            // Reads the time after `admit` has advanced the clock to the record's version, so that an expired record
+            // becomes a ghost at once.
             let now_millis = self.clock.now(now.wall_millis).millis();
             let applied = apply(&self.store, &key, record, now_millis);
             if let Applied::Promised { .. } = applied {
@@ -370,8 +375,8 @@ impl Replica {
         merged
     }
 
-    /// Merges another node's ghosts, floors, marks and promises for slots with the same root. Returns how many entries
-    /// were left out because their versions are too far ahead of the local clock.
+    /// Merges another node's ghosts, floors, marks and promises, but only for slots that have the same root on both
+    /// nodes. Returns how many of them were left out because their versions are too far ahead of the local clock.
     pub fn take_remnants(
         &self,
         root_of: impl Fn(Slot) -> Option<u64>,
@@ -568,7 +573,8 @@ const fn write_reply(applied: Applied, vote: Vote) -> OperationReply {
         Applied::Promised { version } => {
             OperationReply::Write(WriteReply::Promised { version, vote })
         }
-        // No room even after eviction. `Refused` only occurs when records are merged.
+        // `Full` means that the store has no room even after eviction. `Refused` does not occur here, only when records
+        // are merged.
         Applied::Full | Applied::Refused => OperationReply::Failed(Failure::Shed),
     }
 }

@@ -18,7 +18,7 @@ pub struct Survey {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SurveyKind {
-    /// Only the node's hybrid clock, which every result contains.
+    /// Requests nothing but the node's hybrid clock. The results of the other kinds contain the clock as well.
     Clock,
     Keys(KeysWanted),
     /// Counts the keys of a database.

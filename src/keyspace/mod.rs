@@ -1,8 +1,8 @@
-//! Scans, key counts and flushes over all slots, the parts of the key space. Any node can coordinate them.
+//! Operations on all slots of the key space: scans, key counts and flushes. Any node can coordinate them.
 //!
-//! The coordinator asks each owner about many slots in one query. Answers count for each slot separately, by the rules
-//! of reads and writes: they must come from a quorum within one configuration of the slot, which is a numbered list of
-//! its owners. Slots without a quorum are queried again until the deadline.
+//! The coordinator asks each owner about many slots in one query. It counts the answers for each slot separately, as
+//! for reads and writes: a slot needs a quorum of owners that are all in the same configuration (numbered owner list)
+//! of that slot. Slots without a quorum are queried again until the deadline.
 //!
 //! - `query`: selects owners and waits for their answers. `tally`: counts the answers, without I/O.
 //! - `scan`, `flush`, `count`: the operations. `cursor`: cursors of scans, as clients see them.
@@ -57,7 +57,7 @@ pub struct ScanRequest {
     pub database: Database,
     /// Prefix of the keys' names, without the database.
     pub prefix: Bytes,
-    /// Cursor of the previous page. 0 for the first page.
+    /// The `next_cursor` of the previous page, or 0 to request the first page.
     pub cursor: u64,
     /// Largest number of keys in the page. 0 counts as 1.
     pub keys_max: usize,

@@ -25,7 +25,8 @@ use crate::{
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Extra wait for owners beyond the quorum, so that usually all of them know of a flush when it is acknowledged.
+/// How long a flush waits for the remaining owners after it has a quorum. Usually all owners have then applied the
+/// flush before it is acknowledged.
 const EXTRA_WAIT: Duration = Duration::from_millis(50);
 
 /// The owners of each slot that are queried.
@@ -35,7 +36,7 @@ pub(super) enum Recipients {
     Needed,
     /// All reachable owners.
     All,
-    /// One owner: the nearest one after this many have been skipped.
+    /// One owner. The owners are sorted from nearest to farthest, and this number of them is skipped.
     After(usize),
 }
 
@@ -63,8 +64,8 @@ impl Keyspace {
         ))
     }
 
-    /// Queries the owners. Returns when all slots have a quorum, or at the deadline. After the quorum of a flush, waits up
-    /// to [`EXTRA_WAIT`] for the remaining owners.
+    /// Queries the owners. Returns when all slots have a quorum, or at the deadline. After the quorum of a flush, waits
+    /// up to [`EXTRA_WAIT`] for the remaining owners.
     pub(super) async fn query(
         &self,
         tally: &mut Tally,
@@ -155,22 +156,24 @@ impl Keyspace {
         assignments
     }
 
-    /// Sort key of an owner: reachability, then this node before others. The last part spreads the load: different
-    /// nodes prefer different peers, and each node prefers the same ones for all slots, so that it sends few queries.
+    /// Sort key of an owner; the lowest key is the nearest owner. Compares the link state first, then prefers this node
+    /// to its peers, and finally compares the XOR of the two node ids. The XOR makes different nodes prefer different
+    /// peers, which spreads the load. It does not depend on the slot, so each node queries only a few peers.
     fn distance(&self, node: NodeId) -> (LinkState, bool, u64) {
         let own = self.context.own;
         let reach = self.context.transport.reach(node);
         (reach, node != own, node.0 ^ own.0)
     }
 
-    /// After a query for clocks, advances this node's clock to that of an owner. Returns whether this was possible.
+    /// If the query asked for the owner's clock, advances this node's clock to `clock`. Returns `false` if `clock` is
+    /// too far ahead. For other queries, does nothing and returns `true`.
     fn observe(&self, subject: &SurveyKind, clock: Stamp) -> bool {
         let wall_millis = self.context.clock.wall_millis();
         *subject != SurveyKind::Clock || self.context.hybrid.observe(clock, wall_millis).is_ok()
     }
 
-    /// The error if a slot lacks a quorum and another attempt is useless, because too few of its owners are reachable
-    /// or connecting.
+    /// Returns an error if a retry cannot give this slot a quorum, because too few of its owners are reachable or
+    /// connecting. Otherwise returns `None`.
     pub(super) fn unreachable(&self, tally: &Tally, slot_tally: &SlotTally) -> Option<Unavailable> {
         let transport = &self.context.transport;
         let count = |can: &dyn Fn(NodeId) -> bool| {

@@ -1,11 +1,16 @@
 //! Lists keys in pages.
 //!
-//! Owners return the names of their keys, without values. A key that all owners in the quorum list exists. A key that
-//! only some of them list may have just been written or deleted, so the coordinator reads it.
+//! The coordinator asks a read quorum of each slot's owners for the names of their keys, without values. If all
+//! answering owners list a key, the key exists. If only some of them list it, it may have just been written or deleted.
+//! The coordinator then reads the key to find out whether it exists.
 //!
-//! Owners may answer with only the first part of their keys. A page ends where the shortest of these parts ends, or
-//! before the first slot without a quorum. Every key that exists during the whole scan is therefore in some page. In
-//! this module, cursors are positions in the order of keys. `cursor` converts them for clients.
+//! Keys are ordered by their *position*, a number that consists of the key's slot and a part of its hash. An owner may
+//! truncate its answer, and then reports the position at which it stopped. A page ends at the lowest position at which
+//! an owner stopped, or before the first slot without a quorum. The next page starts there, so the scan misses no key
+//! that exists during the whole scan.
+//!
+//! Cursors in queries to owners are positions. Clients get shorter cursors, which the module `cursor` computes by
+//! rounding positions down.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -68,17 +73,20 @@ impl Keyspace {
             let mut part = match self.list(&wanted, slots, request.deadline).await {
                 Ok(part) => part,
                 Err(error) if wanted.cursor == first => return Err(error),
-                // No key is missing before the page's cursor. If the error persists, the next page reports it.
+                // The page is complete up to its cursor, so it can be returned. If the error persists, the request for
+                // the next page reports it.
                 Err(_) => return Ok(page),
             };
             let found = page.keys.len() + part.keys.len();
             let is_enough = found * 2 >= keys_max || clock.monotonic() >= soon;
             page.next_cursor = part.next_cursor.map(|next| self.cursor_of(next));
             let next_begin = page.next_cursor.map(cursor::decode);
-            // Every page must advance the cursor.
+            // The page must not end before its cursor is past the cursor of the request. Otherwise the client would
+            // request the same page forever.
             let is_end = next_begin.is_none_or(|begin| is_enough && begin > first);
             if let Some(begin) = next_begin.filter(|_| is_end) {
-                // These keys are part of the next page.
+                // The cursor for the client is rounded down, so the next page starts at `begin`. Removes the keys that
+                // the next page will contain.
                 while part
                     .keys
                     .pop_if(|key| self.position_of(key) >= begin)
@@ -90,8 +98,8 @@ impl Keyspace {
                 return Ok(page);
             };
             wanted.cursor = next;
-            // Several positions may have the same cursor for clients. A full page takes further keys, one at a time, until
-            // its cursor has advanced.
+            // Several positions may round down to the same client cursor. If the page already has `keys_max` keys but
+            // its cursor has not advanced, the loop adds one key at a time until the cursor advances.
             wanted.keys_max = keys_max.saturating_sub(page.keys.len()).max(1);
             slots = slots.saturating_mul(SLOTS_GROWTH);
         }
@@ -101,8 +109,9 @@ impl Keyspace {
         self.context.store.place_of(&Key::new(stored.clone()))
     }
 
-    /// The cursor for clients. If a member supports only protocol 4 or older, this is the position itself. That member
-    /// would decode an encoded cursor as a position in the first slots, so the scan would start again there.
+    /// Converts a position to a cursor for clients. While any member supports only protocol version 4 or older, the
+    /// position is not encoded. The client may send the cursor to that member, which would misread an encoded cursor as
+    /// a position in the first slots and restart the scan there.
     fn cursor_of(&self, position: u64) -> u64 {
         if Feature::SmallCursors.is_supported_by_all(&self.context.view.borrow()) {
             cursor::encode(position)
@@ -111,8 +120,8 @@ impl Keyspace {
         }
     }
 
-    /// Number of slots to query for this many keys, estimated from the entries on this node. All slots if this node has
-    /// no entries.
+    /// Estimates how many slots to query to find `keys` keys, from the number of entries per slot on this node. If this
+    /// node has no entries, returns the number of all slots.
     fn slots_to_query(&self, keys: usize) -> Result<usize, Unavailable> {
         let snapshot = self.context.map.snapshot.load();
         let first = snapshot
@@ -148,7 +157,8 @@ impl Keyspace {
             let after = last.slot.0.checked_add(1).map(Slot);
             let end = after.filter(|slot| snapshot.configuration(*slot).is_some());
             let left = deadline.saturating_sub(clock.monotonic());
-            // If owners do not answer soon, the next attempt queries all of them.
+            // The first attempt queries only as many owners as the quorum needs, and gets a third of the remaining
+            // time. Later attempts query all owners.
             let (recipients, time) = match attempts {
                 1 => (Recipients::Needed, left / 3),
                 _ => (Recipients::All, left),
@@ -202,7 +212,8 @@ impl Keyspace {
             .nth(wanted.keys_max)
             .map(|(position, _)| *position);
         if let Some(cut) = cut {
-            // Keys with the same position must be in the same page, so that every page advances.
+            // Keys with the same position must be in the same page. If the cut is at the first position, the page
+            // includes all keys at that position, so that the cursor advances.
             let first = named.keys().next().map(|(position, _)| *position);
             let cut = if Some(cut) == first { cut + 1 } else { cut };
             named.retain(|(position, _), _| *position < cut);

@@ -12,12 +12,12 @@ use crate::{
     survey::SurveyResult,
 };
 
-/// The number of a slot's owners that must answer.
+/// Which owners of a slot must answer a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Quorum {
     /// Any owner.
     One,
-    /// A read quorum: at least one of its owners has each acknowledged write.
+    /// A read quorum. Each acknowledged write is on at least one owner in the quorum.
     Read,
     /// Enough owners that every read quorum and every write quorum contains one of them.
     Flush,
@@ -52,7 +52,7 @@ impl SlotTally {
     }
 }
 
-/// Converts a number of owners of one slot. It always fits, because a slot has at most OWNERS_MAX owners.
+/// Converts a number of owners of one slot to `u8`. It always fits, because a slot has at most `OWNERS_MAX` owners.
 pub(super) fn small(owners: usize) -> u8 {
     u8::try_from(owners).unwrap_or(u8::MAX)
 }
@@ -79,7 +79,7 @@ impl OwnerReply {
 pub(super) struct Tally {
     pub(super) quorum: Quorum,
     pub(super) policy: Policy,
-    /// In ascending order.
+    /// The queried slots, in ascending order.
     pub(super) slots: Vec<SlotTally>,
     pub(super) replies: Vec<OwnerReply>,
     pub(super) answered: BTreeSet<RingMember>,

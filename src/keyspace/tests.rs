@@ -1,5 +1,5 @@
-//! Scans, flushes and counts in a cluster of three nodes within one process. Each node owns all slots, and the first
-//! one coordinates. Time advances only by sleeping.
+//! Tests scans, flushes and counts in a cluster of three nodes within one process. Each node owns all slots, and the
+//! first node coordinates. The clock is simulated, and advances only when a task sleeps.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -53,7 +53,7 @@ impl TestCluster {
         Self::with_clock(None)
     }
 
-    /// Gives the coordinator a different clock than its peers.
+    /// Creates a cluster in which the coordinator uses `clock`, if given, instead of the clock of its peers.
     fn with_clock(clock: Option<Arc<dyn Clock>>) -> Self {
         let peers = Peers::new(SLOTS, &ALL, Arc::default(), Tracer::off());
         for node in ALL {
@@ -278,7 +278,7 @@ async fn a_flush_holds_for_owners_that_were_offline() {
         assert_eq!(world.scan(Database::DEFAULT, "", 10).await, ["new"]);
         world.peers.set_behaviour(offline, Behaviour::Answers);
     }
-    // A comparison with the offline owner is scheduled.
+    // The flush has scheduled a repair for the owner that was offline.
     let marked = world.keyspace.context.map.to_repair.take();
     assert_eq!(marked.len(), 1);
 }
@@ -303,7 +303,7 @@ async fn a_flush_covers_versions_ahead_of_the_clock() {
     let world = TestCluster::with_clock(Some(Arc::new(StillClock)));
     let ahead = Duration::from_millis(400);
     world.peers.set_clocks(ahead.as_millis() as i64);
-    // Acknowledged by the two peers, whose clocks are ahead.
+    // Stores a record as if the two peers, whose clocks are ahead, had acknowledged its write.
     for node in [PEER, OTHER] {
         let replica = &world.peers.context(node).replica;
         let root = world

@@ -16,10 +16,10 @@ pub(super) use advertised::compare_with_seeds;
 
 use crate::config::Config;
 
-/// Attempts to find a port that is free for gossip (UDP) and peer links (TCP).
+/// Maximum number of attempts to find a port that is free for both gossip (UDP) and peer links (TCP).
 const PORT_ATTEMPTS_MAX: u32 = 32;
 
-/// The bound addresses of a node. For port 0 they have the port that the system selected.
+/// The bound addresses of a node. If port 0 was configured, the address has the port that the system selected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Addresses {
     pub grpc: SocketAddr,

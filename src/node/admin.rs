@@ -167,8 +167,9 @@ impl NodeStatus {
         hints
     }
 
-    /// Finds a member by name or id. The first part of the result has the boot id to forget: the one that the ring has,
-    /// or else the last one that this node saw. Fails unless the member is down.
+    /// Finds the member that `cluster forget` names, by name or id. Returns the member with the boot id to forget, and
+    /// its description for the response. The boot id is taken from the ring. If the member is not in the ring, it is
+    /// the last boot id that this node saw. Fails unless the member is down.
     fn find(&self, view: &View, node: &str) -> Result<(RingMember, pb::Member), AdminError> {
         let matches = |node_id| has_name_or_id(node_id, node);
         let seen = view.members.iter().find(|member| matches(member.node_id));
@@ -200,8 +201,9 @@ impl NodeStatus {
         Ok((member, member_message))
     }
 
-    /// Exchanges states with all members that are alive or suspect, so that they receive a command. Returns the names
-    /// of the members that confirmed this, including this node, and the names of those that did not.
+    /// Exchanges states with all members that are alive or suspect, so that they receive this node's operator commands.
+    /// Returns two lists of names: this node and the members whose exchange succeeded, and the members whose exchange
+    /// failed.
     fn sync_members(&self, view: &View) -> BoxFuture<(Vec<String>, Vec<String>)> {
         let peers = view.present().filter(|member| member.node_id != view.own);
         let calls = peers.map(|member| {

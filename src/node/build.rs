@@ -65,11 +65,12 @@ use crate::{
     version::HybridClock,
 };
 
-/// If the first ring needs more than one member, it forms when the set of present (alive or suspect) members has not
-/// changed for this time plus `server.peer.reconnect_max`. The added time lets members of an existing ring reconnect,
-/// so that new nodes join that ring instead of forming one.
+/// How long the set of present (alive or suspect) members must stay unchanged before the first ring forms, if that ring
+/// needs more than one member. `server.peer.reconnect_max` is added to this time. The addition lets members of an
+/// existing ring reconnect, so that new nodes join the existing ring instead of forming another.
 const FORMATION_WAIT: Duration = Duration::from_millis(500);
-/// Size of the queue of restarted peers. If it is full, the transport reports them again later.
+/// Capacity of the queue in which the transport reports restarted peers. If the queue is full, the transport repeats
+/// the report later.
 const RESTARTED_QUEUE_MAX: usize = 16;
 /// Interval and batch size for the removal of expired entries.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -82,7 +83,7 @@ pub struct BackgroundTasks {
     /// Random generators of hint delivery, slot handoff and repair.
     rngs: [StdRng; 3],
     duplicates: DuplicateWatch,
-    /// The transport of the context, as its concrete type.
+    /// The same transport as in the `NodeContext`, but with its concrete type.
     transport: Arc<StreamTransport>,
 }
 
@@ -454,8 +455,8 @@ fn roster_config(config: &Config) -> RosterConfig {
             replication_factor: owners(config.cluster.replication_factor),
         },
         min_members,
-        // A node that may form a ring alone first gives the members of an existing ring time to appear. If several
-        // nodes are needed, they only wait until their views agree.
+        // A node that may form a ring alone waits longer, so that the members of an existing ring have time to appear.
+        // If the first ring needs several nodes, they wait only until their views agree.
         formation_wait: if min_members == 1 {
             config.cluster.bootstrap_wait
         } else {

@@ -1,4 +1,5 @@
-//! Corrects node time, which is the clock of [`NodeClock`], and compares it with the clocks of the peers.
+//! Corrects node time and compares it with the clocks of the peers. *Node time* is the time of [`NodeClock`], which the
+//! node uses for versions and expiries.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,8 +24,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// the future.
 const START_DIFFERENCE_MILLIS_MAX: u64 = BUMP_AHEAD_MILLIS_MAX / 7;
 
-/// Correction of the start time that this node announces, in milliseconds. `off` is the difference to the clocks of the
-/// seeds. Small differences need no correction. Node time itself is corrected when the node joins.
+/// Returns the milliseconds to add to the start time that this node announces, or 0 if the difference is small. `off`
+/// is the difference between the clocks of the seeds and this node's clock. This does not change node time, which is
+/// corrected when the node joins.
 pub(super) fn start_correction(off: Sample) -> i64 {
     let millis = off.peer_ahead_at_least();
     if millis.unsigned_abs() <= START_DIFFERENCE_MILLIS_MAX {

@@ -74,7 +74,7 @@ impl fmt::Display for RemainingWork {
 pub enum Drained {
     /// Everything was handed over, and another member has confirmed that this node leaves, or there is no other member.
     Clean,
-    /// The timeout passed, or no other member knows that this node has left.
+    /// Work was unfinished at the timeout, or no other member has confirmed that this node leaves.
     Unsafe { reason: String },
 }
 
@@ -125,7 +125,7 @@ impl Node {
         };
         let mut outcome = self.status.membership.leave(within).await;
         if !has_others {
-            // There is no member to confirm it.
+            // No other member exists that could confirm the departure, so it counts as confirmed.
             outcome = outcome.map(|_| LeaveOutcome::Confirmed);
         }
         let drained = drained(remaining, outcome, self.pending_hints(|_target| true));
@@ -194,9 +194,9 @@ impl Node {
         }
     }
 
-    /// Other members that are not leaving, and can take over slots. A member that is down counts, because a network
-    /// partition may separate it from this node. It does not count if its process has ended, or if an operator has
-    /// removed it.
+    /// The other members that are not leaving and can take over slots. Includes members that are down, because they may
+    /// be running on the other side of a network partition. Excludes members whose process has ended, and members that
+    /// an operator has removed.
     fn staying_members<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a Member> {
         self.status.remembered(view).filter(move |member| {
             let leaves = |record: &NodeRecord| record.phase == Phase::Leaving;

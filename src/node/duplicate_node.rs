@@ -1,15 +1,18 @@
 //! Detects other processes with this node's name or address. A *boot id* is a random number that a node chooses when it
 //! starts, and so tells two processes apart.
 //!
-//! Before a node joins, it asks its seeds for members with its name, and then asks these members. It does not start if
-//! one of them answers, so that the running node is not affected. A duplicate that cannot be asked, because no seed
-//! knows it yet or it does not answer in time, is detected while both run. Then the process that started later keeps
-//! the name, and the other one ends. If two nodes advertise the same address, the node that answers there keeps it.
+//! Before a node joins, it asks its seeds for members that have its name, and then contacts those members. If one of
+//! them answers, the new node does not start, so that the running node is not affected.
 //!
-//! The answers also contain the time of the cluster, which this node needs before it announces its start time.
+//! This check misses a duplicate that no seed knows yet, or that does not answer in time. The two processes then detect
+//! each other while they run. The process that started later keeps the name, and the older process exits. If two nodes
+//! advertise the same address, the node that answers at this address keeps it.
 //!
-//! Only an answer of the other process itself counts. Other members may still report the previous process of a
-//! restarted node, which no longer answers.
+//! The answers of the seeds also contain the time of the cluster, which this node needs before it announces its start
+//! time.
+//!
+//! A process counts as a duplicate only if it answers itself. Reports of other members are not enough, because after a
+//! restart they may still list this node's previous process.
 
 use std::{
     collections::BTreeSet,
@@ -44,11 +47,11 @@ use crate::{
 
 /// Timeout for resolving a name, and for asking a node. A node that does not answer in time counts as absent.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Largest number of seeds, and of addresses of a seed, to ask before the start.
+/// Maximum number of seeds that the node asks before it starts. Also limits the number of addresses per seed.
 const SEEDS_MAX: usize = 8;
 /// Largest number of possible duplicates to ask before the start.
 const SUSPECTS_MAX: usize = 8;
-/// A duplicate must answer again after this time to be confirmed.
+/// Pause before a duplicate is queried a second time. It counts as a duplicate only if it answers both queries.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
 
 /// Another running process has this node's name or address.
@@ -85,9 +88,9 @@ pub(super) struct OwnIdentity {
 }
 
 impl OwnIdentity {
-    /// Whether the node `by`, which answered at the address `queried`, is a duplicate. `own` is the boot id of this
-    /// node, so that its own answer does not count as a duplicate. It is `None` before the start, when this node cannot
-    /// answer yet.
+    /// Returns the conflict if the node `by`, which answered at the address `queried`, has this node's name or address.
+    /// `own` is the boot id of this node, so that its own answer does not count as a duplicate. `own` is `None` before
+    /// the start, when this node cannot answer yet.
     fn find_duplicate(
         &self,
         queried: SocketAddr,
@@ -216,7 +219,8 @@ pub(super) struct DuplicateWatch {
 }
 
 impl DuplicateWatch {
-    /// Ends when a duplicate with precedence has been found, or when the membership has stopped.
+    /// Ends when it has found a duplicate that takes precedence over this process, or when the membership protocol has
+    /// stopped.
     pub(super) async fn run(mut self) {
         while self.suspicions.changed().await.is_ok() {
             let suspicion = *self.suspicions.borrow_and_update();

@@ -16,8 +16,8 @@ use crate::{
 
 /// Number of values to evict before the task yields to other tasks.
 const STEP_VALUES: usize = 2048;
-/// Maximum number of eviction steps between two readings of resident memory. Together they take about as long as the
-/// interval between two readings.
+/// Maximum number of eviction steps between two readings of resident memory. This many steps take about as long as the
+/// normal interval between two readings.
 const STEPS_MAX: usize = 8;
 const STEP_PAUSE: Duration = Duration::from_millis(1);
 
@@ -42,7 +42,8 @@ impl MemoryWatch {
             self.clock.sleep(pause).await;
             if let Some(resident) = self.source.resident_bytes() {
                 let used = self.store.stats().memory_bytes as u64;
-                // Data in transit has its own limit, so entries are not evicted for it.
+                // Requests and responses in transit have their own memory limit. They are subtracted, so that they
+                // cause no evictions.
                 let in_transit = self.transit.in_transit_bytes();
                 self.adjust_limit(&mut guard, resident.saturating_sub(in_transit), used);
                 if purge_policy.should_purge(resident, used, self.clock.monotonic()) {
@@ -73,7 +74,8 @@ impl MemoryWatch {
         }
     }
 
-    /// Makes the allocator return unused pages. Memory is not read meanwhile, because it is shrinking.
+    /// Makes the allocator return unused pages. The task takes no readings of resident memory until this is done,
+    /// because resident memory is still shrinking.
     async fn purge(&mut self) {
         if let Some(purge) = self.purge
             && let Err(error) = workers::run_blocking(purge).await
@@ -116,7 +118,8 @@ mod tests {
 
     const LIMIT: usize = 64 << 20;
 
-    /// A clock that advances only by sleeping, and only for a number of sleeps.
+    /// A simulated clock that advances with each sleep. The field counts the sleeps that are left. At 0, further sleeps
+    /// never complete.
     struct SleepsLeft(AtomicU32);
 
     impl Clock for SleepsLeft {
@@ -216,7 +219,7 @@ mod tests {
         let store = full_store();
         watch(&store, DoubledMemory(Some(Arc::clone(&store))), 30);
         let used = store.stats().memory_bytes;
-        // Resident memory may exceed `max_memory` by a fortieth of it and 40 MiB.
+        // Resident memory may exceed `max_memory` by 2.5 % plus 40 MiB.
         assert!(2 * used <= LIMIT + LIMIT / 40 + (40 << 20), "{used}");
         assert!(used > LIMIT / 4, "{used}");
         assert!(store.allowed_bytes() < LIMIT);

@@ -18,7 +18,8 @@ use crate::{
     transport::{CallError, PeerTransport, PushPull},
 };
 
-/// Largest number of concurrent push-pulls. Further targets are skipped, and selected again later.
+/// Maximum number of concurrent push-pulls. At the limit, the node skips further push-pulls. The membership protocol
+/// selects those peers again later.
 const PUSH_PULLS_MAX: usize = 8;
 /// Size of the queues of received rings and commands.
 const QUEUE_MAX: usize = 16;
@@ -108,7 +109,7 @@ impl StateExchange {
         members.map_err(|error| error.to_string())?;
         if !state.ring.is_empty() {
             let ring = RosterState::decode(&state.ring).map_err(|error| error.to_string())?;
-            // If the queue is full, the node is already adopting a ring.
+            // If the queue is full, the ring controller already has rings to adopt, so this one can be dropped.
             drop(self.rings.try_send(ring));
         }
         let commands =

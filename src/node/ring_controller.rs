@@ -45,13 +45,13 @@ use crate::{
 /// Maximum interval between two updates of the roster. Each update publishes how long members have been absent, for
 /// nodes that adopt the ring.
 const TICK: Duration = Duration::from_millis(500);
-/// Interval of push-pulls (exchanges of the full member state) with all present (alive or suspect) members while the
-/// ring includes some members that are down and excludes others. Nodes may then disagree about which of these members
-/// are in the ring.
+/// Interval of push-pulls (exchanges of the full member state) with all present (alive or suspect) members. They run
+/// only while some members that are down are in the ring and others are not, because nodes may then disagree about
+/// which of them belong in the ring.
 const CHOICE_SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// How long all members of a ring must have lost their data before the node abandons the ring.
+/// If all members of the ring have lost their data, the node waits this long before it abandons the ring.
 const VOID_WAIT: Duration = Duration::from_secs(2);
-/// How long slots can be declared lost after `shard-cache cluster accept-losses`.
+/// For this long after `shard-cache cluster accept-losses`, nodes may declare slots lost.
 const LOSS_ACCEPTANCE: Duration = Duration::from_secs(60);
 
 /// Interface of the ring controller for other components.
@@ -65,7 +65,7 @@ pub(super) struct RingControllerHandle {
 /// Dependencies of the ring controller.
 pub(super) struct RingControllerParts {
     pub(super) membership: Handle,
-    /// Addresses of peers that answered with another boot id than the view has, because they have restarted.
+    /// Addresses of peers that have restarted: they answered with a boot id that differs from the one in the view.
     pub(super) restarted_peers: mpsc::Receiver<SocketAddr>,
     pub(super) slots: Arc<Slots>,
     pub(super) hints: Arc<PendingHints>,
@@ -186,7 +186,8 @@ impl RingController {
                 Some(event) = self.receivers.commands.recv() => self.process_command(event).await,
                 Some(finished) = self.pulled_rx.recv() => self.pulled(finished),
                 Some(address) = targets.recv() => self.push_pulls.start(address),
-                // A restarted peer may not know other members yet, and must not form a ring without this node.
+                // A restarted peer may not know any other member yet. The push-pull tells it about this node, so that
+                // it does not form a separate ring.
                 Some(address) = self.parts.restarted_peers.recv() => self.push_pulls.start(address),
                 changed = self.view.changed() => {
                     if changed.is_err() {
@@ -215,8 +216,8 @@ impl RingController {
         let view = self.view.borrow_and_update().clone();
         self.connect(&view);
         let clock = &self.context.clock;
-        // If two clusters meet, the one whose ring was formed later discards its data. The time of formation is read
-        // from the system clock, and not from node time, which follows corrections of the system clock only slowly.
+        // If two clusters meet, the cluster whose ring was formed later discards its data. The formation time comes
+        // from the system clock, because node time follows corrections of the system clock only slowly.
         let formed_millis = clock.system_millis();
         match self.roster.update(&view, clock.monotonic(), formed_millis) {
             Some(RosterEffect::Adopt { from }) => {
@@ -240,8 +241,9 @@ impl RingController {
         self.enter(&view, attempt).await;
     }
 
-    /// Exchanges states with all members while nodes may disagree about which members to drop from the ring. Nodes
-    /// notice at different times that a member has been down for longer than `cluster.ring_down_grace`.
+    /// Exchanges states with all members while nodes may disagree about which members to drop from the ring. They can
+    /// disagree because each node notices at a different time that a member has been down for longer than
+    /// `cluster.ring_down_grace`.
     fn sync_choice(&mut self, view: &View) {
         let now = self.context.clock.monotonic();
         if self.roster.needs_agreement() && now >= self.choice_synced + CHOICE_SYNC_INTERVAL {
@@ -273,8 +275,9 @@ impl RingController {
         }
     }
 
-    /// Tells the slot table which members are present, so that it changes the owners of a slot in steps. If a member
-    /// does not support such steps, the table gets `None` and replaces all owners of a slot at once.
+    /// Tells the slot table which members are present, which it needs to change the owners of a slot in several steps.
+    /// If a member runs an older version that does not support these steps, the table gets `None`. It then replaces all
+    /// owners of a slot at once.
     fn update_present_members(&self, view: &View) {
         let is_gradual = Feature::GradualMoves.is_supported_by_all(view);
         let peers = view.present().filter(|member| member.node_id != view.own);
@@ -349,9 +352,11 @@ impl RingController {
         self.announce(self.phase()).await;
     }
 
-    /// Lets a joining node enter the ring when it has copied its slots. If a member is leaving and fewer active members
-    /// stay than the replication factor, the node enters at once, because the leaving member waits until a new owner
-    /// has copied its slots.
+    /// Lets a joining node enter the ring when it has copied its slots.
+    ///
+    /// The node enters without waiting for the copy if a member is leaving and the remaining active members are fewer
+    /// than the replication factor. The leaving member cannot finish its shutdown until a new owner has copied its
+    /// slots.
     async fn enter(&mut self, view: &View, attempt: &mut u64) {
         let Some(ring) = self.roster.ring() else {
             return;
@@ -363,7 +368,7 @@ impl RingController {
                     || self.pull.is_done_for(&ring)
                     || is_short(&ring, view) =>
             {
-                // If the node has not copied all of its slots, it copies the others after it has entered the ring.
+                // Slots that the bulk pull has not copied yet are copied after the node has entered the ring.
                 self.pull_superseded.cancel();
                 self.announce(Phase::Active).await;
                 tracing::info!("this node is active");
@@ -371,8 +376,8 @@ impl RingController {
             }
             Phase::Joining => match self.pull {
                 PullState::Running { ring_hash, .. } if ring_hash == ring.hash() => {}
-                // Starts to copy only when the node knows the configurations of all slots, because it rejects records of
-                // slots whose configuration it does not know.
+                // Starts to copy only when the node knows the configurations of all slots, because it rejects records
+                // of slots whose configuration it does not know.
                 PullState::NotStarted | PullState::Running { .. } | PullState::Done { .. }
                     if self.parts.slots.counts().unknown == 0 =>
                 {
@@ -431,7 +436,7 @@ impl RingController {
     }
 
     fn adopt(&mut self, state: &RosterState) {
-        // Ignores a state if another member already announces an older ring, which would replace it.
+        // Ignores this ring if another member already announces an older one, because the older ring would replace it.
         let view = self.view.borrow().clone();
         if oldest_announced(&view).is_some_and(|oldest| oldest < state.bootstrap()) {
             return;
@@ -492,7 +497,7 @@ impl RingController {
                 if forgotten.is_ok() {
                     self.commands.forget(member, now_millis);
                 }
-                // The operator's request may have ended.
+                // Sending fails if the operator's request has already ended. The failure is ignored.
                 drop(done.send(forgotten));
             }
             CommandEvent::AcceptLosses { done } => {
@@ -585,7 +590,8 @@ fn is_short(ring: &Ring, view: &View) -> bool {
     view.present().any(is_leaving) && staying.count() < usize::from(ring.shape().replication_factor)
 }
 
-/// Bootstrap (time and node of the formation) of the oldest ring that another present member announces.
+/// The bootstrap of the oldest ring that another present member announces. A bootstrap says when and by which node a
+/// ring was formed.
 fn oldest_announced(view: &View) -> Option<Bootstrap> {
     let peers = view.present().filter(|member| member.node_id != view.own);
     peers

@@ -1,10 +1,12 @@
 //! Checks whether a node can stop or fail without the loss of acknowledged writes, based on the reports of all nodes.
 //!
-//! An acknowledged write survives the loss of a node if the other owners in each slot configuration in use are still a
-//! *cover*, which is enough owners to intersect every write quorum (see `docs/internals/slots.md`). This is the case if
-//! all nodes use the same ring, all members of the ring are present (alive or suspect) with the boot ids that the ring
-//! lists, and every node reports that its slots are *settled*, so that no owner lacks acknowledged writes. Everything
-//! else is a reason against stopping, including a node that does not respond.
+//! An acknowledged write survives the loss of a node if, in each slot configuration in use, the remaining owners still
+//! form a *cover*. A cover is enough owners to intersect every write quorum (see `docs/internals/slots.md`).
+//!
+//! This holds under three conditions. All nodes use the same ring. All members of the ring are present (alive or
+//! suspect) with the boot ids that the ring lists. Every node reports that its slots are *settled*, which means that no
+//! owner lacks acknowledged writes. Each violation is a reason against stopping, and so is a node that does not
+//! respond.
 
 use shard_cache_proto::cluster as pb;
 
@@ -14,7 +16,7 @@ pub(super) struct OwnSafety {
     /// Hash of its ring. `None` before the first ring.
     pub(super) ring_hash: Option<String>,
     pub(super) ring_members: usize,
-    /// Names of ring members that are not present with the boot id in the ring.
+    /// Names of ring members that are not present, or that have a different boot id than the ring lists.
     pub(super) absent: Vec<String>,
     pub(super) hints: u64,
 }
@@ -38,7 +40,7 @@ pub(super) fn reasons_against(own: &OwnSafety, nodes: &[pb::NodeStatus]) -> Vec<
         let (node, error) = (&member.name, &status.error);
         match &status.report {
             Some(report) => reasons.extend(reason_in_report(ring_hash, node, report)),
-            // If a node that is down is a member of the ring, `absent` names it. Otherwise it does not matter.
+            // A node that is down matters only if it is a member of the ring, and then `absent` already names it.
             None if member.liveness == "down" => {}
             None => reasons.push(format!("{node} did not report its status: {error}")),
         }

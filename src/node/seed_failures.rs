@@ -11,9 +11,9 @@ use crate::clock::Monotonic;
 const NAMED_MAX: usize = 3;
 /// A seed is logged after it has failed for this time, because the nodes of a new cluster do not start simultaneously.
 const LOG_AFTER: Duration = Duration::from_secs(4);
-/// Pause between two log lines about a seed if the reason has changed.
+/// Minimum time between two log lines about a seed if the reason for its failure has changed.
 const LOG_CHANGE_PAUSE: Duration = Duration::from_secs(60);
-/// Pause between two log lines about a seed if the reason is the same.
+/// Minimum time between two log lines about a seed if the reason for its failure is the same.
 const LOG_REPEAT_PAUSE: Duration = Duration::from_secs(600);
 /// A seed that has answered, but is not at the address of a member, is asked again after this time.
 const RESPONSE_VALID: Duration = Duration::from_secs(60);
@@ -29,7 +29,7 @@ pub(super) struct SeedFailure {
 }
 
 impl SeedFailure {
-    /// Describes a seed that is this node, which knows no other member.
+    /// The failure to report if the seed is this node itself and no other member has joined yet.
     pub(super) fn of_own_address(lookup: &SeedLookup) -> Self {
         Self {
             // The addresses are omitted, because `describe` skips seeds at the address of a member, and this node is a

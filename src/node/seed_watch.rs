@@ -1,8 +1,8 @@
 //! Checks whether a node of the cluster answers at each configured seed.
 //!
-//! Gossip does not show this, because lost datagrams cause no error. A seed needs no check if a member that is alive or
-//! suspect has its address. This node asks the other seeds over the peer port, because NAT may forward their addresses
-//! to a member.
+//! Gossip does not show this, because lost datagrams cause no error. A seed needs no check if it has the address of a
+//! member that is alive or suspect. Any other seed may still lead to a member through NAT, so this node queries it on
+//! the peer port.
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +38,7 @@ const ADDRESSES_MAX: usize = 8;
 
 /// Reason of a failure if a node does not answer in time. The transport uses the same text.
 const NO_ANSWER: &str = "no answer";
-/// Errors of a failed connection attempt.
+/// Kinds of errors that mean that no TCP connection was established.
 const NOT_CONNECTED: [ErrorKind; 6] = [
     ErrorKind::ConnectionRefused,
     ErrorKind::HostUnreachable,
@@ -135,12 +135,14 @@ impl SeedWatch {
                     ))
                 }
                 Err(CallError::Overloaded { .. }) => return (lookup, Ok(())),
-                // The name refers to this machine, and resolves to an address at which no process listens. The seed is
-                // this node, which listens at another address.
+                // The seed is a host name with this node's port, and no process listens at its address. This case
+                // counts as a name of this machine: the seed is this node, which listens at another of the machine's
+                // addresses.
                 Err(CallError::Ended) if is_name && own_port == Some(address.port()) => {
                     return (lookup, Ok(()));
                 }
-                // The response of a node is more useful than a timeout at another address.
+                // A refusal overwrites the reason found at another address of the seed, because it tells the user more
+                // than a timeout.
                 Err(CallError::Refused { reason: refusal }) => {
                     reason = Some(format!("it refuses this node: {refusal}"));
                 }
@@ -215,7 +217,8 @@ impl Starts {
                  started: correct the clock, and restart this node",
             );
         }
-        // If the system clock is set back after the start, the time of this node does not go back with it.
+        // If the system clock was set back after the start, node time has not followed it. The node's start time is
+        // therefore a lower bound for its current time.
         let now = self.system_millis.max(self.own_millis);
         is_future(self.peer_millis, now).then_some(
             "this node ignores it, because the clock of this machine is more than 7 days behind: correct the clock",
@@ -223,8 +226,8 @@ impl Starts {
     }
 }
 
-/// Describes a failed connection. If the connection failed for another reason than the network, the text says that the
-/// port does not belong to a node with the same secret.
+/// Describes a failed connection for users. Timeouts and errors in `NOT_CONNECTED` are returned unchanged. For any
+/// other error, the text says that the port does not belong to a node with the same secret.
 fn unreachable(error: &str) -> String {
     let is_plain = error == NO_ANSWER || NOT_CONNECTED.iter().any(|it| it.to_string() == error);
     if is_plain {

@@ -47,8 +47,8 @@ use crate::{
     transport::PushPull,
 };
 
-/// Largest number of present (alive or suspect) members that a report lists. In larger clusters it lists none, because
-/// the total size of all reports would grow with the square of the cluster size.
+/// Maximum number of present (alive or suspect) members that a report lists. If there are more, the report lists none,
+/// because the total size of all reports would grow with the square of the cluster size.
 const ALIVE_NAMED_MAX: usize = 1024;
 const HOT_KEYS_MAX: usize = 10;
 
@@ -71,7 +71,7 @@ pub(super) struct NodeStatus {
     pub(super) coordinator: Arc<Coordinator>,
     /// Whether the node has been ready before.
     pub(super) has_served: AtomicBool,
-    /// Whether the node has had a full copy of all its slots before.
+    /// Whether the node has at least once had a full copy of every slot that it owned.
     pub(super) has_copied: AtomicBool,
     pub(super) admission: Arc<Admission>,
     pub(super) reloader: Reloader,

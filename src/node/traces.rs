@@ -89,7 +89,8 @@ fn sampler(traces: &TracesConfig) -> Sampler {
     }
 }
 
-/// Attributes of all spans. Configured attributes override the default ones, and `service_name` overrides both.
+/// The resource attributes, which apply to all spans. Configured attributes override the defaults. The setting
+/// `service_name` takes precedence over any other value of `service.name`.
 fn resource(config: &Config, name: &str) -> Vec<KeyValue> {
     let traces = &config.telemetry.traces;
     let mut attributes = BTreeMap::from([

@@ -1,24 +1,26 @@
-//! Integral controller for load shedding: CPU utilisation in, shedding pressure out. Pure. The *threshold* is
-//! `server.limits.cpu_threshold`, and the *window* is `server.limits.cpu_window`, over which the utilisation is
-//! averaged.
+//! Integral controller for load shedding. It converts CPU utilisation to a *pressure*, which determines the share of
+//! requests that is shed. It has no I/O and no clock. The *threshold* is `server.limits.cpu_threshold`. The *window* is
+//! `server.limits.cpu_window`, the time over which the utilisation is averaged.
 //!
 //! The pressure rises while the node's threads are busier than the threshold, and falls while they are less busy. It
 //! changes faster at a greater distance from the threshold. Switching shedding on and off would oscillate: a node that
 //! sheds everything becomes idle, admits everything, and is overloaded again.
 //!
 //! - **The admitted share falls geometrically with the pressure.** Each step removes the same fraction of the requests
-//!   that are still admitted. It therefore changes the utilisation by a similar amount at twofold and at fiftyfold
-//!   overload, and one gain suits both. A reading covers at most a tenth of the window. With the values of [`SPEED`]
-//!   and [`FULL_SPEED_DISTANCE`], the step after it corrects at most nine tenths of the distance to the threshold. The
-//!   controller therefore does not overshoot, and does not oscillate even if each step takes effect one reading late.
+//!   that are still admitted. A step therefore changes the utilisation by a similar amount at twofold and at fiftyfold
+//!   overload, so the controller needs only one gain. It takes at least ten readings per window, and one step per
+//!   reading. With the values of [`SPEED`] and [`FULL_SPEED_DISTANCE`], a step corrects at most nine tenths of the
+//!   distance to the threshold. The controller therefore does not overshoot, and does not oscillate even if each step
+//!   takes effect one reading late.
 //! - **Two measures of utilisation.** The last reading determines the direction, because a mean over the window lags by
 //!   half a window, and lag causes oscillation. The mean over the window decides whether shedding starts at all, so
 //!   that bursts shorter than the window shed nothing.
 //! - **Slow start, fast recovery**, because unnecessary shedding is worse than late shedding. Shedding starts only when
-//!   the window's mean exceeds the threshold. If the threads stay fully busy, the node then sheds nearly two thirds of
-//!   the writes within one window at a threshold of 0.9, and 86 % at 0.8 or less. It starts to shed reads later: after
-//!   three windows at a threshold of 0.9, and after one and a half at 0.8 or less. An idle node serves everything again
-//!   within one window, and a half busy one within two.
+//!   the window's mean exceeds the threshold. Suppose that the threads then stay fully busy. At a threshold of 0.9, the
+//!   node sheds nearly two thirds of the writes after one window, and starts to shed reads after three windows. At a
+//!   threshold of 0.8 or less, it sheds 86 % of the writes after one window, and starts to shed reads after one and a
+//!   half windows. If the node becomes idle, it serves everything again within one window. If it becomes half busy,
+//!   this takes at most two windows.
 //!
 //! The closer the threshold is to 1, the slower the pressure rises, because the utilisation of an overloaded node then
 //! hardly differs from that of a busy one. A threshold of 1 disables shedding, because utilisation cannot exceed it.
@@ -29,7 +31,8 @@ use super::{Class, meter::Utilization};
 
 /// Share of the reads, and of the writes, that is always admitted, so that the node can notice when the overload ends.
 pub const ADMITTED_MIN: f64 = 0.05;
-/// Change per window at full speed, in the natural logarithm of the admitted share.
+/// Gain of the controller. At full speed, the natural logarithm of the admitted share changes by this amount per
+/// window.
 const SPEED: f64 = 2.0;
 /// Distance between utilisation and threshold at which the pressure changes at full speed.
 const FULL_SPEED_DISTANCE: f64 = 0.2;
@@ -37,7 +40,7 @@ const FULL_SPEED_DISTANCE: f64 = 0.2;
 const FALL_SPEED_MAX: f64 = 4.0;
 /// Shortest window. A window has ten readings, and readings that are less than 50 ms apart would be too noisy.
 pub const WINDOW_MIN: Duration = Duration::from_millis(500);
-/// Readings per window, and the longest time between them.
+/// Number of readings per window. In long windows there are more, because readings are at most `INTERVAL_MAX` apart.
 const READINGS: u32 = 10;
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 
@@ -46,8 +49,8 @@ pub fn interval(window: Duration) -> Duration {
     (window.max(WINDOW_MIN) / READINGS).min(INTERVAL_MAX)
 }
 
-/// How much is shed, from 0 (nothing) to 1 (all but [`ADMITTED_MIN`]). Up to 0.5 only writes are shed, above it also
-/// reads.
+/// How much is shed, from 0 (nothing) to 1 (all but [`ADMITTED_MIN`]). Up to 0.5, only writes are shed. Above 0.5,
+/// reads are shed as well.
 #[derive(Clone, Copy, PartialEq, PartialOrd, Debug, Default)]
 pub struct Pressure(f64);
 
@@ -74,7 +77,7 @@ impl Pressure {
 /// The controller and its current pressure.
 #[derive(Debug)]
 pub struct Controller {
-    /// Utilisation to keep, from 0 to 1.
+    /// Target utilisation, from 0 to 1.
     pub(super) threshold: f64,
     window: Duration,
     pressure: Pressure,
@@ -101,7 +104,8 @@ impl Controller {
         // A late reading counts for at most one window.
         let windows =
             length.as_secs_f64().min(self.window.as_secs_f64()) / self.window.as_secs_f64();
-        // From no shedding to the maximum, for both classes.
+        // The total change in the logarithm of the admitted share between pressure 0 and pressure 1. The factor is 2,
+        // because first writes and then reads fall to `ADMITTED_MIN`.
         let range = -2.0 * ADMITTED_MIN.ln();
         self.pressure = Pressure::new(self.pressure.0 + pace * SPEED * windows / range);
         self.pressure

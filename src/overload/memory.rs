@@ -1,35 +1,38 @@
-//! Adjusts how much memory entries may use (their allowance), so that the process's resident memory stays near
-//! `server.cache.max_memory` (the limit). Pure.
+//! Adjusts the *allowance*, which is the memory that entries may use, so that the resident memory of the process stays
+//! near the *limit*, `server.cache.max_memory`. This module has no I/O and no clock.
 //!
 //! The store counts the average memory cost of its entries. Resident memory also includes hints, buffers and the
 //! fragmentation of the allocator. When resident memory exceeds a watermark above the limit, the allowance falls, and
 //! entries are evicted.
 //!
 //! An allocator can return a page only when all values on it are gone. In the worst case, it returns nothing until all
-//! old entries are evicted, while new ones still need memory. The allowance therefore falls in proportion to the
-//! excess: it reaches its minimum when resident memory has grown by two thirds of the distance from the watermark to
-//! the bound that the node guarantees ([`BOUND_BYTES`]). The allowance rises slowly: each step adds a fraction of the
-//! memory that is left below the watermark.
+//! old entries are evicted, while new entries still need memory. The allowance therefore falls in proportion to the
+//! *excess*, which is the resident memory above the watermark. The node guarantees an upper bound for resident memory
+//! ([`BOUND_BYTES`]). The allowance reaches its minimum when the excess is two thirds of the distance between the
+//! watermark and this bound.
+//!
+//! The allowance rises slowly: each step adds a fraction of the memory that is left below the watermark.
 
 /// Time between readings of resident memory.
 pub const INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 
-/// The node guarantees that resident memory stays below a bound: the limit plus a twentieth of it, plus 64 MiB.
+/// The node guarantees that resident memory stays below this bound: `limit + limit / BOUND_SHARE + BOUND_BYTES`.
 const BOUND_BYTES: u64 = 64 << 20;
 const BOUND_SHARE: u64 = 20;
-/// The watermark is the limit plus a fortieth of it, plus 16 MiB. The distance to the bound is for memory that is
-/// allocated during evictions. Small limits need less of it, so their watermark is higher, by up to 32 MiB.
+/// The watermark is `limit + limit / WATERMARK_SHARE` plus a margin of at least `WATERMARK_BYTES`. The gap between the
+/// watermark and the bound leaves room for memory that is allocated during evictions. A node with a small limit needs
+/// less room, so its margin is larger, up to `WATERMARK_BYTES_SMALL`.
 const WATERMARK_BYTES: u64 = 16 << 20;
 const WATERMARK_BYTES_SMALL: u64 = 48 << 20;
-/// The watermark of small limits is up to `WATERMARK_BYTES_SMALL` above the limit. An eighth of the limit is subtracted
-/// from this margin, but at least `WATERMARK_BYTES` remain.
+/// Determines how fast the margin of the watermark shrinks as the limit grows. The margin is
+/// `WATERMARK_BYTES_SMALL - limit / WATERMARK_DECREASE`, but at least `WATERMARK_BYTES`.
 const WATERMARK_DECREASE: u64 = 8;
 const WATERMARK_SHARE: u64 = 2 * BOUND_SHARE;
-/// Largest and smallest decrease of the allowance in one step: the limit divided by these numbers.
+/// One step lowers the allowance by at most `limit / FALL_MAX` and at least `limit / FALL_MIN`.
 const FALL_MAX: u64 = 4;
 const FALL_MIN: u64 = 256;
-/// The allowance falls by at least this multiple of the excess, because some of the freed memory lies between entries
-/// that remain.
+/// The allowance falls by at least this multiple of the excess. Evicting only the excess is not enough, because the
+/// allocator cannot return pages that still hold other entries.
 const FALL_FACTOR: u64 = 2;
 /// Increase of the allowance in one step: the available room divided by `RISE`, but at most the limit divided by
 /// `RISE_MAX`.
@@ -37,8 +40,8 @@ const RISE: u64 = 128;
 const RISE_MAX: u64 = 1024;
 /// The allowance rises only if resident memory is more than `limit / RISE_GAP` below the watermark.
 const RISE_GAP: u64 = 32;
-/// Number of steps after a decrease of the allowance during which only further growth of resident memory counts as
-/// excess. In this time, a second, the allocator returns the freed memory.
+/// After the allowance has fallen, the allocator needs about a second, or this many steps, to return the freed memory.
+/// During these steps, the allowance falls again only if resident memory exceeds `MemoryGuard::expected`.
 const SETTLE_STEPS: u32 = 50;
 /// Smallest allowance: the limit divided by this number. If resident memory is still too high then, entries are not the
 /// cause.
@@ -48,7 +51,8 @@ const ALLOWED_MIN: u64 = 8;
 pub struct MemoryGuard {
     limit: u64,
     allowed: u64,
-    /// Resident memory that is tolerated while the last decreases take effect, and the remaining steps of that time.
+    /// Resident memory in bytes that is tolerated while `settling` is above 0. `settling` counts the steps that are
+    /// left for the last decrease of the allowance to take effect.
     expected: u64,
     settling: u32,
 }
@@ -96,7 +100,8 @@ impl MemoryGuard {
         let fall = excess
             .saturating_mul(factor)
             .clamp(min, (self.limit / FALL_MAX).max(min));
-        // Starts at the memory in use, because lowering an unused allowance frees nothing.
+        // Subtracts from the memory in use if that is below the allowance, because lowering an unused allowance frees
+        // nothing.
         let next = self.allowed.min(used).saturating_sub(fall);
         self.allowed = next.max(self.limit / ALLOWED_MIN).min(self.allowed);
         excess.min(fall.div_ceil(factor))
@@ -151,7 +156,7 @@ mod tests {
     #[test]
     fn the_allowance_falls_with_fragmentation_and_recovers() {
         let mut guard = MemoryGuard::new(LIMIT);
-        // A third more than the counted size, which exceeds the watermark.
+        // Resident memory is a third larger than the counted size of the entries, and so exceeds the watermark.
         let resident = |allowed: u64| allowed + allowed / 3;
         let mut allowed = LIMIT;
         for _ in 0..200 {

@@ -7,7 +7,7 @@ use crate::clock::Monotonic;
 /// Utilisation of the node's threads, from 0 to 1.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Utilization {
-    /// Between the last two readings.
+    /// Utilisation between the last two readings.
     pub recent: f64,
     /// Mean over the window. The time before the first reading counts as idle, so that the work at startup does not
     /// count as overload.
@@ -18,7 +18,7 @@ pub struct Utilization {
 #[derive(Debug)]
 pub struct Meter {
     window: Duration,
-    /// Readings in the window and the last one before it, the newest last.
+    /// The readings within the window, preceded by the last reading before the window. The oldest comes first.
     readings: VecDeque<Reading>,
 }
 
@@ -52,8 +52,8 @@ impl Meter {
             self.readings.pop_front();
         }
         let share = |since: Reading, length: Duration| {
-            // The runtime adds busy time only after a thread has run its scheduled tasks, so a reading can include time
-            // from before the previous reading.
+            // The runtime adds busy time only after a thread has run its scheduled tasks. A reading can therefore
+            // include work from before the previous reading, and the share has to be capped at 1.
             let busy = busy.saturating_sub(since.busy).as_secs_f64();
             (busy / length.as_secs_f64()).min(1.0)
         };

@@ -39,17 +39,17 @@ pub const RETRY_PUSHBACK: Duration = Duration::from_millis(100);
 pub const SHED_PUSHBACK_MIN: Duration = Duration::from_millis(50);
 /// Longest time that clients should wait after a request was shed.
 pub const SHED_PUSHBACK_MAX: Duration = Duration::from_millis(150);
-/// Number of different pushbacks, the times that clients should wait before a retry. Each response takes about 450
-/// bytes in the header table of an HTTP/2 connection, which has 4096. If the responses for all pushbacks fit in the
-/// table, header compression reduces a rejection to a few bytes.
+/// Number of distinct pushback values. A *pushback* is the time that a client should wait before a retry. Each distinct
+/// rejection takes about 450 of the 4096 bytes in the header table of an HTTP/2 connection. If all distinct rejections
+/// fit in the table, header compression reduces each of them to a few bytes.
 const PUSHBACKS: u32 = 6;
-/// The golden ratio as a fraction of 2^32. Its multiples are spread evenly, however many there are (Knuth, The Art of
-/// Computer Programming, volume 3, section 6.4).
+/// The fractional part of the golden ratio, multiplied by 2^32. Any number of consecutive multiples is spread evenly
+/// over the range of `u32` (Knuth, The Art of Computer Programming, volume 3, section 6.4).
 const GOLDEN_RATIO: u32 = 0x9E37_79B9;
 
-/// No request is shed for CPU load while the requests in flight are fewer than their limit divided by this number. A
-/// few clients that send one request after the other can use all CPU time, but their requests hardly wait, so the node
-/// is not overloaded.
+/// No request is shed for CPU load while fewer than `requests_max / UNSHED_FRACTION` requests are in flight. A few
+/// clients that send one request after the other can use all CPU time, but their requests hardly wait, so the node is
+/// not overloaded.
 const UNSHED_FRACTION: usize = 16;
 
 /// Atomics store ratios as integer multiples of 1 / `RATIO_SCALE`.
@@ -165,7 +165,7 @@ impl Admission {
             })
     }
 
-    /// The rejection that a request would get now because too many are in flight.
+    /// Returns the error for a new request if the limit on requests in flight is reached. Otherwise returns `None`.
     pub fn rejection_if_full(&self) -> Option<Overloaded> {
         let requests_max = self.in_flight_max.load(Ordering::Relaxed);
         (self.in_flight() >= requests_max).then(|| Overloaded::Concurrency {
@@ -175,8 +175,8 @@ impl Admission {
     }
 
     /// Admits requests that are executed together. Their single permit counts as `places` requests in flight. Returns
-    /// `None` if this would exceed the limit, or while the node sheds requests, because then each needs its own
-    /// decision.
+    /// `None` if this would exceed the limit. Also returns `None` while the node sheds requests, because each request
+    /// must then be admitted separately.
     pub fn admit_group(&self, places: usize) -> Option<Permit<'_>> {
         // Writes are shed before reads. If no writes are shed, no reads are shed either.
         let is_shedding = !self.writes.is_idle();
@@ -224,8 +224,8 @@ impl Admission {
             .store(scaled(cpu_threshold, RATIO_SCALE), Ordering::Relaxed);
     }
 
-    /// Reduces the limit on requests in flight to a share of the setting, from 0 to 1. If a CPU quota slows the node
-    /// down, more concurrent requests raise the latency, but not the throughput.
+    /// Sets the limit on requests in flight to `share` (from 0 to 1) of the configured limit. If a CPU quota slows the
+    /// node down, more concurrent requests raise the latency, but not the throughput.
     pub fn reduce_limit(&self, share: f64) {
         let requests_max = self.requests_max.load(Ordering::Relaxed);
         let reduced = requests_max as f64 * share.clamp(0.0, 1.0);

@@ -1,18 +1,20 @@
-//! Decides when the allocator should return free memory to the system. Pure.
+//! Decides when to *purge*, which makes the allocator return free memory to the system. This module has no I/O and no
+//! clock.
 //!
 //! Allocators keep freed pages for later allocations, and return them after some time. They check the time only when
 //! memory is allocated or freed. Without a purge, memory that is freed just before a node becomes idle would stay
 //! resident.
 //!
-//! The resident memory beyond the size of all entries is an upper bound for the free memory. Much of it is not free,
-//! such as buffers in use and partly used pages. Only growth above the minimum since the last purge therefore triggers
-//! the next one.
+//! The *overhead* is the resident memory minus the size of all entries. It is only an upper bound for the free memory,
+//! because it also includes buffers in use and partly used pages. A purge therefore happens only if the overhead has
+//! grown above its minimum since the last purge.
 
 use std::time::Duration;
 
-/// Growth in bytes above which a purge is useful.
+/// A purge is useful only if the overhead has grown by more than this many bytes.
 const FREE_BYTES_MIN: u64 = 8 << 20;
-/// How long the growth must persist. The allocator of a busy node returns free memory sooner.
+/// How long the growth must persist before a purge. On a busy node, the allocator returns free memory by itself within
+/// this time.
 const DURATION_MIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
@@ -60,8 +62,8 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// The seconds at which purges happen. Each reading is the resident memory and the size of entries in one second,
-    /// in MiB.
+    /// Returns the seconds at which purges happen. `readings` has one pair per second: the resident memory and the size
+    /// of the entries, in MiB.
     fn purges(readings: impl IntoIterator<Item = (u64, u64)>) -> Vec<u64> {
         let mut purge_policy = PurgePolicy::default();
         let seconds = (0..).zip(readings);

@@ -1,7 +1,7 @@
 //! Rejects an exact share of the requests of one class, evenly spread and without randomness.
 //!
-//! Each request adds the share to an accumulator, and is rejected when it overflows (error diffusion). If 95 % are
-//! rejected, any 100 consecutive requests contain 94 to 96 rejections.
+//! Each request adds the share to an accumulator. The request is rejected if the accumulator overflows (error
+//! diffusion). For example, at a share of 95 %, any 100 consecutive requests contain 94 to 96 rejections.
 
 use crate::sync::atomic::{AtomicU32, Ordering};
 

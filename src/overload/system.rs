@@ -20,23 +20,23 @@ pub trait CpuSource: Send + 'static {
 }
 
 pub trait MemorySource: Send + 'static {
-    /// Resident memory in bytes, without pages of files such as the program, which the kernel can drop at any time. `None` if it
-    /// cannot be read. The call takes a few microseconds.
+    /// Resident memory in bytes, or `None` if it cannot be read. Excludes file-backed pages, such as those of the
+    /// executable, because the kernel can drop them at any time. The call takes a few microseconds.
     fn resident_bytes(&mut self) -> Option<u64>;
 }
 
-/// Measures the busy time of the node's threads: the main thread, which sends requests to other nodes and runs the HTTP
-/// port and background work, and the I/O threads, which serve the connections of clients and other nodes. The busy time
-/// of the node is that of the main thread, the mean of the I/O threads, or the used part of the CPU quota, whichever is
-/// greater.
+/// Measures the busy time of the node's threads. The main thread sends requests to other nodes, and runs the HTTP port
+/// and background work. The I/O threads serve the connections of clients and other nodes. The busy time of the node is
+/// the greatest of three values: the busy time of the main thread, the mean busy time of the I/O threads, and the CPU
+/// time of the process divided by its CPU quota.
 ///
 /// A thread is busy from the moment it starts to run until it has no more work. This includes interruptions by other
-/// programs or by a CPU quota, but not the time until a waiting thread starts to run. Other programs therefore increase
-/// the busy time only in proportion to the thread's own work. A thread is always busy only if its work needs all the
-/// CPU time that it gets.
+/// programs or by a CPU quota. It excludes the time that a woken thread waits before it first runs. Other programs
+/// therefore increase the busy time only in proportion to the thread's own work. A thread reaches 100 % only if its
+/// work needs all the CPU time that it gets.
 ///
-/// The used part of the quota counts as well. If the quotas of several nodes run out at different times, the nodes wait
-/// for each other. Their threads then have no work for part of the time, although the quotas are used up.
+/// The third value is needed because threads can be idle although the quota is used up. If the quotas of several nodes
+/// run out at different times, the nodes wait for each other, and their threads have no work meanwhile.
 #[derive(Debug)]
 pub struct NodeThreads {
     main: Handle,

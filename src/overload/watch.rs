@@ -10,15 +10,16 @@ use super::{
 };
 use crate::clock::{Clock, Monotonic};
 
-/// While a quota of less than one CPU is used up, the limit on requests in flight is multiplied by the quota and by
-/// this factor. The kernel pauses such a node, which delays the requests in flight, so fewer of them suffice to keep it
-/// busy.
+/// Reduces the limit on requests in flight while a CPU quota of less than one CPU is used up. The limit is multiplied
+/// by the quota, in CPUs, and by this factor. The kernel repeatedly pauses a node that exceeds its quota. Requests then
+/// stay in flight longer, and fewer of them suffice to keep the node busy.
 const PAUSED_LIMIT: f64 = 0.5;
 /// Longest time between readings with a quota of less than one CPU: two of the kernel's quota periods. Readings must be
 /// frequent: until the node notices that the quota is used up, it admits requests that then wait through several
 /// pauses.
 const QUOTA_INTERVAL_MAX: Duration = Duration::from_millis(200);
-/// How long the limit stays reduced after the last reading that found the quota used up. Short readings vary a lot.
+/// How long the limit on requests in flight stays reduced after the last reading that found the quota used up. A single
+/// lower reading does not restore the limit, because readings over short intervals vary a lot.
 const REDUCED_FOR: Duration = Duration::from_secs(2);
 
 /// Measures the CPU utilisation periodically.
@@ -74,8 +75,8 @@ impl CpuWatch {
         };
         let threshold = self.admission.cpu_threshold();
         self.controller.threshold = threshold;
-        // With a quota of less than one CPU, the node does not shed a share of the requests. It only reduces the limit on
-        // requests in flight, and rejects those above it.
+        // With a quota of less than one CPU, the node does not shed a share of the requests. It only reduces the limit
+        // on requests in flight, and rejects those above it.
         let core_share = quota_cpus.min(1.0);
         self.interval = control::interval(self.window);
         let next = if core_share < 1.0 {
@@ -130,7 +131,7 @@ mod tests {
     const SLICE: u64 = 3 * TICKS;
     /// CPU time of a request, in ticks.
     const COST: u64 = 2;
-    /// Most outstanding work of the clients, in ticks.
+    /// Maximum admitted work that may be unfinished, in ticks. At this limit, the simulated clients send no requests.
     const OUTSTANDING_MAX: u64 = 100 * TICKS;
 
     /// A CPU that the node's thread shares with other programs, which are always busy.

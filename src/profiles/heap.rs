@@ -9,8 +9,8 @@ use shard_cache_proto::profile::Profile;
 
 use super::{ProfileError, encoded, forget_names};
 
-/// Functions of the allocator, which are on top of every stack. pprof removes them, so that memory is attributed to
-/// their callers.
+/// Pattern for the allocator's own functions, which are on top of every stack. pprof removes these frames, so that
+/// memory is attributed to their callers.
 const ALLOCATOR_FRAMES: &str =
     "_rjem_.*|prof_backtrace_impl|do_rallocx|.*tikv_jemallocator::.*|.*__rust_.*alloc.*";
 

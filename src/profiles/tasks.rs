@@ -42,7 +42,7 @@ pub(crate) fn tasks(tasks: &[TaskView]) -> Result<Vec<u8>, ProfileError> {
     })
 }
 
-/// Returns the tasks as text: a line for each name, and with `each` also a line for each task.
+/// Returns the tasks as text, with one line for each name. If `each` is set, adds one line for each task.
 pub(crate) fn describe(tasks: &[TaskView], each: bool) -> String {
     let mut text = format!("{} tasks\n", tasks.len());
     // Writing to a String does not fail.

@@ -1,5 +1,5 @@
-//! Stores up to which time each other member has all records of this node, as far as this node knows. Times are
-//! milliseconds of the hybrid logical clock, which also dates the records.
+//! Tracks, for each other member, the time up to which that member is known to have all records of this node. Times are
+//! milliseconds of the hybrid logical clock, which also provides the timestamps of records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,9 +10,11 @@ use shard_cache_membership::identity::BootId;
 
 use crate::sync::{Mutex, lock};
 
-/// The times of the last comparisons that other members have completed with this node: in a comparison, a member copies
-/// the records that it lacks. A tombstone is kept until all members have received it, however long one of them is
-/// offline. Clones share the state. Bounded by the number of members that a roster remembers.
+/// For each other member, the time of the last comparison that it has completed with this node. In a comparison, the
+/// member copies the records that it lacks. This node uses these times to keep each tombstone until all members have
+/// received it, even if a member is offline for a long time.
+///
+/// Clones share the state. Its size is bounded by the number of members that a roster remembers.
 #[derive(Clone, Default)]
 pub struct Agreements {
     state: Arc<Mutex<State>>,
@@ -35,8 +37,8 @@ impl Agreements {
         agreed.retain(|member, _| members.contains(member));
     }
 
-    /// Records that a member has everything that this node had at the time `millis`. Ignored for unknown boot ids. The
-    /// member repeats the report after its next comparison.
+    /// Records that a member has everything that this node had at the time `millis`. Ignores a member whose boot id is
+    /// unknown. This is harmless, because the member reports again after its next comparison.
     pub fn record(&self, member: BootId, millis: u64) {
         let mut state = lock(&self.state);
         if state.members.contains(&member) {

@@ -1,13 +1,14 @@
 //! Anti-entropy: the owners of a slot compare digests of it, and copy the records that they lack.
 //!
-//! A node compares the slots that it shares with a peer once per `repair.interval`. It also does so soon after the peer
-//! has become reachable or the ring has changed, and at once for slots with dropped hints. A slot is copied if its
-//! digests differ in two consecutive comparisons, because a single difference may be a write in progress. Records that
-//! this node has, or had and removed, are not sent. [`RateLimiter`] limits the rate of copies and reduces it under
-//! load.
+//! A node compares the slots that it shares with a peer once per `repair.interval`. It also compares them soon after
+//! the peer has become reachable or the ring has changed. Slots whose hints were dropped are compared at once.
 //!
-//! Nodes that have evicted different values differ permanently. They do not copy such a slot again until one of them
-//! has changed.
+//! A slot is copied only if its digests differ in two consecutive comparisons, because a single difference may be a
+//! write in progress. The peer does not send records that this node has, or has had and removed. [`RateLimiter`] limits
+//! the rate of copies and reduces it under load.
+//!
+//! If two nodes have evicted different values of a slot, their digests differ even after a copy. The slot is not copied
+//! again until its data changes on one of the nodes.
 //!
 //! A node compares a slot only if it is a *full* owner, which means that it has every write that was acknowledged under
 //! earlier owners. Until then, slot handoff copies the slot.
@@ -74,9 +75,10 @@ pub struct Repair {
     resume_at: BTreeMap<RingMember, Slot>,
     /// Hash of the ring at the last check.
     ring: u64,
-    /// Fingerprints, on this node and on the peer, of slots that differ although there is nothing to copy, because one
-    /// node has evicted values that the other one has. They are copied again when either node has a new record or
-    /// ghost (version of a removed value). Bounded by the number of slots and peers.
+    /// Slots whose digests differ although there is nothing to copy, because one node has evicted values that the other
+    /// still has. The value is the slot's fingerprint on this node and on the peer. The slot is copied again when
+    /// either node has a new record or ghost (version of a removed value) in it. The size is bounded by the number of
+    /// slots times the number of peers.
     known_differences: BTreeMap<(RingMember, Slot), (Fingerprint, Fingerprint)>,
 }
 
@@ -131,7 +133,7 @@ impl Repair {
         let marked = self.context.map.to_repair.take();
         if !marked.is_empty() {
             for peer in self.due.keys().copied().collect::<Vec<_>>() {
-                // If this fails, the next regular comparison finds the differences.
+                // The result is ignored. If this comparison fails, the next regular one finds the differences.
                 let _complete = self.compare(peer, Some(&marked)).await;
             }
         }
@@ -246,8 +248,8 @@ impl Repair {
         is_complete
     }
 
-    /// Slots that differ in a first comparison, which may be due to writes in progress. Also returns whether all were
-    /// compared.
+    /// Runs the first comparison. Returns the slots that differ, possibly only because of writes in progress, and
+    /// whether all slots were compared.
     async fn find_differing(
         &mut self,
         peer: RingMember,
@@ -278,7 +280,8 @@ impl Repair {
         (differing, true)
     }
 
-    /// The slots that both nodes own and of which this node is a full owner. Slot handoff copies the others.
+    /// The slots that both nodes own and of which this node is a full owner. Slots in which this node is not full are
+    /// left to slot handoff.
     fn shared(&self, peer: RingMember, only: Option<&SlotSet>) -> Vec<SlotDigest> {
         let snapshot = self.context.map.snapshot.load();
         let is_shared = |slot: &Slot| {
@@ -364,8 +367,8 @@ impl Repair {
         while let Some(slots) = pending.pop() {
             let held = self.context.store.held(&slots, HELD_RECORDS_MAX);
             if held.is_none() && slots.len() > 1 {
-                // There are too many records for a request to list their hashes. Without the list, the peer would send
-                // all of its records. Copy half of the slots at a time.
+                // A request lists the hashes of the records that this node has, so that the peer does not send them.
+                // These slots have too many records for one list, so each half of the slots is copied separately.
                 let half = slots.len() / 2;
                 pending.push(slots.iter().skip(half).collect());
                 pending.push(slots.iter().take(half).collect());

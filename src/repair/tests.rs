@@ -15,7 +15,7 @@ fn repair(world: &TestCluster) -> Repair {
     repair_with(world, &SlotSet::new())
 }
 
-/// Repair with these slots unsettled.
+/// Creates a repair task for which the slots in `unsettled` are not settled.
 fn repair_with(world: &TestCluster, unsettled: &SlotSet) -> Repair {
     Repair::new(
         world.context.clone(),
@@ -108,7 +108,8 @@ async fn an_owner_with_an_older_value_learns_of_a_newer_one_that_expired_at_once
 #[tokio::test]
 async fn records_with_timestamps_too_far_ahead_are_merged_later() {
     let world = TestCluster::new();
-    // The test clock also advances for sleeps that are cancelled, so the record has to be far ahead.
+    // Every sleep advances the test clock, even if the sleep is cancelled. The record must be far ahead, so that the
+    // clock does not catch up with it too early.
     let ahead = Duration::from_secs(400);
     world
         .peers

@@ -53,9 +53,9 @@ impl Replica {
         result
     }
 
-    /// Whether a flush may be applied. It deletes keys in all slots, even in those for which this node's answer does
-    /// not count. It is therefore rejected unless at least one slot has the same root on this node as on the
-    /// coordinator. It is also rejected if its version is too far ahead of the local clock.
+    /// Whether this node may apply a flush. A flush deletes keys in all slots, even in slots for which this node's
+    /// answer does not count. The node therefore requires that at least one slot has the same root (origin of its data)
+    /// as on the coordinator. It also rejects a flush whose version is too far ahead of the local clock.
     fn may_flush(&self, survey: &Survey, flushed: &[(Database, Version)], now: Now) -> bool {
         let mut slots = survey.slots.iter();
         let shares_root = slots

@@ -1,18 +1,20 @@
 //! The ring: which members own which slot. The key space is divided into slots, 16384 by default.
 //!
-//! A [`Ring`] is an immutable value, computed from the shape of the cluster (number of slots, and owners per slot), the
-//! bootstrap (when and by which node the first ring was formed), and the members with their zones. Every node and
-//! client that knows these computes the same owners. The [`roster::Roster`] decides which members are in the ring. A
-//! request uses one ring throughout. When the members change, a new ring replaces the old one.
+//! A [`Ring`] is an immutable value that is computed from three inputs. The *shape* is the number of slots and the
+//! number of owners per slot. The *bootstrap* says when and by which node the first ring was formed. The third input is
+//! the members with their zones. Every node and client that knows these inputs computes the same owners.
+//!
+//! The [`roster::Roster`] decides which members are in the ring. When the members change, a new ring replaces the old
+//! one. A request uses one ring throughout.
 //!
 //! Invariants:
-//! - A slot has `min(replication_factor, members)` different owners, in falling score. The score is a hash of the node
-//!   id and the slot.
+//! - A slot has `min(replication_factor, members)` different owners, sorted by descending score. The score is a hash of
+//!   the node id and the slot.
 //! - The owners are spread over as many zones as possible. The first owner has the highest score of all members.
 //! - The owners do not depend on the order in which the members are given.
 //! - When a member joins or leaves, only the owner lists that it enters or leaves change. If there are more members
-//!   than owners per slot, it replaces one member in each of these lists, or is replaced by one. The other owners keep
-//!   their order.
+//!   than owners per slot, a joining member replaces exactly one owner in each of these lists, and a leaving member is
+//!   replaced by exactly one. The other owners keep their order.
 
 use serde::{Deserialize, Serialize};
 use shard_cache_membership::{
@@ -64,14 +66,14 @@ impl RingMember {
         }
     }
 
-    /// Node id and boot id in little endian, as hashes include them.
+    /// Node id and boot id in little endian, as input for hashes.
     fn to_bytes(self) -> [u8; 16] {
         pair_to_bytes(self.node_id.0, self.boot_id.0)
     }
 }
 
-/// Identifies the formation of a cluster's first ring, and so tells two clusters apart. The older of two bootstraps is
-/// the smaller one. When two clusters merge, the nodes of both use the ring with the smaller bootstrap.
+/// Identifies the formation of a cluster's first ring, and so tells two clusters apart. An older bootstrap compares as
+/// smaller. When two clusters merge, all nodes use the ring with the older bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Bootstrap {
     /// When the ring was formed, in milliseconds since the Unix epoch, by the clock of the node that formed it.
@@ -126,9 +128,9 @@ pub struct Ring {
 impl Ring {
     /// Computes the ring from members in any order.
     ///
-    /// Of several members with the same node id, the one with the lowest boot id counts. Of more than [`MEMBERS_MAX`]
-    /// members, those with the lowest node ids count. A field of the shape that is 0 counts as 1. Without members,
-    /// slots have no owners.
+    /// If several members have the same node id, only the one with the lowest boot id is used. If there are more than
+    /// [`MEMBERS_MAX`] members, those with the lowest node ids are used. A field of the shape that is 0 counts as 1.
+    /// Without members, slots have no owners.
     pub fn build(shape: Shape, bootstrap: Bootstrap, mut zoned: Vec<ZonedMember>) -> Self {
         let shape = Shape {
             slots: shape.slots.max(1),
@@ -156,7 +158,7 @@ impl Ring {
         self.hash
     }
 
-    /// The slot's owners in falling score. Empty if the ring has no such slot.
+    /// The slot's owners, sorted by descending score. Empty if the ring has no such slot.
     pub fn owners(&self, slot: Slot) -> Owners<'_> {
         Owners {
             members: &self.members,
@@ -175,8 +177,8 @@ impl Ring {
         SlotConfiguration::first(self.bootstrap, self.owners(slot).iter())
     }
 
-    /// Hash of the root in which all slots begin. A root identifies the origin of a slot's data. A slot gets another
-    /// one when it is declared lost.
+    /// Hash of the initial root of all slots. A root identifies the origin of a slot's data. A slot gets a new root
+    /// when it is declared lost.
     pub fn root(&self) -> u64 {
         self.configuration(Slot(0)).root
     }
@@ -217,7 +219,7 @@ impl Ring {
     }
 }
 
-/// The owners of one slot, in falling score.
+/// The owners of one slot, sorted by descending score.
 #[derive(Clone, Copy, Debug)]
 pub struct Owners<'a> {
     members: &'a [RingMember],
@@ -249,8 +251,8 @@ impl<'a> Owners<'a> {
     }
 }
 
-/// Hashes, in little endian: the shape, the bootstrap, node id and boot id of each member by rising node id, then node
-/// id and zone of each member that has a zone.
+/// Hashes these values in little endian: the shape and the bootstrap; then the node id and boot id of each member, by
+/// ascending node id; then the node id and zone of each member that has a zone.
 fn ring_hash(shape: Shape, bootstrap: Bootstrap, zoned: &[ZonedMember]) -> u64 {
     let mut hasher = Xxh3::with_seed(RING_HASH_SEED);
     hasher.update(&shape.slots.to_le_bytes());

@@ -21,7 +21,8 @@ const CODEC: bincode::config::Configuration<
     bincode::config::Limit<COMMANDS_BYTES_MAX>,
 > = bincode::config::standard().with_limit::<COMMANDS_BYTES_MAX>();
 
-/// All operator commands that a node knows of. Nodes exchange this type, encoded by the order of its fields.
+/// All operator commands that a node knows of. Nodes exchange this type. The encoding identifies fields by position, so
+/// their order is part of the protocol.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct OperatorCommands {
     /// Sorted by time, then by member.
@@ -110,7 +111,7 @@ impl OperatorCommands {
         *self != before
     }
 
-    /// Encodes the commands in at most [`COMMANDS_BYTES_MAX`] bytes. The encoding of no commands is empty.
+    /// Encodes the commands in at most [`COMMANDS_BYTES_MAX`] bytes. If there are no commands, the result is empty.
     pub fn encode(&self) -> Vec<u8> {
         if self.is_empty() {
             return Vec::new();

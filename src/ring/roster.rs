@@ -3,14 +3,14 @@
 //!
 //! A node without a ring adopts the ring that another member announces. If no member has one, the member with the
 //! lowest id forms the first ring. From then on, the roster adds and removes members as the views change. A member is
-//! *present* if it is alive or suspect. A member that is down stays in the ring for a grace period. Failures never
-//! shrink a ring that has no more members than a slot has owners. Short outages therefore move no data, and a lost node
-//! does not reduce the number of owners that a quorum needs.
+//! *present* if it is alive or suspect. A member that is down stays in the ring for a grace period, so short outages
+//! move no data. Failures never shrink a ring below the replication factor, so a lost node does not reduce the number
+//! of owners that a quorum needs.
 //!
 //! Invariants:
 //! - The result depends only on the inputs.
 //! - A ring never becomes empty.
-//! - A ring admits only members that announce the bootstrap of this ring, which is when and by which node it was
+//! - A ring admits only members that announce its *bootstrap*, which says when and by which node the first ring was
 //!   formed.
 //! - A node gives up its ring in three cases only: another member has an older ring, an operator has removed the node,
 //!   or all members of the ring have lost their memory ([`Roster::is_void`]).
@@ -46,8 +46,8 @@ use following::Following;
 use seeking::{RingSearch, Seeking};
 pub use state::{RosterState, STATE_BYTES_MAX, StateError};
 
-/// How long to wait for the result of a push-pull (an exchange of the full member state) before the next member with a
-/// ring is asked.
+/// How long a node without a ring waits for a member's ring before it asks the next member. It asks with a push-pull
+/// (an exchange of the full member state).
 pub const ADOPT_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug)]
@@ -64,8 +64,9 @@ pub struct RosterConfig {
 /// What the caller has to do after an update.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RosterEffect {
-    /// Do a push-pull with this member, and call [`Roster::adopt`] with the state that it returns. Repeated at most
-    /// once per [`ADOPT_INTERVAL`], with each member that has a ring in turn, until this node has one.
+    /// Do a push-pull with this member, and call [`Roster::adopt`] with the state that it returns. Until this node has
+    /// a ring, the roster repeats this effect at most once per [`ADOPT_INTERVAL`], and cycles through the members that
+    /// have the ring.
     Adopt { from: NodeId },
     /// This node has formed the first ring. Announce its bootstrap.
     Formed { bootstrap: Bootstrap },
@@ -122,9 +123,11 @@ impl Roster {
         self.forgotten.extend(members);
     }
 
-    /// Applies a view. Call it for every new view, at [`next_deadline`](Self::next_deadline), and with the latest view
-    /// after [`adopt`](Self::adopt) and [`reboot`](Self::reboot). `wall_millis` is the Unix time in milliseconds. If
-    /// this node forms a ring, it becomes [`Bootstrap::formed_millis`].
+    /// Applies a view. Call this for every new view and at [`next_deadline`](Self::next_deadline). Also call it with
+    /// the latest view after [`adopt`](Self::adopt) and [`reboot`](Self::reboot).
+    ///
+    /// `wall_millis` is the Unix time in milliseconds. If this node forms a ring, that time is stored as
+    /// [`Bootstrap::formed_millis`].
     pub fn update(
         &mut self,
         view: &View,
@@ -165,9 +168,9 @@ impl Roster {
         }
     }
 
-    /// Adopts the ring of another node. If this node has a ring with the same bootstrap, it keeps its own, and only
-    /// learns which absent members the other node has dropped from the ring. Call [`update`](Self::update) with the
-    /// same view afterwards.
+    /// Adopts the ring of another node. If this node already has a ring with the same bootstrap, it keeps that ring,
+    /// and only learns which absent members the other node has dropped. Call [`update`](Self::update) with the same
+    /// view afterwards.
     ///
     /// # Errors
     /// [`AdoptError`]; the ring of this node is unchanged. [`AdoptError::HaveRing`] is the normal result for a node
@@ -205,7 +208,7 @@ impl Roster {
         })
     }
 
-    /// The ring. The same `Arc` until the members change.
+    /// The current ring. Returns the same `Arc` until the members change.
     pub fn ring(&self) -> Option<Arc<Ring>> {
         self.following()
             .map(|following| Arc::clone(&following.ring))
@@ -233,8 +236,8 @@ impl Roster {
         self.following().is_some_and(Following::needs_agreement)
     }
 
-    /// Whether all data of the ring is lost. That is the case if each of its members, this node included, has restarted
-    /// or was forgotten, and no present member is in a ring.
+    /// Whether all data of the ring is lost. This requires that each member of the ring, including this node, has
+    /// restarted or was removed by `cluster forget`. It also requires that no other present member is in any ring.
     pub fn is_void(&self, view: &View) -> bool {
         let is_over = |member: &RingMember| {
             let is_replaced = |life: BootId| life != member.boot_id;
@@ -288,8 +291,8 @@ fn zoned(member: &Member) -> Option<ZonedMember> {
     })
 }
 
-/// Other present members that are in a ring, with the bootstrap of that ring, by rising node id. Members that are still
-/// joining do not count: the ring that they know of may have no other members left.
+/// The other present members that are in a ring, each with the bootstrap of its ring, by ascending node id. Excludes
+/// members that are still joining, because the ring that they announce may have no members left.
 fn holders(view: &View, own: NodeId) -> impl Iterator<Item = (Bootstrap, NodeId)> {
     view.present()
         .filter(move |member| member.node_id != own)

@@ -10,8 +10,8 @@
 //! The approach follows reconfigurable atomic storage (Lynch and Shvartsman, "RAMBO", DISC 2002; Aguilera, Keidar,
 //! Malkhi and Shraer, "Dynamic atomic storage without consensus", J. ACM 2011). Every operation names a configuration,
 //! and only owners in this configuration answer it. A node only moves to higher configurations, and then rejects
-//! operations that name a lower one. A new owner becomes *full*, which means that it has every write that was
-//! acknowledged in earlier configurations, only after it has copied from a full owner or from a cover of each earlier
+//! operations that name a lower one. An owner is *full* if it has every write that was acknowledged in earlier
+//! configurations. A new owner becomes full only after it has copied from a full owner, or from a cover of each earlier
 //! configuration.
 
 pub mod configuration;

@@ -72,7 +72,7 @@ struct SlotEntry {
 struct SharedConfiguration {
     id: SlotConfiguration,
     configuration: Configuration,
-    /// The owner, if there is only one. A copy, which saves requests two cache misses.
+    /// The owner, if there is only one. Duplicated from `configuration` to save each request two cache misses.
     sole_owner: Option<NodeId>,
     /// Number of slots that use it.
     slots: u8,
@@ -125,7 +125,7 @@ impl Chunk {
             }
         }
         self.configurations[position].slots += 1;
-        // At most as many as slots in a chunk.
+        // The index always fits, because a chunk has at most `CHUNK_SLOTS` configurations.
         u8::try_from(position).unwrap_or(u8::MAX)
     }
 
@@ -202,7 +202,8 @@ impl SlotSnapshot {
         std::hint::black_box(roots.fold(0, u64::wrapping_add));
     }
 
-    /// Slots of which this node is a full owner, but was not in the snapshot `before`, or was in another configuration.
+    /// The slots in which this node has become a full owner since the snapshot `before`. Includes slots in which it was
+    /// already full, but in a different configuration.
     pub fn newly_full<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = Slot> + 'a {
         let is_new = |slot: &Slot| {
             let was_full = before.is_full(*slot);
@@ -224,17 +225,18 @@ const fn position_of(slot: Slot) -> (usize, usize) {
 
 /// The current snapshot of a node, shared by requests and by the component that changes it.
 ///
-/// An operation calls [`vote`](Self::vote), accesses the store, and answers only if its configuration
-/// [`is_current`](Self::is_current). Before this node reads a slot's data to answer another node's pull, it publishes
-/// the slot's new configuration. Either the data that it reads includes the operation's write, or `is_current` returns
-/// false and the operation is not answered.
+/// An operation calls [`vote`](Self::vote), accesses the store, and answers only if [`is_current`](Self::is_current)
+/// still returns `true`. Before this node reads a slot's data for another node that copies the slot, it publishes the
+/// slot's new configuration. A concurrent write is therefore either included in the copy, or not acknowledged because
+/// `is_current` returns `false`.
 #[derive(Default)]
 pub struct PublishedSlots {
     snapshot: ArcSwap<SlotSnapshot>,
-    /// In one round of an atomic update, the owners promise to reject other updates. In the next, they store the new
-    /// value. This node holds the read lock while it executes its part of a round, and [`publish`](Self::publish) takes
-    /// the write lock. The configuration therefore cannot change during a round. Otherwise, another node could copy the
-    /// slot in the new configuration without the round's result, although the round counts in the old one.
+    /// Prevents configuration changes during a round of an atomic update. An update has two rounds: the owners first
+    /// promise to reject other updates, and then store the new value. This node holds the read lock while it executes
+    /// its part of a round, and [`publish`](Self::publish) takes the write lock. Without the lock, another node could
+    /// copy the slot in the new configuration and miss the round's result, although the round counts in the old
+    /// configuration.
     rounds: RwLock<()>,
     /// For each slot, whether this node has answered operations while it carried an earlier configuration, since the
     /// last [`take_carried`](Self::take_carried).
@@ -266,9 +268,9 @@ impl PublishedSlots {
         Some((slot, snapshot.configuration(slot)?.clone()))
     }
 
-    /// The slot of a key with its configuration, if `owner`, which has to be this node, is the only owner, is full and
-    /// may answer. Unlike [`of_key`](Self::of_key), it does not clone the configuration, whose reference count all
-    /// threads would contend for.
+    /// Returns the slot of a key and its configuration if this node is the only owner, is full, and has not closed the
+    /// slot. `owner` must be the id of this node. Unlike [`of_key`](Self::of_key), this does not clone the
+    /// configuration, because all threads would contend for its reference count.
     pub fn of_sole_owner(&self, key: &Key, owner: NodeId) -> Option<(Slot, SlotConfiguration)> {
         let snapshot = self.snapshot.load();
         let slot = snapshot.slot(key);
@@ -305,8 +307,9 @@ impl PublishedSlots {
         self.snapshot.load().vote(slot, requested).is_some()
     }
 
-    /// Blocks the publication of new snapshots while the guard lives. Do not hold it across an await. A thread that holds one
-    /// must not ask for another: if a snapshot waits to be published in between, neither would continue.
+    /// Blocks the publication of new snapshots until the guard is dropped. Do not hold the guard across an await. Do
+    /// not call this while the thread already holds a guard: if another thread starts to publish between the two calls,
+    /// both threads deadlock.
     pub fn block_changes(&self) -> RwLockReadGuard<'_, ()> {
         self.rounds.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -317,15 +320,16 @@ impl PublishedSlots {
         self.rounds.try_read().is_err()
     }
 
-    /// Publishes a snapshot. `first` runs before that, while no round of an atomic update is in progress.
+    /// Publishes a snapshot. Calls `first` just before the snapshot becomes visible, while no round of an atomic update
+    /// is in progress.
     pub fn publish(&self, snapshot: SlotSnapshot, first: impl FnOnce(&SlotSnapshot)) {
         let _no_rounds = self.rounds.write().unwrap_or_else(PoisonError::into_inner);
         first(&snapshot);
         self.snapshot.store(Arc::new(snapshot));
     }
 
-    /// Whether this node has answered operations on the slot while it carried an earlier configuration, since the last
-    /// call. Call it for closed slots only.
+    /// Returns and clears the slot's flag in `carried`. The flag is set if this node has answered operations on the
+    /// slot while it carried an earlier configuration. The result is reliable only if the slot is closed.
     #[must_use]
     pub fn take_carried(&self, slot: Slot) -> bool {
         let carried = self.carried.get(slot.index());

@@ -4,13 +4,16 @@
 //! The table is a pure state machine. `slot_copy::slots` exchanges the messages, copies the data, and publishes the
 //! [`SlotSnapshot`].
 //!
-//! An owner is *full* if it has every write that was acknowledged in earlier configurations, and a slot is *settled*
-//! when all of its owners are full. A settled slot causes no messages and no work. A slot *moves* when this node adopts
-//! a higher configuration of it. The ring determines the wanted owners of a slot. The slot moves if its present owners
-//! are not the wanted ones, or if a peer is in a higher configuration with the wanted owners. A *root* identifies the
-//! origin of a slot's data, and changes when the slot is declared lost. While a slot is *closed*, this node answers no
-//! operations on it. A *cover* is enough owners of one configuration to intersect every write quorum.
-//! `docs/internals/slots.md` has the numbered rules.
+//! An owner is *full* if it has every write that was acknowledged in earlier configurations. A slot is *settled* when
+//! all of its owners are full. A settled slot causes no messages and no work.
+//!
+//! The ring determines the *wanted* owners of a slot. A slot *moves* when this node adopts a higher configuration of
+//! it. This happens if the present owners are not the wanted ones, or if a peer is in a higher configuration with the
+//! wanted owners.
+//!
+//! A *root* identifies the origin of a slot's data, and changes when the slot is declared lost. While a slot is
+//! *closed*, this node answers no operations on it. A *cover* is enough owners of one configuration to intersect every
+//! write quorum. `docs/internals/slots.md` has the numbered rules.
 //!
 //! Invariants:
 //! - A slot's configuration only rises within its root, and a root is only replaced by a higher one.
@@ -44,7 +47,7 @@ pub struct SlotCounts {
     pub unknown: usize,
     /// Slots that this node owns but has not copied completely.
     pub wanting: usize,
-    /// Slots of which this node does not know that they are settled. Includes `unknown` and `wanting`.
+    /// Slots that are not settled, as far as this node knows. Includes `unknown` and `wanting`.
     pub unsettled: usize,
 }
 
@@ -52,13 +55,13 @@ pub struct SlotTable {
     own: RingMember,
     quorums: Quorums,
     ring: Option<Arc<Ring>>,
-    /// The members that are online. `None` unless all of them support gradual moves, which change the owners of a slot
-    /// in several steps (see `moves.rs`).
+    /// The members that are online. `None` if one of them does not support gradual moves, which change the owners of a
+    /// slot in several steps (see `moves.rs`).
     present: Option<BTreeSet<RingMember>>,
     cells: Vec<Cell>,
     /// Slots that may have to move to another configuration.
     dirty: SlotSet,
-    /// Slots of which this node does not know that they are settled.
+    /// Slots that are not settled, as far as this node knows.
     unsettled: SlotSet,
     /// Slots to ask peers about although they seem to be settled.
     rechecks: SlotSet,
@@ -164,8 +167,8 @@ impl SlotTable {
         self.forgotten.extend(members);
     }
 
-    /// Asks peers about a slot even if it seems to be settled, because an owner has rejected an operation and is in
-    /// another configuration.
+    /// Schedules questions to peers about a slot, even if the slot seems to be settled. Call this when an owner has
+    /// rejected an operation because it is in another configuration.
     pub fn recheck(&mut self, slot: Slot) {
         if slot.index() < self.cells.len() {
             self.rechecks.insert(slot);
@@ -186,8 +189,8 @@ impl SlotTable {
         self.awaited.contains(slot)
     }
 
-    /// Number of times that requests have begun to wait for a slot that this node has to copy. When it rises during a
-    /// copy of slots that no request waits for, the caller interrupts this copy.
+    /// Number of times that requests have begun to wait for a slot that this node has to copy. The caller watches this
+    /// number while it copies slots that no request waits for. If the number rises, the caller interrupts that copy.
     pub const fn await_count(&self) -> u64 {
         self.await_count
     }
@@ -205,7 +208,7 @@ impl SlotTable {
         self.configuration_changed(slot);
     }
 
-    /// Resets what depends on the slot's configuration, after a change of it.
+    /// Resets the state that depends on the slot's configuration. Call this after the configuration has changed.
     fn configuration_changed(&mut self, slot: Slot) {
         self.changes += 1;
         let cell = &mut self.cells[slot.index()];
@@ -225,8 +228,8 @@ impl SlotTable {
         }
     }
 
-    /// Records that a member is full in the slot's present configuration. The slot is settled when all owners are (rule
-    /// 15).
+    /// Records that a member is full in the slot's present configuration. When all owners are full, the slot becomes
+    /// settled (rule 15).
     fn note_full(&mut self, slot: Slot, member: RingMember) {
         let cell = &mut self.cells[slot.index()];
         let Some(state) = &mut cell.state else { return };
@@ -261,7 +264,7 @@ impl SlotTable {
         self.changes += 1;
         cell.full = Vec::new();
         self.unsettled.remove(slot);
-        // The next step of a gradual change may have waited for this.
+        // Checks the slot for a move again, because the next step of a gradual move waits until the slot is settled.
         self.dirty.insert(slot);
         self.stale.insert(slot);
         match state.settle(configuration, own) {
@@ -273,7 +276,8 @@ impl SlotTable {
     }
 
     /// Enters the configuration of `grant` if this node has no configuration of the slot yet (rule 13). Returns whether
-    /// it did. Of the states that peers have returned, `grant` has to be the one with the highest configuration.
+    /// it entered the configuration. `grant` must be the state with the highest configuration among those that peers
+    /// have returned.
     pub fn join(&mut self, slot: Slot, grant: JoinState) -> bool {
         let Some(cell) = self.cells.get(slot.index()) else {
             return false;
@@ -331,8 +335,8 @@ impl SlotTable {
         }
     }
 
-    /// Slots that this node has to declare lost: it is the first owner, all members of the ring have answered, and a
-    /// cover can never be reached again (rule 16).
+    /// Slots that this node has to declare lost (rule 16). For these slots, this node is the first owner, all members
+    /// of the ring have answered, and too few owners still have their data to form a cover.
     pub fn lost(&self) -> SlotSet {
         let is_lost = |slot: &Slot| {
             let state = self.state(*slot).filter(|state| state.is_wanting(self.own));
@@ -409,8 +413,8 @@ impl SlotTable {
         counts
     }
 
-    /// Number of slots that would lose data or availability if this node exited now. This node is an owner of these
-    /// slots, or their owners still have to copy them.
+    /// Number of slots that would lose data or availability if this node exited now. A slot counts if this node owns
+    /// it, or if its owners still have to copy it.
     pub fn dependent_slots(&self) -> usize {
         self.all_slots()
             .filter(|slot| self.depends_on_own_copy(*slot))
@@ -442,8 +446,9 @@ impl SlotTable {
         SlotSnapshot::new(self.slots(), |slot| self.access(slot, &SlotSet::new()))
     }
 
-    /// Returns the published snapshot with all changes since then. Operations on the slots in `closed` are not answered
-    /// until the next refresh. `None` if nothing has changed.
+    /// Builds a new snapshot from `published` and all changes since its publication. Returns `None` if nothing has
+    /// changed. The slots in `closed` are closed in the new snapshot: this node answers no operations on them until the
+    /// next refresh.
     pub fn refresh(&mut self, published: &SlotSnapshot, closed: &SlotSet) -> Option<SlotSnapshot> {
         let mut stale = std::mem::take(&mut self.stale);
         stale.extend(closed.iter());

@@ -95,8 +95,8 @@ proptest! {
     }
 }
 
-/// A member owns each slot with the same probability, independently of the others. At 20 members, a deviation of ten
-/// percent is more than five standard deviations.
+/// Each member owns each slot with the same probability, independently of other slots. The tolerance of ten percent is
+/// more than five standard deviations, even with 20 members.
 #[test]
 fn every_member_owns_its_share_within_ten_percent() {
     for count in 3..=20_u32 {

@@ -32,7 +32,7 @@ impl ZonedMember {
         Self { member, zone: None }
     }
 
-    /// The member as the crate `placement` takes it.
+    /// Converts the member to the input type of the crate `placement`.
     pub(super) fn candidate(self) -> Candidate {
         Candidate {
             node_id: self.member.node_id.0,

@@ -1,12 +1,14 @@
-//! Authorization of clients. Without a users file, clients may use all keys. With one, a client has to send the token
-//! of a user.
+//! The access rules for clients: identifies the user of a token, and checks the user's permissions. `api::access`
+//! applies these rules to connections and requests, and adds metrics and log lines.
+//!
+//! Without a users file, clients may use all keys. With a users file, a client has to send the token of a user.
 //!
 //! | request | required |
 //! |---|---|
 //! | probes, `grpc.health.v1` | nothing |
-//! | single keys, scans by prefix, in any database | right `read` or `write`, and a prefix that covers the keys |
+//! | single keys, scans by prefix, in any database | `read` or `write` permission, and a prefix that covers the keys |
 //! | metrics, details of health, members, reflection | any user |
-//! | flushes, key counts, profiles, operator commands | right `admin` |
+//! | flushes, key counts, profiles, operator commands | `admin` permission |
 
 use std::sync::{
     Arc,
@@ -54,8 +56,8 @@ pub enum Denied {
 }
 
 impl Access {
-    /// Checks the right to read a key, or to change it if `is_change`. `stored` is the key with its database, as the
-    /// store has it.
+    /// Checks the permission to read a key, or to change it if `is_change` is set. `stored` is the key as the store has
+    /// it, including its database.
     pub fn key(&self, is_change: bool, stored: &[u8]) -> Result<(), Denied> {
         self.require(Denied::Key, |user| {
             let (_database, name) = Database::of_stored(stored);
@@ -64,17 +66,18 @@ impl Access {
         })
     }
 
-    /// Checks the right to list the keys with this prefix. Users have the same rights in every database.
+    /// Checks the permission to list the keys with this prefix. Users have the same permissions in every database.
     pub fn scan(&self, prefix: &[u8]) -> Result<(), Denied> {
         self.require(Denied::Key, |user| user.reads && user.covers(prefix))
     }
 
-    /// Checks the right to operate on all keys, as flushes and key counts do.
+    /// Checks the permission to operate on all keys, as flushes and key counts do.
     pub fn all_keys(&self) -> Result<(), Denied> {
         self.require(Denied::Admin, |_| false)
     }
 
-    /// Returns `denied` unless the user is an admin or `is_allowed`. Without users, everything is allowed.
+    /// Succeeds if the user is an admin or `is_allowed` returns `true`. Otherwise fails with `denied`. If no
+    /// authentication is required, always succeeds.
     fn require(
         &self,
         denied: Denied,
@@ -88,7 +91,8 @@ impl Access {
         }
     }
 
-    /// Checks the right to read the state of the cluster, such as metrics and members. Any user has it.
+    /// Checks the permission to read the state of the cluster, such as metrics and members. Every user has this
+    /// permission.
     pub const fn cluster_state(&self) -> Result<(), Denied> {
         match self {
             Self::Open | Self::User(_) => Ok(()),
@@ -96,8 +100,8 @@ impl Access {
         }
     }
 
-    /// Whether the client may run operator commands. `is_local` is whether the client is on the node's own machine.
-    /// This matters only if no token is required.
+    /// Whether the client may run operator commands. `is_local` is whether the client is on the node's own machine,
+    /// which matters only if no token is required.
     #[must_use]
     pub fn is_operator(&self, is_local: bool) -> bool {
         match self {
@@ -160,7 +164,8 @@ impl Accounts {
         Self::new(AccountSettings::default())
     }
 
-    /// Replaces the settings while the node runs. If the users have changed, returns their old and new number.
+    /// Replaces the settings while the node runs. If the users have changed, returns the number of users before and
+    /// after.
     pub(super) fn put(&self, settings: AccountSettings) -> Option<(usize, usize)> {
         let before = self.settings.load_full();
         if *before == settings {
@@ -172,7 +177,8 @@ impl Accounts {
         is_other.then(|| (before.count(), after))
     }
 
-    /// Number of changes so far. A connection that has authenticated repeats the check when this has changed.
+    /// Number of times that the settings have changed. When this number rises, an authenticated connection checks its
+    /// credentials again.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
@@ -182,7 +188,8 @@ impl Accounts {
         self.settings.load().users.is_some()
     }
 
-    /// Whether clients are expected to have a token or a certificate, even if those without are still served.
+    /// Whether clients are expected to have a token or a certificate. Also `true` if clients without them are still
+    /// served.
     pub fn expects_credentials(&self) -> bool {
         let settings = self.settings.load();
         settings.users.is_some() || settings.asks_certificate

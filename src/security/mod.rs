@@ -47,7 +47,8 @@ pub enum SecurityError {
     Unreadable { file: PathBuf, source: io::Error },
     #[error("{} cannot be written: {source}", file.display())]
     Unwritable { file: PathBuf, source: io::Error },
-    /// `problem` continues a sentence that begins with the file.
+    /// The message is the file's path followed by `problem`, so `problem` must begin with a verb, such as "is not
+    /// valid".
     #[error("{} {problem}", file.display())]
     Invalid { file: PathBuf, problem: String },
     #[error("the certificate {} does not match the private key {}: {problem}", certificate.display(), key.display())]

@@ -21,7 +21,7 @@ use crate::{
 
 /// First byte of a TLS handshake record. Neither an unencrypted link nor HTTP/2 begins with it.
 const HANDSHAKE: u8 = 0x16;
-/// Longest time that a handshake may wait for its turn. If it would take longer, the connection is rejected.
+/// Longest time that the rate limit may delay a handshake. If the delay would be longer, the connection is rejected.
 const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a connection stays open after new settings disallow it, so that the peer can reconnect first.
 const GRACE: Duration = Duration::from_secs(10);
@@ -133,7 +133,7 @@ impl PeerSecurity {
         self.changes.send_modify(|changes| *changes += 1);
     }
 
-    /// The keys that protect gossip, and their changes.
+    /// Returns a receiver with the current keys that protect gossip. It is notified when they change.
     pub fn sealing(&self) -> watch::Receiver<Sealing> {
         self.sealing.subscribe()
     }
@@ -177,8 +177,8 @@ impl PeerSecurity {
         }
     }
 
-    /// Completes [`GRACE`] after the settings no longer allow a connection: its secret was removed, or it is
-    /// unencrypted and the mode is now `require`. Cancel-safe.
+    /// Completes when the settings have disallowed a connection for the duration [`GRACE`]. A connection is disallowed
+    /// if its secret was removed, or if it is unencrypted and the mode is now `require`. Cancel-safe.
     pub(crate) async fn revoked(&self, proof: Authentication, clock: &dyn Clock) {
         let mut changes = self.changes.subscribe();
         loop {

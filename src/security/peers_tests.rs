@@ -100,7 +100,7 @@ async fn nodes_without_a_common_secret_do_not_connect() {
     assert!(matches!(accepted, Err(AcceptError::Untrusted(_))) && !answered);
 }
 
-/// Nodes at adjacent steps of the rollout can connect.
+/// Nodes can connect if their security modes are at most one step of the rollout apart.
 #[tokio::test]
 async fn a_secret_is_rolled_out_in_steps() {
     use SecurityMode::{Accept, Require, Send};

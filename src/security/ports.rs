@@ -4,8 +4,8 @@
 //! required. From loopback addresses, they are always accepted, because this traffic does not leave the machine.
 //! Clients without TLS still need a token if users are configured.
 //!
-//! If `client_ca_file` is set, a client without a certificate can still connect, because probes have none. `access`
-//! rejects all requests of this client except probes.
+//! If `client_ca_file` is set, a client without a certificate can still connect, because health probes have no
+//! certificate. The module `access` then rejects all requests of this client except probes.
 
 use std::{fs, io, net::IpAddr, path::Path, sync::Arc, time::Duration};
 

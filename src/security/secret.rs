@@ -135,7 +135,7 @@ fn invalid(file: &Path, problem: String) -> SecurityError {
     SecurityError::invalid(file, problem)
 }
 
-/// Errors do not quote the text, because it may contain a secret.
+/// Parses the text of a secret file. Errors do not quote the text, because it may contain a secret.
 fn parse(text: &str) -> Result<Vec<Secret>, String> {
     let lines = (1..).zip(text.lines().map(str::trim));
     let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));

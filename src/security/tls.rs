@@ -43,7 +43,7 @@ pub(super) struct Tls {
     members: Arc<Members>,
 }
 
-/// The public keys of the cluster's secrets.
+/// The public keys that are derived from the cluster's secrets. A peer must present one of them.
 #[derive(Debug)]
 struct Members {
     keys: Vec<Vec<u8>>,
@@ -120,7 +120,7 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Derives the key pair of a secret. Returns the public key as DER, as peers see it, and the pair.
+/// Derives a key pair from a secret. Returns the DER-encoded public key, which peers receive, and the key pair.
 fn certified(cluster_id: &str, secret: &Secret) -> (Vec<u8>, Arc<CertifiedKey>) {
     let seed: [u8; 32] = secret.derive(cluster_id, "links");
     let private = PrivatePkcs8KeyDer::from([PKCS8.as_slice(), &seed].concat());

@@ -30,7 +30,7 @@ const USERS_MAX: usize = 10_000;
 /// Largest users file that is read, in bytes.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// A user and its rights.
+/// A user and the user's permissions.
 #[derive(PartialEq, Eq, Debug)]
 pub struct User {
     pub(super) name: String,

@@ -1,6 +1,6 @@
 //! Copies the records of some slots that a peer has and this node lacks, page by page. Joining nodes, slot handoff and
-//! repair use it. They differ in the sources, the timeouts, and what they do with records that this node refuses
-//! because their timestamps are too far ahead of its clock.
+//! repair use this module. Each of them chooses its own sources and timeouts. Each also decides what to do with records
+//! that this node refuses because their timestamps are too far ahead of its clock.
 //!
 //! Pages have a maximum size, and [`RateLimiter`] slows them down under load. Records that this node already has are
 //! not sent. If a request for a page fails, only this page is requested again.
@@ -26,11 +26,11 @@ use crate::{
 
 /// Maximum number of slots in one copy.
 pub(crate) const COPY_SLOTS_MAX: usize = 256;
-/// Maximum number of local records whose hashes a page request includes. If there are more, the source sends all of its
-/// records.
+/// Maximum number of record hashes in a page request. The hashes tell the source which records this node already has.
+/// If this node has more records in the requested slots, it sends no hashes, and the source sends all of its records.
 pub(crate) const HELD_RECORDS_MAX: usize = 65_536;
-/// Maximum size of the keys and values in one page. The source reads a page of this size in one or two milliseconds,
-/// and this node merges it as fast. Other requests on the same thread wait meanwhile.
+/// Maximum size of the keys and values in one page. Reading a page of this size on the source takes one or two
+/// milliseconds, and so does merging it on this node. Other requests on the same thread wait meanwhile.
 const PAGE_BYTES_MAX: usize = 256 * 1024;
 
 /// A copy of some slots from one source, in progress.
@@ -59,8 +59,8 @@ pub(crate) struct CopiedPage {
 }
 
 impl SlotCopy {
-    /// `held` is the inventory of this node's records in these slots; `None` if there are more than
-    /// [`HELD_RECORDS_MAX`].
+    /// Begins a copy. `held` has the hashes of this node's records in these slots, or is `None` if there are more than
+    /// [`HELD_RECORDS_MAX`] records.
     pub(crate) fn new(source: RingMember, slots: SlotSet, held: Option<Inventory>) -> Self {
         Self {
             source,

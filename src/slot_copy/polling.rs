@@ -1,6 +1,6 @@
-//! Asks peers about the state of unsettled slots, of which an owner may still lack acknowledged writes. A *question*
-//! asks one peer about one slot. [`rounds`](super::rounds) sends questions in periodic *rounds*.
-//! [`SlotPoller::follow_stale`] sends them at once for slots that requests wait for.
+//! Asks peers about the state of *unsettled* slots, in which an owner may still lack acknowledged writes. A *question*
+//! asks one peer about one slot. [`rounds`](super::rounds) sends questions in periodic *rounds*. If requests wait for a
+//! slot, [`SlotPoller::follow_stale`] sends the questions about it at once.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,8 +22,8 @@ use crate::{
 /// Shortest and longest pause between two rounds of questions while slots are unsettled.
 pub(super) const ROUND_PAUSE_MIN: Duration = Duration::from_millis(10);
 pub(super) const ROUND_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The pause after a round, for each question that the round asked. A question costs the two nodes several times less
-/// CPU time than this, so questions take only a small share of the CPU time.
+/// Each question in a round adds this much to the pause after the round. This is several times the CPU time that a
+/// question costs the two nodes, so polling uses only a small share of the CPU.
 const QUESTION_PAUSE: Duration = Duration::from_micros(10);
 /// How long a peer may take to reply. After that, the call fails.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);

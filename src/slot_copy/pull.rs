@@ -23,20 +23,21 @@ use crate::{
 
 /// Longest pause before a failed page is requested again, or refused records are merged again.
 pub const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// After a node has started, its view may not contain all members yet. A pull waits for sources that are not in the
-/// view until `SOURCES_WAIT` after its beginning, and checks the view every `SOURCES_PAUSE`.
+/// How long a bulk pull waits for sources that are not in this node's view, counted from the start of the pull. A node
+/// that has just started may not have seen all members yet. The pull checks the view every `SOURCES_PAUSE`.
 const SOURCES_WAIT: Duration = Duration::from_secs(2);
 const SOURCES_PAUSE: Duration = Duration::from_millis(50);
 
-/// Which slots a joining node copies from which owners. It copies a slot from all of its present owners, because any single
-/// owner may lack an acknowledged write.
+/// Which slots a joining node copies from which owners. It copies a slot from all of its present owners, because any
+/// single owner may lack an acknowledged write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PullPlan {
     sources: BTreeMap<RingMember, SlotSet>,
 }
 
 impl PullPlan {
-    /// The slots that this node will own after it has entered `ring`, by their present owners.
+    /// Finds the slots that the node `entering` will own after it has entered `ring`, and groups them by their present
+    /// owners.
     pub fn new(ring: &Ring, entering: ZonedMember) -> Self {
         let own = entering.member;
         let remaining = ring
@@ -152,8 +153,8 @@ impl Pull {
         records
     }
 
-    /// Merges refused records when the local clock has caught up with their timestamps. If the local clock is slow,
-    /// they may be acknowledged writes from nodes whose clocks are right.
+    /// Merges refused records when the local clock has caught up with their timestamps. They must not be dropped: if
+    /// the local clock is behind, they may be acknowledged writes from nodes with correct clocks.
     async fn merge_refused(&mut self, mut refused: Vec<RefusedRecord>, root: u64) {
         if refused.is_empty() {
             return;

@@ -36,8 +36,8 @@ use crate::{
     telemetry::traces,
 };
 
-/// How long one round may copy slots that no request waits for. The limit is `ROUND_COPY_TIME`, or the time that the
-/// round took to ask the peers, multiplied by `ROUND_COPY_TIMES`, whichever is longer.
+/// How long one round may copy slots that no request waits for. If the round took long to ask the peers, the limit is
+/// longer: at least `ROUND_COPY_TIMES` times the duration of that polling.
 const ROUND_COPY_TIME: Duration = Duration::from_secs(1);
 const ROUND_COPY_TIMES: u32 = 4;
 /// How often a copy checks, during the pause between two pages, whether a request has begun to wait for another slot.
@@ -60,7 +60,7 @@ pub struct SlotHandoff {
 struct Outcome {
     /// Number of failed copies.
     failures: usize,
-    /// Some slots were not copied, because the time was up or a request began to wait for another slot.
+    /// Whether some slots were not copied, because the time was up or a request began to wait for another slot.
     is_cut_short: bool,
     /// Number of questions that the round sent. Each asks one peer about one slot.
     questions: u32,
@@ -199,7 +199,7 @@ impl SlotHandoff {
         batches
     }
 
-    /// Copies the data of a batch of slots from a peer that has answered a pull of them. Then repeats the pull with
+    /// Copies a batch of slots from a peer that has answered this node's pull for them. Then repeats the pull with
     /// [`count`](Self::count), to find out whether the peer's state of these slots has changed during the copy.
     async fn copy(&mut self, batch: Batch) -> Result<(), CopyError> {
         let Batch {
@@ -242,8 +242,9 @@ impl SlotHandoff {
         Err(CopyError::Drifted { records })
     }
 
-    /// Waits before the next page. Returns early, with true, if a request begins to wait for another slot. Records that
-    /// were copied by then are not sent again.
+    /// Waits for `pause` before the next page. If a request begins to wait for another slot, returns `true` early, and
+    /// the caller abandons the copy. When the copy is repeated, the source does not send the records again that this
+    /// node already has.
     async fn is_interrupted_in_pause(&self, pause: Duration) -> bool {
         let await_count = self.poller.slots.table().await_count();
         let until = self.context.clock.monotonic() + pause;
@@ -285,9 +286,9 @@ impl SlotHandoff {
         }
     }
 
-    /// Pulls the copied slots from the source again. An answer counts towards making this node full only if the source
-    /// is in the same configuration as before the copy, and has not become full since. Otherwise it may have received
-    /// records after it sent the first pages, so the next round copies the slot again.
+    /// After a copy, asks the source again for its state of the copied slots. An answer counts towards making this node
+    /// full only if the source is still in the same configuration, and has not become full during the copy. Otherwise
+    /// the source may have received records after it sent the first pages, so the next round copies the slot again.
     async fn count(
         &self,
         source: RingMember,

@@ -109,8 +109,8 @@ impl Slots {
         }
     }
 
-    /// Applies the commands of operators. Before the time `losses_accepted_until`, in milliseconds since the Unix
-    /// epoch, this node may declare slots lost.
+    /// Applies the commands of operators. With `OnLoss::Manual`, this node may declare slots lost until the time
+    /// `losses_accepted_until`, in milliseconds since the Unix epoch.
     pub fn apply_commands(&self, commands: &OperatorCommands, losses_accepted_until: u64) {
         self.losses_accepted_until
             .store(losses_accepted_until, Ordering::Relaxed);
@@ -171,8 +171,8 @@ impl Slots {
         if is_changed {
             self.has_news.notify_one();
         }
-        // The digest of the slot's data is computed after the answer, so that it covers every write that was acknowledged
-        // in a lower configuration.
+        // The digests are computed only now, after the table has answered the pulls. Each digest therefore covers every
+        // write that this node has acknowledged in a lower configuration.
         for reply in replies.iter_mut().filter(|reply| reply.is_answered) {
             reply.summary = self.store.slot_summary(reply.slot);
         }
@@ -204,8 +204,8 @@ impl Slots {
                     }
                 }
             }
-            // Clears the flag that says that this node has answered operations while it carried a configuration. The
-            // flag applies only to the configuration that the slot leaves.
+            // Clears each moving slot's flag for "answered operations while carrying a configuration". The flag applies
+            // only to the configuration that the slot leaves.
             for to in &moves {
                 let _stale = self.map.snapshot.take_carried(to.slot);
             }
@@ -243,7 +243,8 @@ impl Slots {
         lock(&self.table)
     }
 
-    /// Applies the replies of peers. Returns the slots that have to be copied before the replies count.
+    /// Applies the replies of peers. Returns the slots whose data this node must copy from a peer before that peer's
+    /// reply counts towards making this node full.
     pub(super) fn take(&self, replies: &[(RingMember, Vec<Reply>)]) -> Copies {
         let mut table = lock(&self.table);
         self.join(&mut table, replies);
@@ -263,8 +264,8 @@ impl Slots {
         copies
     }
 
-    /// For slots without a configuration, enters the highest one that a peer has reported. If several peers have
-    /// reported it, prefers a full one.
+    /// For each slot without a configuration, enters the highest configuration that a peer has reported. If several
+    /// peers have reported it, prefers the state of a peer that is full.
     fn join(&self, table: &mut SlotTable, replies: &[(RingMember, Vec<Reply>)]) {
         let mut best: BTreeMap<Slot, &JoinState> = BTreeMap::new();
         let rank = |grant: &JoinState| (grant.configuration.clone(), grant.is_full);
@@ -281,7 +282,8 @@ impl Slots {
         }
     }
 
-    /// Follows peers to higher roots. The slots are closed while their old data is deleted.
+    /// Switches slots to the higher roots that peers have reported. The slots are closed while their old data is
+    /// deleted.
     fn follow(&self, table: &mut SlotTable, replies: &[(RingMember, Vec<Reply>)]) {
         let below: Vec<(Slot, &JoinState)> = replies
             .iter()
@@ -306,9 +308,9 @@ impl Slots {
         self.hints.forget(|key| slots.contains(snapshot.slot(key)));
     }
 
-    /// Counts the answers of peers whose data of the slot equals this node's. Returns the slots whose data differs,
-    /// which must be copied before the answer counts. Full owners come first, because the answer of one full owner is
-    /// enough.
+    /// Processes the answers to pulls. If the peer's data of a slot equals this node's, the answer counts at once
+    /// towards making this node full. Returns the slots whose data differs, which must be copied before the answer
+    /// counts. Answers of full owners are processed first, because one of them is enough.
     fn count_equal(&self, table: &mut SlotTable, replies: &[(RingMember, Vec<Reply>)]) -> Copies {
         let mut answers: Vec<(RingMember, &Reply)> = replies
             .iter()
@@ -344,8 +346,8 @@ impl Slots {
             if from_full.contains(&slot) || grant.configuration != *state.configuration() {
                 continue;
             }
-            // This node has already copied the peer's writes of lower configurations, and the peer acknowledges no
-            // further ones.
+            // This node has already copied the peer's writes from lower configurations, and the peer no longer
+            // acknowledges writes in them. Another copy is useful only if the peer is now full.
             let is_copied = state.answers().iter().any(|answer| answer.by == peer);
             if is_copied && !grant.is_full {
                 continue;
@@ -399,8 +401,8 @@ impl Slots {
     }
 }
 
-/// The replies that contain a grant, each with its grant: the slot's state on the replying node, which a joining node
-/// may take over.
+/// Pairs each reply with its grant, and skips replies without a grant. A *grant* is the slot's state on the replying
+/// node, which a joining node may take over.
 fn grants(replies: &[Reply]) -> impl Iterator<Item = (&Reply, &JoinState)> {
     let replies = replies.iter();
     replies.filter_map(|reply| Some((reply, reply.grant.as_ref()?)))

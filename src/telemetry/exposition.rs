@@ -1,8 +1,8 @@
 //! The output formats of a scrape. All are converted from the output of the metrics library, which is OpenMetrics text
 //! without `# EOF`.
 //!
-//! - **Prometheus text 0.0.4** has the suffix `_total` in the `HELP` and `TYPE` of counters, and no units, exemplars or
-//!   `# EOF`.
+//! - **Prometheus text 0.0.4** adds the suffix `_total` to the names of counters in `HELP` and `TYPE` lines. It omits
+//!   units, exemplars and `# EOF`.
 //! - **JSON** is an object that maps each metric name to a list of series.
 
 use std::{collections::BTreeMap, fmt::Write as _};
@@ -60,8 +60,8 @@ impl Format {
     }
 }
 
-/// Returns complete OpenMetrics text. Adds exemplars to the buckets of the histogram `family`: `exemplar` returns the
-/// one for a bucket's labels.
+/// Returns complete OpenMetrics text, with exemplars on the buckets of the histogram `family`. The function `exemplar`
+/// takes the labels of a bucket and returns its exemplar.
 pub(super) fn open_metrics(
     exposition: &str,
     family: &str,
@@ -101,8 +101,8 @@ pub(super) fn classic(exposition: &str) -> String {
     text
 }
 
-/// The type of each metric. Collected in advance, because `HELP` precedes `TYPE` and its conversion depends on the
-/// type.
+/// Returns the type of each metric. The types are collected in a separate pass, because converting a `HELP` line needs
+/// the type, and the `TYPE` line comes after it.
 pub(super) fn types(exposition: &str) -> BTreeMap<&str, &str> {
     let typed = |line| match comment(line) {
         Some(("TYPE", name, kind)) => Some((name, kind)),

@@ -12,8 +12,8 @@ use tracing::Level;
 
 use crate::config::environment::variable;
 
-/// Adds the priority of a level in front of every line if standard error is the journal. Otherwise returns the text
-/// unchanged.
+/// If standard error is the journal, prefixes every line of `text` with the priority for `level`. Otherwise returns the
+/// text unchanged.
 pub(super) fn with_priority(level: Level, text: &str) -> Cow<'_, str> {
     /// Checked once, because standard error does not change while the process runs.
     static IS_JOURNAL: LazyLock<bool> = LazyLock::new(is_journal);

@@ -199,7 +199,7 @@ labels! {
         ResourceExhausted = "RESOURCE_EXHAUSTED",
         /// A write was not sent, or a read reached too few owners.
         Unavailable = "UNAVAILABLE",
-        /// The user lacks the right.
+        /// The user lacks the required permission.
         PermissionDenied = "PERMISSION_DENIED",
         /// Credentials are missing or invalid.
         Unauthenticated = "UNAUTHENTICATED",
@@ -219,7 +219,7 @@ labels! {
     ConnectionEnd = "reason" {
         /// The idle timeout passed.
         Idle = "idle",
-        /// The limit on connections was reached, and this one had been idle longest.
+        /// The limit on connections was reached, and this connection had been idle longest.
         Room = "room",
         /// The limit on connections from one address was reached, and this one had been idle longest.
         Address = "address",
@@ -249,7 +249,7 @@ labels! {
         WrongToken = "wrong_token",
         /// The connection had no trusted client certificate.
         Certificate = "certificate",
-        /// The user lacks the right.
+        /// The user lacks the required permission.
         Right = "right",
         /// The connection did not use TLS, although this is required.
         Plain = "plain",
@@ -281,8 +281,8 @@ labels! {
         Read = "read",
         /// Writes a record for a client, an update or the write-back of a read.
         Write = "write",
-        /// Forwards atomic updates to the node that executes them, or sends their results back to the node that forwarded
-        /// them.
+        /// Forwards atomic updates to the node that executes them, or sends their results back to the node that
+        /// forwarded them.
         Updates = "updates",
     }
 
@@ -312,7 +312,8 @@ labels! {
         Unreachable = "unreachable",
     }
 
-    /// Whether a read waited until it had written the newest version back to owners. This is always the case.
+    /// How a read wrote the newest version back to owners. The only mode is `blocking`: the read waits for the
+    /// write-back.
     RepairMode = "mode" { Blocking = "blocking", }
 
     /// Why a hint was dropped.

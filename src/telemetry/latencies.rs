@@ -43,8 +43,8 @@ fn nanos_of(taken: Duration) -> u64 {
     u64::try_from(taken.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A histogram of durations with the buckets of [`LATENCY_BUCKETS`]. An observation updates a bucket and the sum
-/// separately, so a scrape may include only one of the two.
+/// A histogram of durations with the buckets of [`LATENCY_BUCKETS`]. An observation updates its bucket and the sum in
+/// two separate steps, so a concurrent scrape may see only one of the two updates.
 #[derive(Clone, Default)]
 pub struct Latencies(Arc<Striped<Sums>>);
 

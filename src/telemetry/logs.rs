@@ -213,7 +213,7 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        // Lines with colours are for a terminal, whose user knows which node it shows.
+        // Coloured lines omit the node's name. They go to a terminal, whose user knows which node is running there.
         let node = NODE.get().filter(|_| !writer.has_ansi_escapes());
         let ids = traces::current();
         if node.is_none() && ids.is_none() {
@@ -233,7 +233,7 @@ where
                 }
                 writer.write_str(rest)
             }
-            // Text begins with the time.
+            // The line is in the text format. The fields go at the end, so that the line still begins with the time.
             None => {
                 writer.write_str(line.trim_end())?;
                 if let Some(NodeName { text, .. }) = node {
@@ -254,7 +254,8 @@ fn parse(filter: &str) -> Result<EnvFilter, LogsError> {
         filter: filter.to_owned(),
         reason,
     };
-    // `EnvFilter` interprets a single unknown word as the name of a module, and would enable all of its levels.
+    // Passes only lists of directives to `EnvFilter`. It would interpret a misspelt level as the name of a module, and
+    // enable all levels of that module.
     if filter.contains(['=', ',', '[']) {
         return EnvFilter::try_new(filter).map_err(|error| refused(error.to_string()));
     }

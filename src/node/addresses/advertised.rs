@@ -24,7 +24,8 @@ use network::{Network, Route};
 
 /// Longest wait for the name resolution of the seeds. It takes this long only if the name servers do not respond.
 const SEEDS_WAIT: Duration = Duration::from_secs(20);
-/// Longest further wait for the name resolution of the other seeds, after one seed has resolved to this machine.
+/// After one seed has resolved to this machine, the node waits at most this long for the names of the other seeds to
+/// resolve.
 const OTHER_SEEDS_WAIT: Duration = Duration::from_secs(1);
 /// Interval at which a running node checks the networks of this machine.
 const NETWORK_INTERVAL: Duration = Duration::from_secs(5);
@@ -72,18 +73,21 @@ impl Advertised {
         })
     }
 
-    /// Whether connections to this address certainly reach this node: it is an address of this machine, and the port is
-    /// the bound one. Behind NAT this cannot be determined, and the result is `false`.
+    /// Whether connections to the advertised address certainly reach this node: the IP address belongs to this machine,
+    /// and the port is the one that the node has bound. Behind NAT this cannot be determined, and the result is
+    /// `false`.
     pub(in crate::node) fn is_bound(&self, addresses: Addresses) -> bool {
         let is_local = || UdpSocket::bind((self.peer.ip(), 0)).is_ok();
         self.peer.port() == addresses.peer.port() && is_local()
     }
 }
 
-/// Warns if other nodes probably cannot reach this one. Either the node is bound to a loopback address, or a seed is on
-/// another network than the advertised address. The second case occurs if the names of the seeds could not be resolved
-/// before the address was chosen. Only a restart changes the advertised address. Completes after a warning, or when the
-/// membership ends.
+/// Logs a warning if other nodes probably cannot reach this node. This happens in two cases. In the first, the node is
+/// bound to a loopback address, but a seed is on another machine. In the second, a seed is on a different network than
+/// the advertised address, because the names of the seeds could not be resolved before the address was chosen. Only a
+/// restart changes the advertised address.
+///
+/// Completes after a warning, or when the membership protocol stops.
 pub(in crate::node) async fn compare_with_seeds(
     advertised: IpAddr,
     bound: IpAddr,
@@ -170,9 +174,11 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Chooses the address of the configured host at which other nodes reach this one. Debian's installer assigns a
-    /// loopback address to the machine's own name in /etc/hosts. This function replaces such an address by one that
-    /// other machines can reach, unless the node only serves this machine.
+    /// Chooses the address if `server.advertise` is set. `found` has the addresses to which its host resolves.
+    ///
+    /// The host may resolve to a loopback address, because Debian's installer assigns one to the machine's own name in
+    /// /etc/hosts. This function replaces a loopback address by an address that other machines can reach, unless the
+    /// node serves only this machine.
     async fn configured(
         &self,
         advertise: &Advertise,
@@ -262,16 +268,16 @@ impl Search<'_> {
     }
 }
 
-/// Whether a host refers to the local machine on every machine, as `localhost` and `127.0.0.1` do.
+/// Whether `host` means the local machine wherever it is resolved, as `localhost` and `127.0.0.1` do.
 fn is_loopback_name(host: &str) -> bool {
     let name = host.strip_suffix('.').unwrap_or(host);
     name.eq_ignore_ascii_case("localhost") || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-/// Chooses one of the addresses `found` of the configured host: the one at which a node that is bound to `bound` most
-/// likely listens. This is `bound` itself, or else `from`, the address from which the node reaches its seeds. If
-/// `found` has neither, addresses of the same IP version as `bound` are preferred, but loopback addresses come last if
-/// `from` is known. Any address qualifies, because NAT may forward it to the node.
+/// Of the addresses `found` for the configured host, chooses the one at which this node most likely listens. The first
+/// choice is `bound`, the node's bind address. The second is `from`, the address from which the node reaches its seeds.
+/// After these, it prefers addresses that are not loopback addresses if `from` is known, and then addresses of the same
+/// IP version as `bound`. No address is excluded, because NAT may forward it to the node.
 fn nearest(found: &[SocketAddr], bound: IpAddr, from: Option<IpAddr>) -> Option<SocketAddr> {
     let is_all = bound == IpAddr::V6(Ipv6Addr::UNSPECIFIED);
     let nearest = found.iter().min_by_key(|address| {

@@ -11,7 +11,8 @@ use crate::{
     transport::LinkState,
 };
 
-/// A node can become ready if at most one in this many slots still lacks a quorum because its owners are copying it.
+/// Limits the slots that may lack a quorum when the node becomes ready: at most one slot in `COPYING_SHARE` may still
+/// wait for its owners to copy it.
 const COPYING_SHARE: usize = 10;
 
 impl NodeStatus {
@@ -84,7 +85,8 @@ impl NodeStatus {
             labelled("no link to: ", names(&mut unlinked.into_iter())),
             unavailable(&service, &names(&mut service.absent.iter().copied())),
         ];
-        // Slots that change owners are available, so they are mentioned only together with another problem.
+        // Slots that are changing owners remain available, so they alone do not make the node degraded. The reason
+        // mentions them only if there is another problem.
         if problems.iter().all(String::is_empty) {
             return (Condition::Ok, String::new(), is_ready);
         }
@@ -117,8 +119,8 @@ impl NodeStatus {
         is_ready
     }
 
-    /// Whether this node has or has had a full copy of all its slots. Rolling restarts wait for that, so that the next
-    /// node has little to hand over.
+    /// Whether this node has at least once had a full copy of every slot that it owned. A rolling restart waits for
+    /// this before it stops the next node, so that the next node has little data to hand over.
     pub(super) fn has_copied(&self) -> bool {
         if self.has_copied.load(Ordering::Relaxed) {
             return true;
@@ -140,7 +142,7 @@ impl NodeStatus {
     }
 }
 
-/// Adds a label to `names`. Empty if there are none.
+/// Puts the label `what` in front of `names`. Returns an empty string if `names` is empty.
 fn labelled(what: &str, names: String) -> String {
     if names.is_empty() {
         names

@@ -23,7 +23,8 @@ use crate::{
 /// Loads the current configuration of this process.
 pub type ConfigSource = Box<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
 
-/// Interval of checks for changed secrets, certificates and users, which need no reload.
+/// Interval at which the node checks the files with secrets, certificates and users. It applies changes of these files
+/// without a reload command.
 const FILES_INTERVAL: Duration = Duration::from_secs(10);
 const LOG_LEVEL: &str = "telemetry.log_level";
 /// Text for a field without a value.
@@ -115,7 +116,7 @@ impl NodeStatus {
         let fields = fields(&config);
         let (mut changed, restart_needed) = current.differences(&fields);
         if changed.iter().any(|change| change.path == LOG_LEVEL) {
-            // This must be the last step that can fail.
+            // No step after this one may fail, because a failed reload must change nothing.
             logs::set_filter(config.telemetry.log_level.as_str())?;
         }
         changed.extend(self.apply_security(security));
@@ -171,7 +172,7 @@ impl NodeStatus {
         changes.collect()
     }
 
-    /// Sets the log level, or directives of `tracing`. Returns the previous ones.
+    /// Sets the log filter, which is a level or a list of `tracing` directives. Returns the previous filter.
     ///
     /// # Errors
     /// If `level` is neither a level nor valid directives.
@@ -227,7 +228,8 @@ impl CurrentConfig {
         (live, restart_needed)
     }
 
-    /// Fields that need a restart keep the value in use, so that the next reload reports them again.
+    /// Stores the new values of the fields that can change without a restart. The other fields keep the value in use,
+    /// so that the next reload reports them again.
     fn apply(&mut self, fields: BTreeMap<String, String>) {
         let live = fields.into_iter().filter(|(path, _)| config::is_live(path));
         self.fields.extend(live);
@@ -246,7 +248,7 @@ pub(in crate::node) fn tuning(config: &Config) -> Tuning {
 
 fn fields(config: &Config) -> BTreeMap<String, String> {
     let mut fields = BTreeMap::new();
-    // Every configuration can be written as JSON.
+    // Serialising a `Config` to JSON cannot fail.
     let tree = serde_json::to_value(config).unwrap_or_default();
     add_fields(&tree, "", &mut fields);
     fields

@@ -32,8 +32,8 @@ pub(super) struct Following {
     pub(super) is_first: bool,
     /// Members of the ring, and absent former members.
     entries: BTreeMap<NodeId, Entry>,
-    /// When the next leaving member is removed, even if its replacement has not joined yet. `None` if no leaving member
-    /// waits for a replacement.
+    /// The earliest time at which a leaving member is removed even if its replacement has not joined yet. `None` if no
+    /// leaving member waits for a replacement.
     succession_due: Option<Monotonic>,
     pub(super) ring: Arc<Ring>,
 }
@@ -42,13 +42,14 @@ pub(super) struct Following {
 struct Entry {
     boot_id: BootId,
     zone: Option<ZoneId>,
-    /// Since when the member is absent, in nanoseconds of this node's monotonic clock. Negative if the member was
-    /// already absent when this clock started, according to another node.
+    /// When the member became absent, in nanoseconds of this node's monotonic clock. Negative if another node has
+    /// reported an absence that began before this clock started.
     absent_since: Option<i64>,
     /// Since when the member announces that it is leaving.
     leaves_since: Option<Monotonic>,
-    /// Whether the ring of this or another node has dropped the member after its grace period. The member returns to
-    /// the ring when it is active again, or while the ring would otherwise have fewer members than a slot has owners.
+    /// Whether this node or another node has dropped the member from the ring after its grace period. The member
+    /// returns to the ring when it is active again, or while the ring would otherwise have fewer members than the
+    /// replication factor.
     is_dismissed: bool,
 }
 
@@ -102,7 +103,8 @@ impl Following {
         view: &View,
         now: Monotonic,
     ) {
-        // New members are added first, so that the last old member can leave once there is a new one.
+        // New members are added before others are removed. The last member of a ring is never removed, so it can leave
+        // only after a new member has been added.
         let is_forgotten = |member: &&Member| forgotten.contains(&RingMember::of(member));
         for member in view.present().filter(|member| !is_forgotten(member)) {
             self.admit(member);
@@ -157,7 +159,8 @@ impl Following {
                 Some(ours) if is_overdue(ours) && ours.boot_id == member.boot_id => {
                     ours.is_dismissed |= theirs.is_dismissed;
                 }
-                // Boot ids do not tell which one is newer. All nodes take the higher one, so that they agree.
+                // The two nodes know this member under different boot ids. Boot ids are random, so neither is known to
+                // be newer. All nodes take the higher one, so that they agree.
                 Some(ours) if is_overdue(ours) && ours.boot_id < member.boot_id => *ours = theirs,
                 Some(_) | None => {}
             }
@@ -184,8 +187,8 @@ impl Following {
         self.entries.iter().map(state_of).collect()
     }
 
-    /// Adds an active member, or replaces the boot id under which it is in the ring. The member has to announce the
-    /// same bootstrap. Otherwise its data belongs to another cluster, and one of the two nodes is about to discard its
+    /// Adds an active member to the ring, or updates its boot id. The member must announce the same bootstrap as this
+    /// node. Otherwise its data belongs to another cluster, and either the member or this node is about to discard its
     /// data.
     fn admit(&mut self, member: &Member) {
         let admissible = current_record(member).is_some_and(|record| {
@@ -214,15 +217,15 @@ impl Following {
         longest.is_some_and(|node_id| self.entries.remove(&node_id).is_some())
     }
 
-    /// Removes a member that announces that it is leaving, unless it is the last one. If too few members would stay and
-    /// another node is joining, the member stays for up to [`SUCCESSOR_WAIT`]. The owners of its slots then change once
-    /// instead of twice.
+    /// Removes a member that announces that it is leaving, unless it is the last member. The removal is delayed by up
+    /// to [`SUCCESSOR_WAIT`] if another node is joining and the remaining members are fewer than the replication
+    /// factor. The owners of the leaving member's slots then change once instead of twice.
     fn release(&mut self, config: &RosterConfig, view: &View, member: &Member, now: Monotonic) {
         if !leaves(member) {
             return;
         }
-        // Takes the leaving members from the view and not from `leaves_since`, which a node that has just adopted the
-        // ring does not know.
+        // Uses the view to find the leaving members, because `leaves_since` is not set on a node that has just adopted
+        // the ring.
         let stays = |&(&node_id, entry): &(&NodeId, &Entry)| {
             entry.absent_since.is_none() && !view.member(node_id).is_some_and(leaves)
         };
@@ -258,8 +261,9 @@ impl Following {
         }
     }
 
-    /// Updates since when members are absent. A member is absent unless the view shows it as present under the same
-    /// boot id. This node itself is never absent, and a dropped member stays absent until it is active.
+    /// Updates `absent_since` of all members. A member is absent unless the view shows it as present under the same
+    /// boot id. This node itself is never absent. A member that was dropped from the ring stays absent until it is
+    /// active again.
     fn note_absences(&mut self, own: RingMember, view: &View, now: Monotonic) {
         for (&node_id, entry) in &mut self.entries {
             let own_entry = RingMember {
@@ -275,15 +279,15 @@ impl Following {
             } else {
                 entry.absent_since.get_or_insert(nanos(now));
             }
-            // Clears `leaves_since` if the member no longer announces that it is leaving. Nodes that adopt the ring
-            // later do not know this time, and all nodes must choose the same ring.
+            // Clears `leaves_since` if the member no longer announces that it is leaving. A node that adopts the ring
+            // later does not receive this time, so a leftover value could make the two nodes choose different rings.
             if !view.member(node_id).is_some_and(leaves) {
                 entry.leaves_since = None;
             }
         }
     }
 
-    /// Marks members as dropped that have been absent for the grace period and are not in the ring.
+    /// Marks a member as dropped if it has been absent for the grace period and is not in the ring.
     fn dismiss(&mut self, config: &RosterConfig, chosen: &BTreeSet<NodeId>, now: Monotonic) {
         let grace = nanos(config.ring_down_grace);
         for (node_id, entry) in &mut self.entries {
@@ -355,9 +359,10 @@ fn leaves(member: &Member) -> bool {
     is_in(Phase::Leaving, member)
 }
 
-/// Chooses the members of the ring: all that are present or have been absent for less than the grace period. If they
-/// are fewer than the owners of a slot, absent members fill the gap. Members that no ring has dropped come first, then
-/// dropped ones, each group by rising node id. All nodes that know the same members therefore choose the same ones.
+/// Chooses the members of the ring: all that are present or have been absent for less than the grace period. If these
+/// are fewer than the replication factor, the remaining absent members fill the gap. Members that have never been
+/// dropped from a ring are taken before dropped ones, and each group is taken by ascending node id. All nodes that know
+/// the same members therefore make the same choice.
 fn choose(
     config: &RosterConfig,
     entries: &BTreeMap<NodeId, Entry>,

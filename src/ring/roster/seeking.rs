@@ -1,5 +1,6 @@
-//! The roster decides which members are in the ring. This part belongs to a node without a ring: it selects the member
-//! whose ring this node adopts, or decides when to form the first ring. A push-pull is an exchange of the full member state with another node.
+//! The roster of a node without a ring. The roster decides which members are in the ring. This part selects the member
+//! whose ring this node adopts, or decides when to form the first ring. A node obtains a member's ring with a
+//! push-pull, an exchange of the full member state.
 
 use shard_cache_membership::{identity::NodeId, record::Phase, view::View};
 
@@ -31,7 +32,7 @@ pub(super) enum RingSearch {
 }
 
 impl Seeking {
-    /// A node whose next update is due at this time.
+    /// A new search whose first update is due at the time `at`.
     pub(super) fn due(at: Monotonic) -> Self {
         Self {
             due: Some(at),
@@ -59,7 +60,8 @@ impl Seeking {
             self.due = Some(self.not_before);
             return None;
         }
-        // Asks the holders in turn, so that an unreachable one does not prevent this node from joining.
+        // Asks the members that have the ring in turn, so that an unreachable member does not prevent this node from
+        // joining.
         let from = holders[self.attempts % holders.len()];
         self.attempts += 1;
         self.not_before = now.saturating_add(ADOPT_INTERVAL);

@@ -1,5 +1,5 @@
-//! The state that two nodes exchange when they synchronise their member lists (push-pull): the bootstrap, which is when
-//! and by which node the first ring was formed, and the members with their zones.
+//! The roster state that two nodes exchange when they synchronise their member lists (push-pull). It contains the
+//! members with their zones, and the *bootstrap*, which says when and by which node the first ring was formed.
 //!
 //! Decoding checks length, number of members, order and trailing bytes, because the bytes come from the network.
 

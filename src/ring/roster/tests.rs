@@ -151,7 +151,7 @@ fn formed(count: u64) -> (Roster, Bootstrap) {
     (roster, bootstrap)
 }
 
-/// A view of the active members 1 to `count`, with the changed ones in place of the originals.
+/// A view of the active members 1 to `count`. Members in `changed` replace those with the same node id, or are added.
 fn all_but(count: u64, bootstrap: Bootstrap, changed: &[ViewMember]) -> View {
     let unchanged = (1..=count)
         .filter(|node| changed.iter().all(|seen| seen.node != *node))
@@ -902,7 +902,8 @@ fn any_seen(node: u64) -> impl Strategy<Value = Option<ViewMember>> {
     )
 }
 
-/// A history of views that always show nodes 1 and 2 active, each with the seconds until the next.
+/// A history of views in which nodes 1 and 2 are always active. Each view comes with the number of seconds until the
+/// next view.
 fn any_history() -> impl Strategy<Value = Vec<(View, u64)>> {
     let bootstrap = formed_at(WALL, 1);
     let others: Vec<_> = (3..3 + OTHERS).map(any_seen).collect();
@@ -921,8 +922,8 @@ fn any_history() -> impl Strategy<Value = Vec<(View, u64)>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// A node that adopts a ring, at any time and with any clock, agrees from then on with the node that it adopted
-    /// from, as long as both see the same views.
+    /// After a node has adopted the ring of another node, the two nodes have equal rings as long as they see the same
+    /// views. This holds for any time of adoption and any offset between their clocks.
     #[test]
     fn rosters_with_equal_views_agree(
         history in any_history(),
@@ -941,7 +942,7 @@ proptest! {
             prop_assert_eq!(in_ring(&founder), in_ring(&twin));
             prop_assert_eq!(founder.next_deadline(), twin.next_deadline());
             if index == adopted_after {
-                // The adopter's clock may start later than an absence that it adopts.
+                // The adopting node's clock may start after a member became absent.
                 started = now.saturating_sub(seconds(origin));
                 let state = founder.state(now).expect("a ring");
                 let state = RosterState::decode(&state.encode()).expect("what was encoded");
@@ -997,7 +998,7 @@ proptest! {
         for (view, pause) in &history {
             let before = nodes(&roster);
             roster.update(view, now, WALL);
-            // A leaving member may have waited for its replacement.
+            // Updates again a second later, because a leaving member may have been kept to wait for its replacement.
             now += seconds(1);
             roster.update(view, now, WALL);
             let after = nodes(&roster);

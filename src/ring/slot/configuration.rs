@@ -1,7 +1,8 @@
 //! Configurations: the numbered owner lists of a slot. `docs/internals/slots.md` defines the terms.
 //!
-//! - The data of a slot has a *root*: it began empty, either with the first ring of the cluster, or when the slot was
-//!   declared lost. Each configuration belongs to a root. Configurations of a higher root replace those of a lower one.
+//! - A *root* identifies the origin of a slot's data. A root begins with the first ring of the cluster, or when the
+//!   slot is declared lost. Each configuration belongs to a root. Configurations of a higher root replace those of a
+//!   lower root.
 //! - Owners are sorted by their *score*, the rendezvous hash of the member and the slot. The highest is first.
 //! - An owner is *full* if it has every write that was acknowledged under earlier configurations of the root.
 
@@ -76,8 +77,8 @@ impl Root {
         }
     }
 
-    /// Hashes the root, as requests between nodes include it: the bootstrap and the generation, and from generation 1
-    /// on also the hash of the first owners and the first number, in little endian.
+    /// The hash that identifies the root in requests between nodes. It covers the bootstrap and the generation. From
+    /// generation 1 on, it also covers `first_owners` and `first_number`. All values are in little endian.
     pub fn hash(&self) -> u64 {
         let mut bytes = [0; Bootstrap::BYTES + 4 + 8 + 4];
         bytes[..16].copy_from_slice(&self.bootstrap.to_bytes());
@@ -187,8 +188,8 @@ impl Configuration {
         self.owners().contains(&member)
     }
 
-    /// Whether the member is an owner under another boot id. The configuration is then outdated, and the member must
-    /// not adopt it.
+    /// Whether the configuration names the member's node with a different boot id. The configuration is then outdated,
+    /// and the member must not adopt it.
     pub fn names_former_self_of(&self, member: RingMember) -> bool {
         self.owners()
             .iter()
@@ -275,8 +276,9 @@ impl Quorums {
         }
     }
 
-    /// The size of a cover for this number of owners. A cover intersects every write quorum and, as a majority, every
-    /// other cover. After a change of owners, two disjoint groups can therefore never both serve the slot.
+    /// The size of a cover for this number of owners. A cover intersects every write quorum. It is also a majority, so
+    /// it intersects every other cover. After a change of owners, two disjoint groups can therefore never both serve
+    /// the slot.
     pub fn cover(self, owners: usize) -> usize {
         let intersects_writes = (owners + 1).saturating_sub(self.write(owners));
         intersects_writes.max(owners / 2 + 1)

@@ -21,8 +21,8 @@ pub struct SlotState {
     configuration: Configuration,
     /// The data includes every write that was acknowledged in a lower configuration.
     is_full: bool,
-    /// This node has answered a pull in this configuration, or an operation while it carried an earlier one. Other
-    /// nodes may depend on that answer.
+    /// Whether other nodes may depend on an answer that this node gave in this configuration. Set when this node
+    /// answers a pull, or answers an operation while it carries an earlier configuration.
     is_seen: bool,
     /// The highest configuration in which this node was full under its present boot id.
     top: Option<Configuration>,
@@ -35,7 +35,7 @@ pub struct SlotState {
 struct TransitionState {
     /// Lower configurations whose writes the data may lack. Sorted.
     predecessors: Vec<Configuration>,
-    /// The configuration that this node left as a full owner, unless `predecessors` has grown since.
+    /// The configuration that this node left as a full owner. Reset to `None` when another predecessor is added.
     carry: Option<Configuration>,
     /// The predecessors that this node had until it became full. Joining nodes need them until the configuration is
     /// settled.
@@ -79,7 +79,7 @@ pub struct Vote {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Carry {
     pub of: SlotConfiguration,
-    /// Number of owners that have to carry `of`, so that together they replace a full owner in a quorum.
+    /// Size of a cover of `of`. If this many answering owners carry `of`, a quorum needs no full owner.
     pub cover: u8,
 }
 
@@ -99,12 +99,12 @@ pub struct LossEvidence<'a> {
     pub is_gone: &'a dyn Fn(RingMember) -> bool,
 }
 
-/// Whether the first owner keeps its data when it declares the slot lost.
+/// What the first owner does with its data when it declares the slot lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AfterLoss {
     /// The data includes every acknowledged write.
     KeepCopy,
-    /// The data may lack a delete, so it has to be deleted.
+    /// The data may still contain a key whose delete was acknowledged, so the node must discard the data.
     DropCopy,
 }
 
@@ -135,8 +135,9 @@ impl SlotState {
         }
     }
 
-    /// Joins with empty memory (rule 13). Of the states that reachable members have returned, `grant` has to be the one
-    /// with the highest configuration. Returns `None` if this node would count as full without having copied anything.
+    /// Creates the state of a node that joins without data (rule 13). `grant` must be the state with the highest
+    /// configuration among those that reachable members have returned. Returns `None` if this node would count as full
+    /// without having copied anything.
     pub fn join(grant: JoinState, own: RingMember) -> Option<Self> {
         let JoinState {
             configuration,
@@ -247,9 +248,9 @@ impl SlotState {
         true
     }
 
-    /// How an answer to an operation in the configuration `requested` counts; `None` if the node must not answer (rule
-    /// 4). If the node is not full but carries a configuration, the caller has to call [`saw`](Self::saw) before it
-    /// sends the answer.
+    /// Returns how this node's answer to an operation in the configuration `requested` counts towards a quorum. Returns
+    /// `None` if the node must not answer (rule 4). If the node is not full but carries a configuration, the caller
+    /// must call [`saw`](Self::saw) before it sends the answer.
     pub fn vote(
         &self,
         requested: SlotConfiguration,
@@ -408,8 +409,8 @@ impl SlotState {
         Some(after)
     }
 
-    /// Follows another node to a higher root, as a joining node (rule 17). Returns whether it did. The caller then has
-    /// to delete the slot's data.
+    /// Switches to the higher root in `grant`, and starts there like a joining node (rule 17). Returns `true` if it
+    /// switched. The caller must then delete the slot's data.
     pub fn follow(&mut self, grant: JoinState, own: RingMember) -> bool {
         if grant.configuration.root() <= self.configuration.root() {
             return false;

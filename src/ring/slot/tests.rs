@@ -294,7 +294,8 @@ fn a_slot_that_an_offline_owner_may_be_serving_is_not_lost() {
 
 #[test]
 fn at_most_one_side_of_a_partition_serves_a_slot() {
-    // {A, B} | {C, D}: the slot of A, B and C stays on the left side, because the right side has no cover.
+    // The partition separates A and B from C and D. A and B keep serving the slot of A, B and C. C and D cannot serve
+    // it, because C alone is not a cover.
     let left = config(1, &[A, B, C]);
     let [a, b] = [A, B].map(|own| formed(&[A, B, C], own));
     let [mut c, mut d] = [C, D].map(|own| formed(&[A, B, C], own));

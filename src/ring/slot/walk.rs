@@ -1,5 +1,6 @@
 //! Decides whether the answers to a node's pulls in one configuration include all writes that were acknowledged in
-//! lower ones. A pull asks another node for its data and state of a slot.
+//! lower configurations. A *pull* asks another node for its state of a slot. The answer counts once that node's data
+//! has been copied.
 //!
 //! - A *cover* is enough owners of one configuration to intersect every write quorum and every other cover.
 //! - An owner is *full* if its data includes every write that was acknowledged in lower configurations.
@@ -22,13 +23,16 @@ pub(super) struct PeerReport<'a> {
 
 /// Whether the answers include all acknowledged writes (rule 11).
 ///
-/// The base is the highest configuration in which one of the answering nodes was full, because the data of that node
-/// includes all writes of lower configurations. If none of them was ever full, the base is the first configuration of
-/// the root. Configurations are checked from the highest down to the base, and the result is true if the base passes.
-/// An answer confirms a configuration if all higher configurations among its predecessors have passed. A configuration
-/// passes if the answers that confirm it come from a cover of its owners. Owners can confirm a configuration that they
-/// have not adopted yet. Failed owners therefore do not block the result if the others form a cover (enough owners to
-/// intersect every write quorum).
+/// The *base* is the highest configuration in which one of the answering nodes was full. Lower configurations need no
+/// check, because the data of that node includes all their writes. If no answering node was ever full, the base is the
+/// first configuration of the root.
+///
+/// The function checks the configurations from the highest down to the base, and returns whether the base passes. A
+/// configuration *passes* if a cover of its owners confirms it. An owner *confirms* a configuration if all of the
+/// owner's predecessors above that configuration have passed.
+///
+/// An owner can confirm a configuration that it has not adopted yet. Failed owners therefore do not block the result,
+/// as long as the other owners form a cover.
 pub(super) fn covers_everything(reports: &[PeerReport<'_>], quorums: Quorums) -> bool {
     let known = mentioned(reports);
     let base = match tops(reports).max() {
@@ -52,8 +56,8 @@ pub(super) fn covers_everything(reports: &[PeerReport<'_>], quorums: Quorums) ->
     passed.contains(&base)
 }
 
-/// Whether too many owners of a configuration that the answers name have lost their memory, so that no cover of it can
-/// answer again (rule 16).
+/// Whether the answers name a configuration for which a cover can never answer again, because too many of its owners
+/// have lost their memory (rule 16).
 pub(super) fn is_lost(
     reports: &[PeerReport<'_>],
     quorums: Quorums,
@@ -66,9 +70,9 @@ pub(super) fn is_lost(
     })
 }
 
-/// Whether the answers would include all acknowledged writes if the offline owners answered as well (rule 16). This
-/// assumes their most favourable answers, which name no predecessors. If so, the slot is not lost, because an offline
-/// owner may be serving it on the other side of a partition.
+/// Whether the answers could include all acknowledged writes if the offline owners answered as well (rule 16). Assumes
+/// the most favourable answers, in which the offline owners have no predecessors. If the result is `true`, the slot is
+/// not lost, because an offline owner may be serving it on the other side of a partition.
 pub(super) fn may_still_cover(
     reports: &[PeerReport<'_>],
     quorums: Quorums,
@@ -96,8 +100,8 @@ pub(super) fn may_still_cover(
     !offline.is_empty() && tops.any(covers_if_full_in)
 }
 
-/// Whether the answers include every acknowledged write although the slot is lost (end of rule 16): for each
-/// predecessor in the answers, enough owners have answered to intersect every write quorum.
+/// Whether the answers include every acknowledged write although the slot is lost (end of rule 16). This requires that,
+/// for each predecessor in the answers, enough owners have answered to intersect every write quorum.
 pub(super) fn has_every_write(reports: &[PeerReport<'_>], quorums: Quorums) -> bool {
     let has_base = tops(reports).next().is_some()
         || predecessors(reports).any(Configuration::is_first_of_root);

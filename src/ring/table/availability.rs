@@ -1,7 +1,7 @@
 //! Which slots have a quorum, as far as this node knows.
 //!
-//! For the slots that it owns, this node asks all other owners, so it knows with a short delay which of them are full.
-//! For other slots, it only knows whether enough owners are reachable.
+//! If this node owns a slot, it polls all other owners, and so learns with a short delay which of them are full. For a
+//! slot that it does not own, it only knows whether enough owners are reachable.
 //!
 //! A *full* owner has every write that was acknowledged in earlier configurations of the slot. The section "Terms" of
 //! `docs/internals/slots.md` defines *cover*, *carry* and *predecessors*.
@@ -16,7 +16,7 @@ use crate::ring::{RingMember, slot::Quorums, slot::SlotState};
 pub struct Availability {
     /// Slots whose configuration this node knows.
     pub known: usize,
-    /// Slots without a quorum until reachable owners have copied their data.
+    /// Slots that will have a quorum when their reachable owners have copied the data.
     pub copying: usize,
     /// Slots without a quorum because members in `absent` are unreachable.
     pub waiting: usize,
@@ -96,7 +96,8 @@ impl SlotTable {
         } else {
             state.predecessors()
         };
-        // A cover of owners that carry the same configuration replaces a full owner.
+        // A quorum needs no full owner if a cover of the previous configuration is among the reachable owners, because
+        // these owners carry that configuration.
         let is_carried = match below {
             [left] => {
                 let carrying = owners
@@ -119,7 +120,7 @@ impl SlotTable {
     }
 }
 
-/// What a slot needs before it has a quorum, if all of its owners are full.
+/// What a slot needs before it has a quorum, assuming that all of its owners are full.
 fn missing_for_owners(
     owners: &[RingMember],
     quorums: Quorums,

@@ -75,7 +75,8 @@ impl SlotTable {
         let current = state.configuration();
         let wanted = ring.configuration(slot).owners;
         let is_wanted = current.id().owners == wanted;
-        // During a gradual change, any higher configuration is accepted whose owners are all present.
+        // Accepts a peer's higher configuration if it has the wanted owners. During a gradual change, also accepts it
+        // if all of its owners are present.
         let is_acceptable = |higher: &Configuration| {
             let are_present = |present: &BTreeSet<RingMember>| {
                 let mut owners = higher.owners().iter();
@@ -121,8 +122,8 @@ impl SlotTable {
             || state.is_some_and(|state| state.configuration().owners().iter().any(is_absent))
     }
 
-    /// The slots in `moves` for which this node carries an earlier configuration, so that it may have answered
-    /// operations (rule 2).
+    /// The slots in `moves` for which this node carries an earlier configuration. This node may have answered
+    /// operations on these slots although it is not full (rule 2).
     pub fn carrying(&self, moves: &[Move]) -> SlotSet {
         let slots = moves.iter().map(|to| to.slot);
         slots
@@ -157,9 +158,9 @@ impl SlotTable {
     }
 }
 
-/// The next owners in a gradual change from `current` to `wanted`. Enough online owners stay to form a cover, or one
-/// fewer if a new owner would otherwise have no room. They serve requests while the new owners copy. The wanted owners
-/// come first in the list, in their order.
+/// Returns the owners for the next step of a gradual change from `current` to `wanted`. Enough online owners stay to
+/// form a cover, and serve requests while the new owners copy. If a cover would leave no room for a new owner, one
+/// owner fewer stays. The wanted owners come first in the result, in the order of `wanted`.
 fn next_owners(
     current: &[RingMember],
     wanted: &[RingMember],

@@ -15,12 +15,12 @@ use crate::{
 
 /// Maximum number of slots in one request to a peer. Further slots follow in the next request.
 pub const EXCHANGE_SLOTS_MAX: usize = 512;
-/// While nothing changes about a slot, a node asks about it in every second round, then in every fourth, and finally in
-/// every 2^n-th round, where n is this value.
+/// Limits the backoff for a slot whose state does not change. A node asks about the slot in every second round, then in
+/// every fourth, and so on, up to an interval of 2^`INTERVAL_LOG2_MAX` rounds.
 const INTERVAL_LOG2_MAX: u8 = 3;
 
-/// In every fourth round, a node sends the pulls of a slot to all peers, and not only to its current and former owners.
-/// Passing this value as `idle_rounds` makes [`is_due`] return true in these rounds.
+/// The value of `idle_rounds` for which [`is_due`] returns `true` in every fourth round. In these rounds, a node sends
+/// the pulls of a slot to all peers, and not only to the slot's current and former owners.
 const ALL_PEERS_IDLE_ROUNDS: u8 = 3;
 
 /// The state of a slot on one node.
@@ -38,7 +38,8 @@ pub struct Question {
     pub status: Option<SlotStatus>,
     /// Whether the question is a pull, which also asks for a digest of the data.
     pub is_pull: bool,
-    /// Whether a request waits for the slot. Nodes that still have to copy it then do so first.
+    /// Whether a client request waits for the slot. If the peer still has to copy this slot, it copies it before other
+    /// slots.
     pub is_awaited: bool,
 }
 
@@ -129,8 +130,8 @@ impl SlotTable {
         };
         let is_pull = is_pull && (is_recheck || is_source());
         let is_asked = if owners.contains(&self.own) {
-            // Includes owners that are known to be full. They may know that the slot is settled when this node cannot
-            // reach all owners.
+            // Also asks owners that are known to be full. If this node cannot reach all owners, one of them may still
+            // know that the slot is settled.
             owners.contains(&peer)
         } else {
             // This node does not own the slot and only wants to know when it is settled. It asks one owner per round.
@@ -225,7 +226,8 @@ impl SlotTable {
         let mut grant = state.grant();
         let status = question.status.as_ref().filter(|_| !question.is_pull);
         if status.is_some_and(|status| status.configuration.root() == grant.configuration.root()) {
-            // A node with a configuration of this root needs the predecessors only for a pull.
+            // The asking node already has a configuration of this root and is not pulling, so it does not need the
+            // predecessors.
             grant.predecessors = Vec::new();
         } else {
             reply.top = state.top().cloned();

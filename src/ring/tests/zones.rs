@@ -101,7 +101,8 @@ proptest! {
         }
     }
 
-    /// With the two rings swapped, this test also shows that exactly one member replaces an owner that leaves.
+    /// A departure is the reverse of a join, so this test also shows that exactly one member replaces an owner that
+    /// leaves.
     #[test]
     fn a_new_member_replaces_one_owner_of_each_slot_that_it_enters(
         members in any_zoned(12, 5),

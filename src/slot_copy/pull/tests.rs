@@ -10,7 +10,8 @@ use crate::{
 
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
 
-/// Runs a bulk pull of the node under test from the two other nodes.
+/// Runs a bulk pull in which the node under test (`OWN`) copies its slots from `PEER` and `OTHER`. Returns the number
+/// of records received.
 async fn pull(world: &TestCluster) -> u64 {
     let ring = world.context.map.ring.load_full().expect("there is a ring");
     let pull = Pull::new(world.context.clone(), 1 << 30, StdRng::seed_from_u64(1));
@@ -59,7 +60,8 @@ async fn a_failed_page_is_requested_again_after_growing_pauses() {
     world.peers.set_broken(&[OTHER]);
     let peers = Arc::clone(&world.peers);
     let clock = Arc::clone(&world.clock);
-    // The test clock advances whenever the pull sleeps, so the other task only has to watch it.
+    // The clock is simulated, and advances whenever the pull sleeps before a retry. The second future waits until half
+    // a minute has passed on this clock, and then restores the link to `OTHER`.
     let (pulled, ()) = tokio::join!(pull(&world), async move {
         while clock.monotonic() < HALF_A_MINUTE {
             tokio::task::yield_now().await;

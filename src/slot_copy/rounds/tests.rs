@@ -48,7 +48,8 @@ impl Node {
     }
 }
 
-/// The source sends its page before it has received the records that make it full.
+/// The source sends its page first, and only then receives the records that make it full. The page therefore lacks an
+/// acknowledged write.
 #[tokio::test]
 async fn a_source_that_becomes_full_during_the_copy_is_copied_again() {
     let (first, second) = (
@@ -68,7 +69,8 @@ async fn a_source_that_becomes_full_during_the_copy_is_copied_again() {
         .map(|number| key(&format!("unrelated-{number}")))
         .find(|key| key.slot(SLOTS) == slot)
         .expect("some key is in every slot");
-    // `OTHER` and the former owner have acknowledged this write. `PEER` has another record to copy.
+    // `OTHER` and the former owner have acknowledged the write of `written`, and `PEER` has missed it. `PEER` has an
+    // unrelated record, so that `OWN` has something to copy from it.
     let value = record(Duration::ZERO);
     other.context.store.merge(&written, value.clone(), 0);
     peer.context.store.merge(&unrelated, value, 0);

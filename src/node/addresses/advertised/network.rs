@@ -27,8 +27,8 @@ impl Network {
         }
     }
 
-    /// Addresses of this machine at which a node listens that is bound to the wildcard address `bound`: only IPv4
-    /// addresses for `0.0.0.0`, and all addresses for `::`.
+    /// The addresses of this machine that the wildcard address `bound` includes: only IPv4 addresses for `0.0.0.0`, and
+    /// all addresses for `::`.
     pub(super) fn usable(&self, bound: IpAddr) -> impl Iterator<Item = LocalAddress> {
         let addresses = self.addresses.iter().copied();
         addresses.filter(move |local| bound.is_ipv6() || local.ip.is_ipv4())
@@ -45,9 +45,9 @@ impl Network {
             let is_usable = self.usable(bound).any(|local| local.ip == from);
             return is_usable.then_some(Route::Remote(from));
         }
-        // Orchestrators can assign the same virtual address to all nodes of a service, as a network of its own with a
-        // prefix of 32 or 128 bits. The virtual address does not identify this node. The node's own address is on a
-        // larger network that contains the virtual address.
+        // The seed is an address of this machine, but it may be a virtual address that an orchestrator assigns to all
+        // nodes of a service. A virtual address has a prefix of 32 or 128 bits, and does not identify this node. In
+        // that case, the node uses its address on the larger network that contains the virtual address.
         let is_shared = |local: &LocalAddress| local.shares_network_with(seed) && local.ip != seed;
         let is_in_network = |local: &LocalAddress| {
             local.ip == seed && local.prefix_bits < if seed.is_ipv4() { 32 } else { 128 }
@@ -62,8 +62,9 @@ impl Network {
         Some(Route::Own(own))
     }
 
-    /// The first seed on another machine that this node reaches from another source address than `advertised`, and that
-    /// source address. `None` if there is no such seed, or if this node reaches any seed from `advertised`.
+    /// Finds the first seed on another machine for which this node's source address is not `advertised`. Returns the
+    /// seed and that source address. Returns `None` if there is no such seed, or if this node reaches at least one seed
+    /// from `advertised`.
     pub(super) fn other_address(
         &self,
         advertised: IpAddr,
@@ -84,7 +85,7 @@ impl Network {
     /// Source address of packets to the internet, or else the first address of this machine. IPv6 is used only if there
     /// is no IPv4 address.
     pub(super) fn default_address(&self, bound: IpAddr) -> Option<IpAddr> {
-        // Documentation ranges of RFC 5737 and RFC 3849.
+        // Addresses from the documentation ranges (RFC 5737 and RFC 3849) stand for any host on the internet.
         let ipv4 = Ipv4Addr::new(192, 0, 2, 1).into();
         let ipv6 = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into();
         let routed = (self.source)(ipv4);

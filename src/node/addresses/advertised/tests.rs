@@ -5,7 +5,8 @@ use shard_cache_membership::resolver::{Resolution, interfaces::LocalAddress};
 use super::*;
 use crate::clock::{BoxFuture, Monotonic};
 
-/// A resolver with fixed names. Lookups of names with the address `late` never complete.
+/// A resolver with a fixed table of names. If the table has `late` in place of a name's addresses, the lookup never
+/// completes.
 struct Names(&'static [(&'static str, &'static [&'static str])]);
 
 impl Resolver for Names {

@@ -62,7 +62,7 @@ proptest! {
             let next = next_owners(&at, &to, quorums, &present).into_vec();
             prop_assert!(next.len() <= 5);
             let stay = next.iter().filter(|owner| at.contains(owner)).count();
-            // If the last step leaves fewer owners than a cover, they cannot carry the earlier configuration.
+            // Exception: if the wanted owners are fewer than a cover, the last step cannot keep a cover.
             let cover = quorums.cover(at.len());
             prop_assert!(stay >= cover.min(4) || (next == to && to.len() < cover), "{at:?} {next:?}");
             at = next;
