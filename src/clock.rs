@@ -45,12 +45,12 @@ pub trait Clock: Send + Sync + 'static {
     /// Wall-clock time in milliseconds since the Unix epoch. The system clock can step in either direction.
     /// [`NodeClock`](node_clock::NodeClock) does not follow such steps.
     fn wall_millis(&self) -> u64;
-    /// The system clock in milliseconds since the Unix epoch. For times that clients and operators compare with other
-    /// clocks.
+    /// The system clock in milliseconds since the Unix epoch. Use it for times that clients and operators compare with
+    /// their own clocks.
     fn system_millis(&self) -> u64 {
         self.wall_millis()
     }
-    /// Reads both clocks.
+    /// Reads the monotonic clock and the wall clock.
     fn now(&self) -> Now {
         Now {
             monotonic: self.monotonic(),
@@ -61,8 +61,8 @@ pub trait Clock: Send + Sync + 'static {
     fn sleep(&self, duration: Duration) -> BoxFuture<()>;
 }
 
-/// The CPU time of the calling thread. It is no part of [`Clock`], because it only stops code that computes for too long
-/// without waiting, and simulated time stands still meanwhile.
+/// The CPU time of the calling thread. Used only to stop scripts that compute for too long. It is not a method of
+/// [`Clock`], because simulated time does not advance while code computes.
 #[must_use]
 pub fn thread_cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
@@ -99,7 +99,7 @@ impl Entropy {
     #[must_use]
     pub fn from_system() -> Self {
         let mut seed = [0; 8];
-        // Without entropy, two starts of a node could choose the same boot id. Versions, which contain this number,
+        // Without entropy, two starts of a node could choose the same boot id. Versions contain the boot id, so they
         // could then repeat. The node must therefore not start.
         SysRng
             .try_fill_bytes(&mut seed)

@@ -1,15 +1,15 @@
 //! Compares this node's clock with those of its peers, and decides whether the node may serve clients.
 //!
-//! Hybrid logical clocks do not reveal a wrong system clock, because all of them follow the node that is furthest
-//! ahead. Nodes therefore compare their [node time](crate::clock::node_clock), which every batch of replies carries.
-//! The peer reads its clock after the request was sent and before the reply arrives, so the difference is known to
-//! within half of the round-trip time (Cristian, "Probabilistic clock synchronization", Distributed Computing 3, 1989).
-//! A peer counts as disagreeing only if network delay cannot explain the difference. Slow or paused nodes are thus not
+//! Hybrid logical clocks do not reveal a wrong system clock, because they all follow the node that is furthest ahead.
+//! Nodes therefore compare their [node time](crate::clock::node_clock), which every batch of replies carries. The peer
+//! reads its clock after the request was sent and before the reply arrives, so the difference is known to within half
+//! of the round-trip time (Cristian, "Probabilistic clock synchronization", Distributed Computing 3, 1989). A peer
+//! counts as disagreeing only if network delay cannot explain the difference. Slow or paused nodes are thus not
 //! mistaken for nodes with a wrong clock.
 //!
-//! Of two clocks that differ, neither is known to be right. Of three or more, the majority counts. A node that
-//! disagrees with most of its peers for [`OFF_FOR`] rejects client requests, until it has agreed with them for the same
-//! time.
+//! If two clocks differ, there is no way to tell which is right. With three or more clocks, the majority is taken to be
+//! right. A node that has disagreed with most of its peers for [`OFF_FOR`] rejects client requests. It serves them
+//! again after it has agreed with its peers for equally long.
 //!
 //! [`PeerClocks`] is shared between links, the task that assesses the clocks, and the coordinator. It reads no clock:
 //! callers pass the current time.
@@ -70,7 +70,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Creates a sample from a reply with the peer's time that arrived at `now`.
+    /// Creates a sample from a reply that arrived at `now` and contains the peer's time, `peer_wall_millis`.
     #[must_use]
     pub fn of_reply(peer_wall_millis: u64, now: Now, round_trip: Duration) -> Self {
         let uncertainty_millis =
@@ -82,12 +82,12 @@ impl Sample {
         }
     }
 
-    /// Whether the difference exceeds the limit, even with the largest possible error.
+    /// Whether the difference exceeds `OFFSET_MAX_MILLIS`, even after the largest possible error is subtracted.
     pub(crate) const fn is_off(self) -> bool {
         self.ahead_millis.unsigned_abs() > OFFSET_MAX_MILLIS.saturating_add(self.uncertainty_millis)
     }
 
-    /// Whether this node may be ahead of the peer by more than the limit.
+    /// Whether this node may be ahead of the peer by more than `OFFSET_MAX_MILLIS`.
     fn may_be_ahead(self) -> bool {
         self.peer_ahead_between().0 < -OFFSET_MAX_MILLIS.cast_signed()
     }
@@ -143,7 +143,7 @@ struct Observations {
     samples: BTreeMap<NodeId, (Sample, Monotonic)>,
     /// When this node's clock was last corrected. Older samples are ignored.
     corrected: Option<Monotonic>,
-    /// The difference to the hybrid logical clock of the last peer that sent its ring.
+    /// The difference to the hybrid logical clock of the peer that most recently sent this node its ring.
     ring_sample: Option<Sample>,
     /// Since when a joining node has been waiting for a more exact sample.
     uncertain_since: Option<Monotonic>,
@@ -169,11 +169,11 @@ impl PeerClocks {
         }
     }
 
-    /// Assesses the samples. Returns whether the node starts or stops rejecting clients. Call it frequently, because it
-    /// only uses the latest samples.
+    /// Assesses the samples. Returns the change if the node starts or stops rejecting clients. Call it frequently,
+    /// because it sees only the latest sample of each peer.
     ///
-    /// Without recent samples, a node that rejects clients serves them again after [`OFF_FOR`], so that the last node
-    /// of a cluster stays available.
+    /// If a node that rejects clients has no recent samples, it serves clients again after [`OFF_FOR`]. This keeps the
+    /// last node of a cluster available.
     pub fn assess(&self, now: Monotonic) -> Option<ServingChange> {
         let mut observed = lock(&self.observed);
         observed
@@ -229,8 +229,8 @@ impl PeerClocks {
         }
     }
 
-    /// Records the time of the hybrid logical clock of a peer that has sent its ring in a push-pull (a full exchange of
-    /// membership state).
+    /// Records a sample of a peer's hybrid logical clock. Called when the peer has sent its ring in a push-pull, which
+    /// is a full exchange of membership state.
     pub fn observe_ring(&self, peer_millis: u64, now: Now, round_trip: Duration) {
         lock(&self.observed).ring_sample = Some(Sample::of_reply(peer_millis, now, round_trip));
     }
@@ -246,9 +246,9 @@ impl PeerClocks {
         (sample.is_off() || sample.may_be_ahead()).then(|| sample.peer_ahead_between().0)
     }
 
-    /// Whether a joining node should wait for another sample before it adopts the time of the cluster. It waits if the
-    /// round trip of the sample was too slow to tell whether its clock is more than `OFFSET_MAX_MILLIS` ahead. After
-    /// [`HEARD_WITHIN`], it uses the inexact sample.
+    /// Whether a joining node should wait for another sample before it adopts the time of the cluster. The node waits
+    /// if the sample's round trip was so slow that it cannot tell whether its own clock is more than
+    /// `OFFSET_MAX_MILLIS` ahead. After [`HEARD_WITHIN`], the node stops waiting and uses the inexact sample.
     pub fn awaits_exact_sample(&self, now: Monotonic) -> bool {
         let sample = self.cluster_sample(now);
         let mut observed = lock(&self.observed);
@@ -259,8 +259,8 @@ impl PeerClocks {
         now.saturating_sub(*observed.uncertain_since.get_or_insert(now)) < HEARD_WITHIN
     }
 
-    /// The median of the recent samples. With samples of fewer than two peers, the sample of the last peer that has sent its
-    /// ring.
+    /// The difference to the time of the cluster: the median of the recent samples. If fewer than two peers have a
+    /// recent sample, returns the sample that `observe_ring` recorded last.
     fn cluster_sample(&self, now: Monotonic) -> Option<Sample> {
         let samples = self.samples(now);
         if samples.len() < 2 {

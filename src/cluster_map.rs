@@ -23,8 +23,8 @@ pub struct ClusterMap {
     /// Slots whose configuration on this node may be outdated, because an owner answered from another configuration.
     /// This node asks its peers about these slots at once.
     pub stale: MarkedSlots,
-    /// Slots that anti-entropy compares with the other owners at once. A slot is added if this node may lack records
-    /// because other nodes have dropped hints for it, or if another owner may have missed a flush.
+    /// Slots that anti-entropy must compare with the other owners without delay. A slot is added in two cases: other
+    /// nodes have dropped hints that were meant for this node, or another owner may have missed a flush.
     pub to_repair: MarkedSlots,
 }
 

@@ -69,8 +69,8 @@ fn address(index: u8) -> SocketAddr {
     ([10, 0, 0, index], 7946).into()
 }
 
-/// Handles the bytes as a gossip datagram, and then as the membership state of a peer. Another node must still accept
-/// the state that the node sends afterwards.
+/// Passes the bytes to a gossip agent, first as a datagram and then as the membership state of a peer. A second agent
+/// must still accept the state that the first agent exports afterwards.
 pub fn gossip(bytes: &[u8]) {
     let mut agent = agent(1);
     agent

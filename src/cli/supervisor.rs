@@ -38,7 +38,7 @@ impl Supervisor {
         }
     }
 
-    /// Sends watchdog messages while all threads respond. Never completes.
+    /// Sends watchdog messages as long as all `io_threads` respond. Never completes.
     pub(super) async fn send_watchdog(&self, io_threads: &[Handle], clock: &dyn Clock) {
         let Some(watchdog_timeout) = self.watchdog_timeout else {
             return std::future::pending().await;

@@ -1,4 +1,4 @@
-//! Atomic updates, and their options. The commands exit with 3 if the update was not applied.
+//! Commands for atomic updates, and their options. The exit code is 3 if the update was not applied.
 
 use std::time::Duration;
 
@@ -82,8 +82,8 @@ pub(super) fn execute(
     Ok(Exit::Absent)
 }
 
-/// Describes why an update was not applied. An unknown reason, such as one from a newer node, is returned with only its
-/// control characters escaped.
+/// Describes why an update was not applied. A newer node may send an unknown reason. That reason is returned as it is,
+/// except that control characters are escaped.
 fn reason(updated: &Updated) -> String {
     let reason = match updated.reason.as_str() {
         "condition" if !updated.found => "the key has no value",
@@ -104,7 +104,7 @@ fn document(key: &str, updated: &Updated) -> Json {
         "stored": updated.stored,
         "version": updated.version.as_ref().map(values::version_document),
         "ttl_seconds": updated.ttl.map(|ttl| ttl.as_secs_f64()),
-        // Many JSON parsers lose the precision of 64-bit numbers.
+        // A string, because many JSON parsers lose the precision of 64-bit numbers.
         "token": updated.token.to_string(),
     });
     if let Some(value) = &updated.value {

@@ -42,7 +42,8 @@ pub(super) fn version_document(version: &Version) -> Json {
     })
 }
 
-/// Parses a version in the form of [`version_document`], or as `MILLIS.COUNTER.WRITER`, as in an ETag.
+/// Parses a version, either from the JSON that [`version_document`] returns or from `MILLIS.COUNTER.WRITER`, which is
+/// the form in an ETag.
 pub(super) fn parse_version(text: &str) -> Result<Version, String> {
     let text = text.trim();
     let version = if text.starts_with('{') {

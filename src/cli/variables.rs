@@ -14,9 +14,9 @@ use clap::{ArgMatches, Command};
 use super::{command, output};
 use crate::config::{self, ConfigError, Loaded, Override, Problem, environment};
 
-/// If variables have quotes around their values, removes the quotes and executes the program again in the same process.
-/// Libraries that read variables themselves would otherwise treat the quotes as part of the value. Returns if there are
-/// no quotes, or if the execution fails.
+/// Removes the quotes around the values of environment variables, by executing the program again in the same process.
+/// Libraries that read variables themselves would otherwise treat the quotes as part of the value. Returns only if no
+/// value is quoted or the execution fails.
 pub(super) fn remove_quotes(argv: &[OsString]) {
     let quoted = environment::quoted();
     if quoted.is_empty() {
@@ -45,7 +45,7 @@ pub(super) fn load(file: Option<PathBuf>, flags: Vec<Override>) -> Result<Loaded
     Ok(loaded)
 }
 
-/// Warnings about unknown variables that resemble those of the command in `matches`.
+/// Returns warnings about unknown variables whose names resemble a variable that the command in `matches` reads.
 pub(super) fn unknown_variables(matches: &ArgMatches) -> Vec<Problem> {
     let all = command();
     let (mut command, mut matches) = (&all, matches);

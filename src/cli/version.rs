@@ -7,7 +7,7 @@ use super::{
     output::OutputArguments,
 };
 
-/// Features for tests in this build. Released binaries have none.
+/// The test-only Cargo features that are enabled in this build. Released binaries have none.
 const FEATURES: &[&str] = &[
     #[cfg(feature = "planted-bugs")]
     "planted-bugs",
@@ -15,7 +15,7 @@ const FEATURES: &[&str] = &[
     "race",
 ];
 
-/// Warning of an unoptimised build.
+/// The warning to show if this build is unoptimised. `None` in an optimised build.
 pub(super) const UNOPTIMISED: Option<&str> = if cfg!(debug_assertions) {
     Some(
         "this is an unoptimised build, for evaluation and tests only: `make build` creates an optimised one",

@@ -1,13 +1,13 @@
 //! Yields the CPU once before a thread that serves connections parks.
 //!
-//! A thread parks to wait for data. If nodes and clients share CPU cores, this data often comes from other threads that
-//! are ready to run. If those threads run first, the data has arrived when the thread polls again, and the thread does
-//! not park. The writing thread then saves a wake-up, which costs more than the write itself. The reading thread also
-//! processes more data at once. Yielding more than once costs more than it saves.
+//! A thread parks to wait for data. If nodes and clients share CPU cores, the sender of this data is often a thread
+//! that is ready to run. Yielding lets the sender run first, so the receiver finds the data when it polls again, and
+//! need not park. The sender then does not have to wake the receiver, which would cost more than the write itself. The
+//! receiver also processes more data at once. Yielding more than once costs more than it saves.
 //!
-//! A compute-bound thread uses its whole time slice when another thread yields to it, and requests would have to wait.
-//! After a few long yields, threads therefore stop yielding for a while, and for longer each time this recurs. A single
-//! long yield does not start such a pause, because several threads of this program may have run during it. The first
+//! Yielding to a compute-bound thread delays requests, because that thread uses its whole time slice. After a few long
+//! yields, a thread therefore stops yielding for a while. This *pause* gets longer each time it recurs. A single long
+//! yield does not start a pause, because it may only mean that several threads of this program ran in turn. The first
 //! pause is short, because requests cost more without yielding.
 
 use std::{
@@ -24,11 +24,11 @@ use crate::clock::{Clock as _, SystemClock};
 /// A yield that takes longer than this counts as long. The threads of this program usually give up the CPU within this
 /// time, whereas a compute-bound thread keeps it longer.
 const SHORT_YIELD_MAX: Duration = Duration::from_millis(1);
-/// If this many yields in a window of `WINDOW_YIELDS` yields are long, the thread stops yielding for a pause.
+/// Yields are counted in windows of `WINDOW_YIELDS`. A pause starts when this many yields in one window were long.
 const LONG_YIELDS_MAX: u32 = 3;
 const WINDOW_YIELDS: u32 = 8;
-/// Shortest and longest pause. Each pause is twice as long as the previous one. The length halves after each window
-/// without a pause.
+/// Shortest and longest pause. The length of the next pause doubles after each pause, and halves after each window that
+/// did not start a pause.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
@@ -115,7 +115,7 @@ fn micros(duration: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    /// Records that many long yields, and returns the time after them.
+    /// Records `yields` long yields, starting at `now`. Returns the time at which the last one ended.
     fn long_yields_from(pause: &Pause, yields: u32, mut now: Duration) -> Duration {
         for _ in 0..yields {
             assert!(pause.is_over(now), "{now:?}");

@@ -1,7 +1,8 @@
 //! Node time: the clock for versions and expiries.
 //!
-//! It shows Unix time but advances with the boot-time clock. Steps of the system clock therefore neither expire entries
-//! early nor keep them longer. `clock_skew::discipline` decides on corrections, and `node::clocks` applies them.
+//! Node time is Unix time, but it advances with the boot-time clock (the time since the machine started, including
+//! suspension). Steps of the system clock therefore neither expire entries early nor keep them longer.
+//! `clock_skew::discipline` decides on corrections, and `node::clocks` applies them.
 
 use std::{
     sync::{
@@ -19,7 +20,7 @@ const READING_MAX: Duration = Duration::from_millis(1);
 /// Largest number of attempts to get a comparison that takes at most `READING_MAX`.
 const READINGS_MAX: usize = 5;
 
-/// Unix time at the pace of the boot-time clock.
+/// The clock that shows node time: Unix time that advances with the boot-time clock.
 pub struct NodeClock {
     system: Arc<dyn Clock>,
     /// Node time minus [`Clock::boottime`], in milliseconds.

@@ -2,19 +2,21 @@
 //! state machine.
 //!
 //! - If the system clock is at most [`FOLLOWED_MILLIS`] ahead, node time follows it at once.
-//! - Any other difference to the system clock is slewed at 1 ms per second, so that it changes a time to live by at
-//!   most 0.1 %. Peers *agree* with this node if their time differs by at most [`OFFSET_MAX_MILLIS`]. Slewing keeps
-//!   node time within [`APART_MILLIS`] of these peers, and node time is set forward if it falls further behind them.
-//!   One wrong system clock thus changes the time of no other node. If all system clocks are off by the same amount,
-//!   all nodes are slewed together. Network delay makes the measured differences uncertain. A node is therefore slewed
-//!   away from its peers only while the largest possible difference is within `APART_MILLIS`, and is set forward only
-//!   if the smallest possible difference exceeds this limit.
-//! - If a node has been more than [`OFFSET_MAX_MILLIS`] behind for [`OFF_FOR`], as after a pause of its machine, it
-//!   catches up in one step. The difference must be confirmed either by most of its peers, or by both its own system
-//!   clock and one peer.
+//! - Any other difference to the system clock is *slewed*: corrected gradually, at 1 ms per second. This changes a time
+//!   to live by at most 0.1 %.
+//! - Peers *agree* with this node if their time differs from its own by at most [`OFFSET_MAX_MILLIS`]. Slewing never
+//!   moves node time more than [`APART_MILLIS`] away from these peers. If node time falls further behind them, it is
+//!   set forward. One wrong system clock thus changes the time of no other node. If all system clocks are off by the
+//!   same amount, all nodes are slewed together.
+//! - Network delay makes the measured differences uncertain. A node is therefore slewed away from its peers only while
+//!   the largest possible difference is within `APART_MILLIS`. It is set forward only if the smallest possible
+//!   difference exceeds `APART_MILLIS`.
+//! - If a node has been more than [`OFFSET_MAX_MILLIS`] behind for [`OFF_FOR`], for example after a pause of its
+//!   machine, it catches up in one step. The difference must be confirmed either by most of its peers, or by both its
+//!   own system clock and one peer.
 //!
-//! These corrections never step node time back, because the versions and expiries that the node holds would lie in the
-//! future.
+//! These corrections move node time back only by slewing, never in a step. After a step back, the versions and expiries
+//! that the node holds would lie in the future.
 
 use std::time::Duration;
 
@@ -27,7 +29,7 @@ pub const FOLLOWED_MILLIS: i64 = 100;
 pub const APART_MILLIS: i64 = 100;
 /// Time in which slewing corrects one millisecond.
 pub const SLEW_INTERVAL: Duration = Duration::from_secs(1);
-/// Smaller offsets are ignored, because clocks are read in whole milliseconds.
+/// Corrections of up to this many milliseconds are skipped, because clocks are read in whole milliseconds.
 const NOISE_MILLIS: i64 = 2;
 
 /// A correction of node time.
@@ -95,8 +97,8 @@ impl Discipline {
     }
 }
 
-/// How far this node is behind, in milliseconds. `None` unless this is more than [`OFFSET_MAX_MILLIS`] and confirmed by
-/// most of its peers, or by its system clock and one peer.
+/// How far this node is behind, in milliseconds. Returns `None` unless the lag exceeds [`OFFSET_MAX_MILLIS`] and is
+/// confirmed, either by most peers or by both the system clock and one peer.
 fn behind(wall_ahead: i64, peers: &[Sample]) -> Option<i64> {
     let ahead = || {
         let off = peers.iter().copied().filter(|peer| peer.is_off());

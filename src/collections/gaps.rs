@@ -4,10 +4,11 @@ use std::ops::Range;
 
 use super::layout::Offset;
 
-/// Up to this number of gaps, one pass over all offsets for each gap is faster than a search for each offset.
+/// With at most this many gaps, offsets are adjusted in one pass per gap. With more gaps, a binary search per offset is
+/// faster.
 const PASSES_MAX: usize = 8;
 
-/// The extents of removed entries.
+/// The byte ranges of removed entries.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Gaps(Vec<Range<usize>>);
 
@@ -21,8 +22,8 @@ impl Gaps {
         self.0.iter().map(ExactSizeIterator::len).sum()
     }
 
-    /// Closes the gaps by moving the bytes after each gap towards the start. Returns by how much their offsets
-    /// decrease.
+    /// Closes the gaps by moving the bytes after each gap towards the start of the buffer. Returns by how much the
+    /// offsets of the moved entries decrease.
     pub(super) fn close(mut self, buffer: &mut Vec<u8>) -> Shifts {
         self.0.sort_unstable_by_key(|gap| gap.start);
         let mut shifts = Vec::with_capacity(self.0.len());
@@ -30,7 +31,7 @@ impl Gaps {
         let mut end = gaps.peek().map_or(buffer.len(), |gap| gap.start);
         let mut next = end;
         while let Some(gap) = gaps.next() {
-            // Entries of a forged value may overlap.
+            // Gaps may overlap if a client has forged the value.
             let start = gap.end.max(next);
             shifts.push(Shift {
                 start: number(start),
@@ -45,14 +46,14 @@ impl Gaps {
     }
 }
 
-/// Offsets from `start` to the next shift decrease by `distance`.
+/// Offsets from `start` up to the `start` of the next shift decrease by `distance`.
 #[derive(Clone, Copy, Default)]
 struct Shift {
     start: u32,
     distance: u32,
 }
 
-/// Shifts by ascending start and distance.
+/// Shifts in ascending order of both `start` and `distance`.
 pub(super) struct Shifts(Vec<Shift>);
 
 impl Shifts {
@@ -85,7 +86,7 @@ impl Shifts {
     }
 }
 
-/// Buffers are smaller than 4 GiB.
+/// Converts a position to `u32`. It fits, because buffers are smaller than 4 GiB.
 fn number(position: usize) -> u32 {
     u32::try_from(position).unwrap_or(u32::MAX)
 }

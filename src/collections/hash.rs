@@ -7,7 +7,7 @@ use super::{
     table::Table,
 };
 
-/// Earlier releases read and write the same format without an index.
+/// The format of a hash. Older releases of shard-cache read and write the same format, but without an index.
 pub(super) const LAYOUT: Layout = Layout {
     mark: b"\xffshard-cache hash 1\n",
     value: ValueFormat::Bytes,

@@ -10,8 +10,8 @@ use super::{Hash, Kind, List, Set, SortedSet, kind_of};
 /// Formats a collection as JSON. Returns `None` for plain strings and malformed values.
 ///
 /// A hash becomes an object, a list or set an array of strings, and a sorted set an object of members and scores.
-/// Infinite scores are the strings "inf" and "-inf". Bytes that are not UTF-8 become `{"base64": "..."}`. In names of
-/// an object, the replacement character takes the place of invalid bytes.
+/// Infinite scores are the strings "inf" and "-inf". Bytes that are not UTF-8 become `{"base64": "..."}`. The keys of
+/// an object must be strings, so invalid bytes in them become the Unicode replacement character.
 pub fn to_json(value: &Bytes) -> Option<String> {
     match kind_of(value)? {
         Kind::Hash => object(Hash::read(value).ok()?.iter(), |value| text(&value)),

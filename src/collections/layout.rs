@@ -8,10 +8,11 @@
 //! or element. In a hash, the length-prefixed value of the field follows. In a sorted set, the score follows as a
 //! big-endian f64. Lengths, offsets and the count are big-endian u32.
 //!
-//! Values with at least [`INDEXED_FROM`] entries have an index, and their entries are in any order. Smaller values end
-//! after the last entry, and their entries are in the order of the collection. Earlier releases stop reading a hash at
-//! 0xffffffff. Only hashes and sorted sets have offsets sorted by name. A set needs none, because it is already ordered
-//! by name.
+//! The *index* is everything after the entries. Values with at least [`INDEXED_FROM`] entries have an index, and may
+//! store their entries in any order. Smaller values end after the last entry, and store their entries in the order of
+//! the collection. Older releases, which do not know the index, stop reading a hash at 0xffffffff.
+//!
+//! Only hashes and sorted sets have offsets sorted by name. A set needs none, because it is already ordered by name.
 
 use std::ops::Range;
 
@@ -19,7 +20,7 @@ use bytes::Bytes;
 
 /// Values with fewer entries have no index.
 pub(super) const INDEXED_FROM: usize = 32;
-/// Follows the last entry, in the place of a length. No length is as large.
+/// Marks the end of the entries. It stands where the next entry's length would be, and no length is this large.
 const END: [u8; 4] = [0xff; 4];
 const INDEX_MARK: &[u8] = b"\xffsc-idx\x01";
 const SCORE_BYTES: usize = size_of::<f64>();
@@ -56,7 +57,7 @@ pub(super) struct Entry<'a> {
     pub(super) value: &'a [u8],
 }
 
-/// Where a value has its entries.
+/// The positions of the entries in a value.
 pub(super) struct Contents {
     /// The position behind the last entry.
     pub(super) end: usize,
@@ -68,11 +69,12 @@ pub(super) struct Contents {
 impl Layout {
     /// Finds the entries of a value: by its index if it has one, otherwise by reading them all.
     ///
-    /// Earlier releases write large hashes without an index, and the last field of such a hash may end with bytes that
-    /// look like an index. Therefore all fields of a hash are read, and an index counts only if it begins where the
-    /// fields end.
+    /// Older releases write large hashes without an index, and the last field of such a hash may end with bytes that
+    /// look like an index. For a hash, this function therefore reads all fields, and accepts an index only if it begins
+    /// where the fields end.
     pub(super) fn read(&self, value: &Bytes) -> Result<Contents, Malformed> {
-        // The last entry of a small value may end like an index. Reading the first entries tells whether it is small.
+        // A value with few entries has no index, but its last entry may end with bytes that look like one. Reading the
+        // first `INDEXED_FROM` entries shows whether the value is large enough to have an index.
         let is_hash = self.value == ValueFormat::Bytes;
         let first = if is_hash { usize::MAX } else { INDEXED_FROM };
         let (mut offsets, mut end) = self.scan(value, first)?;
@@ -95,7 +97,7 @@ impl Layout {
         let mut rest = value.strip_prefix(self.mark).ok_or(Malformed)?;
         let mut offsets = Vec::with_capacity(INDEXED_FROM);
         while !rest.is_empty() && offsets.len() < limit {
-            // Like earlier releases, ignores what follows the fields of a hash.
+            // In a hash, anything after `END` is ignored, as it is by older releases.
             if self.value == ValueFormat::Bytes && rest.starts_with(&END) {
                 break;
             }
@@ -105,7 +107,8 @@ impl Layout {
         Ok((offsets, value.len() - rest.len()))
     }
 
-    /// Reads the index of a value whose first entries end at `scanned`.
+    /// Reads the index of a value. Returns `None` if there is no valid index. The caller has already read entries up to
+    /// the position `scanned`, so the index cannot begin before it.
     fn index(&self, value: &Bytes, scanned: usize) -> Option<Contents> {
         let rest = value.strip_suffix(INDEX_MARK)?;
         let (rest, count) = rest.split_last_chunk()?;
@@ -211,7 +214,7 @@ pub(super) fn offset(position: usize) -> Option<Offset> {
 /// The offsets of all entries, in one order.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Offsets {
-    /// Part of the value that was read. Empty after a change.
+    /// The offsets as a slice of the value that was read. Empty after the first change.
     stored: Bytes,
     changed: Vec<Offset>,
 }
@@ -229,7 +232,8 @@ impl Offsets {
         self.stored.as_chunks().0
     }
 
-    /// The offsets for a change. Copies stored offsets once, with room for one more.
+    /// Returns the offsets for modification. The first call copies them out of the value, with room for one more
+    /// offset.
     pub(super) fn to_mut(&mut self) -> &mut Vec<Offset> {
         if !self.stored.is_empty() {
             let mut changed = Vec::with_capacity(self.as_slice().len() + 1);

@@ -50,12 +50,12 @@ impl List {
         self.insert(self.len(), element);
     }
 
-    /// Inserts an element before a position. If the list is shorter, appends it.
+    /// Inserts an element before `position`. Appends it if `position` is beyond the end.
     pub fn insert(&mut self, position: usize, element: &[u8]) {
         self.0.insert(position, entry(element));
     }
 
-    /// Replaces the element at a position. If the list is shorter, changes nothing.
+    /// Replaces the element at `position`. Changes nothing if `position` is beyond the end.
     pub fn set(&mut self, position: usize, element: &[u8]) {
         if position < self.len() {
             self.0.replace(position, entry(element));

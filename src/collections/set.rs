@@ -35,7 +35,7 @@ impl Set {
         self.len() == 0
     }
 
-    /// The position of a member, or where it belongs.
+    /// Returns `Ok` with the position of a member, or `Err` with the position at which to insert it.
     fn search(&self, member: &[u8]) -> Result<usize, usize> {
         self.0.search(|entry| entry.name.cmp(member))
     }

@@ -29,8 +29,8 @@ impl SortedSet {
         Table::read(value, &LAYOUT).map(Self)
     }
 
-    /// A sorted set of members that are in the order of [`SortedSet::iter`]. Members must be unique, and scores must
-    /// not be NaN.
+    /// Creates a sorted set from members that are already in the order of [`SortedSet::iter`]. Members must be unique,
+    /// and scores must not be NaN.
     pub fn from_sorted(members: &[(Bytes, f64)]) -> Self {
         let scores: Vec<_> = members
             .iter()
@@ -77,12 +77,13 @@ impl SortedSet {
         Some(score)
     }
 
-    /// The position of a member, from the lowest score on.
+    /// The position of a member, counted from the lowest score.
     pub fn rank(&self, member: &[u8]) -> Option<usize> {
         self.search(member, self.score(member)?).ok()
     }
 
-    /// The position of a member with this score, or where it belongs.
+    /// Returns `Ok` with the position of a member that has the score `at`, or `Err` with the position at which to
+    /// insert it.
     fn search(&self, member: &[u8], at: f64) -> Result<usize, usize> {
         self.0
             .search(|entry| compare(score(entry), at).then_with(|| entry.name.cmp(member)))

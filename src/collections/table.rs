@@ -1,4 +1,5 @@
-//! Reads and changes a packed collection of any type. The types define the order of their entries.
+//! Reads and changes a packed collection of any type. Each type (hash, list, set, sorted set) decides on the order of
+//! its entries.
 
 use std::{cmp::Ordering, mem, ops::Range};
 
@@ -17,7 +18,8 @@ pub(super) struct Table {
     value: Bytes,
     /// Where the entries of `value` end.
     end: usize,
-    /// The first bytes, which identify the type, and the entries after a change. Empty before the first change.
+    /// The modified copy of `value`: the prefix that identifies the type, then the entries. Empty before the first
+    /// change.
     buffer: Vec<u8>,
     /// Removed entries in `buffer`.
     gaps: Gaps,
@@ -61,7 +63,8 @@ impl Table {
         }
     }
 
-    /// A part of an entry: a slice of the value that was read, or a copy after a change.
+    /// Converts the name or value of an entry to `Bytes`. Shares the memory of the value that was read, or copies the
+    /// bytes if the collection has changed.
     pub(super) fn part(&self, part: &[u8]) -> Bytes {
         if self.buffer.is_empty() {
             return self.value.slice_ref(part);
@@ -73,13 +76,14 @@ impl Table {
         self.layout.entry(self.bytes(), offset)
     }
 
-    /// The entry at a position in the order.
+    /// The entry at a position in the order of the collection.
     pub(super) fn nth(&self, position: usize) -> Option<Entry<'_>> {
         let offset = self.order.as_slice().get(position)?;
         Some(self.entry(*offset))
     }
 
-    /// Searches the order, which must agree with `compare`. Returns the position, or where the entry belongs.
+    /// Binary search over the entries, which must be sorted according to `compare`. Returns `Ok` with the position of
+    /// the match, or `Err` with the position at which to insert it.
     pub(super) fn search(
         &self,
         mut compare: impl FnMut(Entry<'_>) -> Ordering,
@@ -94,7 +98,8 @@ impl Table {
         order.partition_point(|offset| is_before(self.entry(*offset)))
     }
 
-    /// The position of a name in the offsets by name, or where it belongs.
+    /// Binary search over the offsets sorted by name. Returns `Ok` with the position of the name, or `Err` with the
+    /// position at which to insert it.
     fn search_names(&self, name: &[u8]) -> Result<usize, usize> {
         let names = self.names.as_ref().map_or(&[][..], Offsets::as_slice);
         names.binary_search_by(|offset| self.entry(*offset).name.cmp(name))
@@ -122,7 +127,7 @@ impl Table {
         order.position(|other| *other == offset)
     }
 
-    /// Before the first change, copies the entries into the buffer, with room for another one.
+    /// Before the first change, copies the entries into the buffer, with room for a new entry of `entry_bytes`.
     fn start_change(&mut self, entry_bytes: usize) {
         if self.buffer.is_empty() {
             let index_bytes = self.layout.index_bytes(self.len() + 1);
@@ -134,7 +139,7 @@ impl Table {
         }
     }
 
-    /// Sorts the offsets by name, if the collection needs them and lacks them.
+    /// Builds the offsets sorted by name, if the collection needs them and does not have them yet.
     fn index_names(&mut self) {
         if self.names.is_none() && self.layout.has_names() && self.len() >= INDEXED_FROM {
             let mut names = self.order.as_slice().to_vec();
@@ -143,7 +148,7 @@ impl Table {
         }
     }
 
-    /// Inserts an entry before a position of the order. Ignores it if the value would exceed 4 GiB.
+    /// Inserts an entry before `position`. Does nothing if the value would exceed 4 GiB.
     pub(super) fn insert(&mut self, position: usize, entry: Entry<'_>) {
         self.start_change(self.layout.entry_bytes(entry));
         let Some(offset) = self.layout.append(&mut self.buffer, entry) else {
@@ -158,7 +163,8 @@ impl Table {
         self.index_names();
     }
 
-    /// Appends entries with new names to the order. Unlike single insertions, sorts the offsets by name only once.
+    /// Appends entries whose names are not in the collection yet. Sorts the offsets by name once, instead of updating
+    /// them for each entry.
     pub(super) fn extend<'a>(&mut self, entries: impl Iterator<Item = Entry<'a>>) {
         self.start_change(0);
         self.names = None;
@@ -193,7 +199,7 @@ impl Table {
         self.gaps.push(extent);
     }
 
-    /// Removes the entries at these positions of the order.
+    /// Removes the entries at these positions.
     pub(super) fn remove(&mut self, positions: Range<usize>) {
         let end = positions.end.min(self.len());
         let start = positions.start.min(end);
@@ -239,7 +245,8 @@ impl Table {
         }
         self.close_gaps();
         if self.len() >= INDEXED_FROM {
-            // The number of names differs from that of the entries only in a forged value.
+            // Only a forged value has a different number of offsets by name than entries. These offsets are then
+            // rebuilt.
             self.names
                 .take_if(|names| names.as_slice().len() != self.order.as_slice().len());
             self.index_names();
@@ -264,7 +271,7 @@ impl Table {
         self.gaps = Gaps::default();
     }
 
-    /// Moves the entries together, and adapts their offsets.
+    /// Closes the gaps that removed entries have left in the buffer, and adjusts the offsets.
     fn close_gaps(&mut self) {
         let shifts = mem::take(&mut self.gaps).close(&mut self.buffer);
         shifts.apply(self.order.to_mut());

@@ -1,4 +1,4 @@
-//! Random changes, compared with the collections of std.
+//! Applies random changes to collections, and compares the results with those of the standard library's collections.
 
 mod format;
 
@@ -40,7 +40,7 @@ impl Change {
         scores[self.at.index(scores.len())]
     }
 
-    /// A short range, which may end behind the last position.
+    /// A short range of positions, which may extend beyond `len`.
     fn range(&self, len: usize) -> Range<usize> {
         let start = self.at.index(len + 1);
         start..start + self.value.len()
@@ -65,7 +65,7 @@ fn changes() -> impl Strategy<Value = Vec<Change>> {
     })
 }
 
-/// Writes a collection and reads it again. Empty collections have no value.
+/// Serializes a collection and reads it back. Skips empty collections, because they have no stored value.
 macro_rules! reread {
     ($type:ident, $collection:ident) => {
         if !$collection.is_empty() {
@@ -78,7 +78,7 @@ macro_rules! reread {
     };
 }
 
-/// Writes a hash as earlier releases do.
+/// Serializes a hash without an index, as older releases do.
 fn earlier_hash(fields: &[Field]) -> Bytes {
     let mut value = hash::LAYOUT.mark.to_vec();
     for part in fields.iter().flat_map(|(name, value)| [name, value]) {
@@ -88,7 +88,7 @@ fn earlier_hash(fields: &[Field]) -> Bytes {
     value.into()
 }
 
-/// The fields that earlier releases find in a hash.
+/// The fields that older releases, which do not know the index, find in a hash.
 fn fields_in_earlier_release(value: &Bytes) -> Vec<Field> {
     let mut rest = value.slice(hash::LAYOUT.mark.len()..);
     let mut part = || {

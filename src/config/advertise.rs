@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct Advertise {
     /// An IP address without brackets, or a host name.
     pub host: String,
-    /// Gossip and peer port, if NAT changes the bound one.
+    /// The port for gossip and peer connections. Set it if NAT maps the bound port to a different one.
     pub port: Option<u16>,
 }
 

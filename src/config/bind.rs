@@ -72,7 +72,7 @@ fn distinct(given: &[IpAddr]) -> Vec<IpAddr> {
 }
 
 /// Quotes addresses that YAML misreads: it takes the colon at the end of `::` for a mapping, and `*` for an alias. A
-/// list without brackets, such as `0.0.0.0,::`, is quoted as a whole. Returns `None` if the text has no such address.
+/// list without brackets, such as `0.0.0.0,::`, is quoted as a whole. Returns `None` if nothing needs quotes.
 pub(super) fn quoted(text: &str) -> Option<String> {
     let is_around = |letter: char| letter.is_ascii_whitespace() || "[],".contains(letter);
     let mut quoted = String::with_capacity(text.len() + 4);
@@ -104,7 +104,8 @@ fn split_bare_list(line: &str) -> Option<(&str, &str, &str)> {
     let (_, value) = line.split_once(": ")?;
     let list = value.trim();
     let elements = || list.split(',').map(str::trim);
-    // In `[::1, ::]` the first element has only the opening bracket.
+    // Tells a YAML list from addresses in brackets: in the list `[::1, ::]`, the first element has an opening bracket
+    // but no closing one.
     let is_bare = elements().all(|element| element.starts_with('[') == element.ends_with(']'));
     let has_address = elements().any(|element| address(element).is_some());
     if !list.contains(',') || !is_bare || !has_address {

@@ -1,4 +1,4 @@
-//! Rules between fields. Rules for single fields are named where the field is declared.
+//! Validates rules that involve several fields. A rule for a single field is named in the field's declaration.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use crate::version::DRIFT_MAX_MILLIS;
 
 /// Largest sum of key and value size, in bytes. It is below the size limit of messages between nodes.
 const ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Shortest time for the rest of a graceful shutdown after `node.drain_notice`, even if the node has no data to hand
-/// over.
+/// Time that `node.drain_timeout` must leave after `node.drain_notice` for the rest of a graceful shutdown. The node
+/// needs this time even if it has no data to hand over.
 const DRAIN_WORK_MIN: Duration = Duration::from_secs(4);
 /// Space that the send queue for a peer needs in addition to the largest entry, in bytes.
 const QUEUE_SLACK_BYTES: usize = 64 * 1024;
@@ -66,8 +66,8 @@ fn quorums(config: &Config, violations: &mut Violations) {
              or reads can miss acknowledged writes; use {majority} for both"
         )
     });
-    // A change of owners needs a majority of them. A read quorum that does not overlap this majority could consist of
-    // owners that have not learned of the change.
+    // Changing the owners of a slot needs a majority of its owners. A read quorum that does not overlap this majority
+    // could consist only of owners that have not learned of the change.
     let overlaps_majorities = r + majority > n || r + w <= n;
     violations.require(overlaps_majorities, "client.quorum.read_quorum", || {
         format!(

@@ -21,7 +21,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     Ok(duration)
 }
 
-/// Parses a timeout in the form of [`parse_duration`]. Timeouts above ten years are shortened to that.
+/// Parses a timeout, in the same format as [`parse_duration`]. Longer timeouts than ten years are capped at ten years.
 pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
     Ok(read_duration(text)?.min(DURATION_MAX))
 }

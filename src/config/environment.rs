@@ -1,8 +1,8 @@
 //! The only place that reads environment variables.
 //!
 //! Whitespace and quotes around a value are removed, because `docker run --env-file` keeps quotes that are meant for a
-//! shell. A variable without a value counts as absent: Compose files and scripts create many of them with
-//! `TIMEOUT=${TIMEOUT:-}`.
+//! shell. A variable with an empty value counts as absent, because Compose files and scripts often create empty
+//! variables with lines such as `TIMEOUT=${TIMEOUT:-}`.
 #![allow(
     clippy::disallowed_methods,
     reason = "the only place that reads environment variables"
@@ -17,15 +17,15 @@ use std::{
 pub(super) const PREFIX: &str = "SHARD_CACHE_";
 /// Path of the configuration file, unless a flag sets it.
 pub(super) const FILE_VARIABLE: &str = "SHARD_CACHE_CONFIG";
-/// A common mistake: the prefix without its first underscore, as in the names of metrics.
+/// A common misspelling of the prefix. The names of metrics begin this way, without the first underscore.
 const JOINED_PREFIX: &str = "SHARDCACHE_";
 const OTEL_PREFIX: &str = "OTEL_";
 
 /// If set, [`variables`] returns these variables instead of those of this process.
 static REPLACED: Mutex<Option<BTreeMap<String, String>>> = Mutex::new(None);
 
-/// Makes [`variables`] return the given variables, or those of this process again if there are none. Returns the
-/// previously given ones.
+/// Makes [`variables`] return the given variables instead of those of this process. `None` ends the replacement.
+/// Returns the previous replacement, if any.
 pub fn replace_variables(
     variables: Option<BTreeMap<String, String>>,
 ) -> Option<BTreeMap<String, String>> {
@@ -63,7 +63,7 @@ pub(super) fn relevant(
 }
 
 /// Variables of this process that have a value and a misspelt prefix, by name. [`corrected_name`] returns the right
-/// name. Empty if [`replace_variables`] has replaced the variables, because these all have the right prefix.
+/// name. Empty while [`replace_variables`] is in effect, because the replacements all have the right prefix.
 pub(super) fn misspelt() -> BTreeMap<String, String> {
     let replaced = REPLACED.lock().unwrap_or_else(PoisonError::into_inner);
     if replaced.is_some() {
@@ -78,8 +78,8 @@ pub(super) fn misspelt() -> BTreeMap<String, String> {
     misspelt.collect()
 }
 
-/// Corrects the prefix of a name in the wrong case or without the first underscore: `SHARD_CACHE_SEED` for
-/// `SHARDCACHE_SEED` and `shard_cache_seed`. Returns `None` for all other names.
+/// Corrects a name whose prefix is in the wrong case or lacks the first underscore. For example, `SHARDCACHE_SEED` and
+/// `shard_cache_seed` both become `SHARD_CACHE_SEED`. Returns `None` for all other names.
 pub(super) fn corrected_name(name: &str) -> Option<String> {
     if name.starts_with(PREFIX) {
         return None;

@@ -120,7 +120,7 @@ fn scalar(value: &Value) -> String {
     }
 }
 
-/// Whether a string parses back to the same string without quotes.
+/// Whether YAML reads the string unchanged if it is written without quotes.
 fn is_plain(text: &str) -> bool {
     const WORDS: [&str; 8] = ["true", "false", "null", "yes", "no", "on", "y", "n"];
     let plain_start = text.starts_with(|c: char| c.is_ascii_alphanumeric());

@@ -57,7 +57,8 @@ impl ConfigFile {
         if is_blank_document(&parsed.text) {
             return Ok(parsed);
         }
-        // The positions are determined first, because an error names the field at the position of the invalid value.
+        // The positions are determined first, because an error has only a position, and its message must name the field
+        // at that position.
         let tree: Tree = serde_saphyr::from_str(&parsed.text)
             .map_err(|error| Box::new(parsed.problem(&error)))?;
         if matches!(tree, Tree::Empty) {
@@ -107,7 +108,7 @@ impl ConfigFile {
     pub(super) fn suspicions(&self) -> Vec<Problem> {
         let suspicion = |(path, &position): (&String, &(u64, u64))| {
             let found = self.confusable_in(position)?;
-            // Lookalikes within a text are probably intended.
+            // A visible lookalike is probably intended, unless it is the first character of the value.
             let is_suspicious = found.is_invisible() || found.column == position.1;
             let mut problem = self.problem_at(position.0, found.column, found.message());
             problem.path = Some(path.clone());
@@ -116,8 +117,8 @@ impl ConfigFile {
         self.positions.iter().filter_map(suspicion).collect()
     }
 
-    /// First invisible or lookalike character of the value at a position. In quoted values, such characters are
-    /// probably intended and not returned.
+    /// Finds the first invisible or lookalike character in the value at a position. Returns `None` for a quoted value,
+    /// because such characters are probably intended there.
     fn confusable_in(&self, (line, column): (u64, u64)) -> Option<Confusable> {
         let later = self
             .positions
@@ -195,8 +196,9 @@ fn comes_before(problem: &Problem, next: &Problem) -> bool {
     line(problem) < line(next)
 }
 
-/// Finds the invisible or lookalike character that caused a problem: the one nearest to its line. Returns `None` unless
-/// replacing all such characters moves the problem to a later line or solves it.
+/// Checks whether an invisible or lookalike character caused `problem`. That is assumed if replacing all such
+/// characters solves the problem or moves it to a later line. The result then reports the character that is nearest to
+/// the problem's line. Otherwise returns `None`.
 fn cause(file: &Path, text: &str, problem: &Problem) -> Option<Problem> {
     let (line, _) = problem.position()?;
     let found = characters::confusables(text).min_by_key(|found| found.line.abs_diff(line))?;

@@ -120,7 +120,7 @@ where
 /// Stands for "no limit".
 pub(super) const NO_LIMIT: usize = usize::MAX;
 
-/// An integer of at least 1. An absent value means [`NO_LIMIT`]: `#[serde(with = "forms::limit")]`.
+/// An optional limit of at least 1: `#[serde(with = "forms::limit")]`. An absent value means [`NO_LIMIT`].
 pub(super) mod limit {
     use super::{Deserializer, NO_LIMIT, Serialize as _, Serializer, optional_integer};
 

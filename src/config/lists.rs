@@ -17,8 +17,8 @@ pub(super) fn one_or_many<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     })
 }
 
-/// Reads a list of `name=value`, or one string with several, separated by commas. In a string, a comma that is not
-/// followed by another `name=` is part of the value, and names consist of letters, digits and `._-/`.
+/// Reads a list of `name=value` pairs, or one string in which commas separate the pairs. In a string, a comma that is
+/// not followed by another `name=` is part of the value. A name consists of letters, digits and `._-/`.
 pub(super) fn attributes<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<String>, D::Error> {

@@ -1,8 +1,8 @@
 //! Merges defaults, file, environment variables and flags into a validated [`Config`].
 //!
-//! The file is parsed into a [`Config`] first, so that errors in it have a line and a column. Then the overrides
-//! replace fields by path, and the result is parsed again. So the same rules apply to overrides, and errors name the
-//! variable or flag.
+//! The file is parsed into a [`Config`] first, so that errors in it have a line and a column. Then the *overrides*,
+//! which are the values from variables and flags, replace fields by path, and the result is parsed again. Overrides are
+//! thus validated like the file, and their errors name the variable or flag.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -20,7 +20,7 @@ use super::{
 /// Sources of values, apart from the defaults.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
-    /// Path of the file. `None`: the one that `SHARD_CACHE_CONFIG` names, if any.
+    /// Path of the configuration file. If `None`, the path in `SHARD_CACHE_CONFIG` is used, if that variable is set.
     pub file: Option<PathBuf>,
     /// Environment variables by name. Only those that begin with `SHARD_CACHE_` or `OTEL_` are used.
     pub environment: BTreeMap<String, String>,
@@ -153,7 +153,7 @@ impl Layers {
         Err(ConfigError { problems })
     }
 
-    /// A warning if `server.peer.link` asks for a link mode of a former release.
+    /// Returns a warning if `server.peer.link` is not `frames`. The other values are accepted but have no effect.
     fn without_effect(&self, config: &Config) -> Option<Problem> {
         let message = "this setting has no effect: links to other nodes always use frames over TCP";
         (config.server.peer.link != LinkKind::Frames)

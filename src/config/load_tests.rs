@@ -66,7 +66,8 @@ fn assert_error(error: &str, start: &str, parts: &[&str]) {
     }
 }
 
-/// A file that sets one field, and the start of an error about its value.
+/// Returns the text of a file that sets one field, and the `file:line:column` prefix of an error about that field's
+/// value.
 fn file_with(path: &str, value: &str) -> (String, String) {
     let names = path.split('.').enumerate();
     let lines: Vec<_> = names

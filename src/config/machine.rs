@@ -11,7 +11,7 @@ use std::{
 /// Assumed memory if the files of the kernel cannot be read: 1 GiB.
 const MEMORY_BYTES_FALLBACK: u64 = 1 << 30;
 
-/// Files with the memory limits of a cgroup, in both versions.
+/// Files with the memory limits of a cgroup, in cgroup v2 and v1.
 const MEMORY_LIMITS: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
 /// Memory that this process may use, in bytes: the smallest of the machine's memory and the limits of the process's
@@ -50,7 +50,7 @@ fn cpu_quota_below(root: &Path) -> Option<f64> {
         let read = |file| read(&root.join(&group).join(file));
         let legacy = || Some(read("cpu.cfs_quota_us")? + &read("cpu.cfs_period_us")?);
         let limit = read("cpu.max").or_else(legacy)?;
-        // Without a quota, version 2 has "max", which does not parse, and version 1 has -1.
+        // Without a quota, the file contains "max" in cgroup v2, which does not parse, and -1 in cgroup v1.
         let mut limit = limit.split_whitespace().map(str::parse::<f64>);
         let (quota, period) = (limit.next()?.ok()?, limit.next()?.ok()?);
         (quota > 0.0 && period > 0.0).then_some(quota / period)
@@ -68,7 +68,7 @@ fn memory_bytes_below(root: &Path) -> u64 {
         .flat_map(|group| MEMORY_LIMITS.map(|file| group.join(file)))
         .filter_map(|file| read(&root.join(file)))
         .filter_map(|text| text.trim().parse::<u64>().ok());
-    // Without a limit, version 2 has "max", which does not parse, and version 1 has a huge number.
+    // Without a limit, the file contains "max" in cgroup v2, which does not parse, and a huge number in cgroup v1.
     machine
         .into_iter()
         .chain(limits)
@@ -107,7 +107,8 @@ fn groups(cgroups: &str, controller: &str) -> Vec<PathBuf> {
             continue;
         };
         let relative = Path::new(path.trim_start_matches('/'));
-        // `ancestors` ends with the empty path: the root group, which is the container's own group inside a container.
+        // The last item of `ancestors` is the empty path, which stands for the root group. Inside a container, the root
+        // group is the container's own group.
         groups.extend(relative.ancestors().map(|group| base.join(group)));
     }
     groups
@@ -133,7 +134,7 @@ mod tests {
         );
     }
 
-    /// Writes files below a new folder, and reads a limit after each of them.
+    /// Writes the files one by one into a new folder, and calls `read` after each file. Returns the results.
     fn after_each<T>(name: &str, files: &[(&str, &str)], read: fn(&Path) -> T) -> Vec<T> {
         let root = std::env::temp_dir().join(format!("shard-cache-{name}-{}", std::process::id()));
         let limits = files.iter().map(|(path, text)| {

@@ -3,7 +3,7 @@
 //! Precedence: defaults < file < `OTEL_*` variables < `SHARD_CACHE_*` variables < flags. All nodes of a cluster need
 //! the same `cluster.id`, `cluster.slots`, `cluster.replication_factor` and `client.quorum`.
 //!
-//! A new field is one entry in `fields`, with its documentation, format and default.
+//! To add a field, add one entry to the module `fields`, with the field's documentation, format and default.
 //!
 //! Every [`Config`] that [`load()`] returns satisfies the rules of `check`.
 

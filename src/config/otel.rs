@@ -1,5 +1,5 @@
-//! Maps the environment variables of OpenTelemetry to fields of `telemetry.traces`. They override the values of the
-//! file. The variables and flags of shard-cache have precedence over both, because they are more specific.
+//! Maps the environment variables of OpenTelemetry to fields of `telemetry.traces`. These variables override the
+//! configuration file. `SHARD_CACHE_*` variables and flags override them in turn, because they are more specific.
 //!
 //! The OpenTelemetry specification defines these variables in "Environment Variable Specification". The OTLP library
 //! itself reads the other `OTEL_EXPORTER_OTLP_*` variables, such as headers and compression.
@@ -18,8 +18,8 @@ use Conversion::{Millis, Text};
 enum Conversion {
     Text,
     Millis,
-    /// The value `off` disables traces. The value `on` has no effect, so that one variable cannot enable traces that
-    /// another has disabled.
+    /// If the variable equals `off`, traces are disabled. If it equals `on`, nothing changes, so that one variable
+    /// cannot enable traces that another variable has disabled.
     Switch {
         off: &'static str,
         on: &'static str,
@@ -69,8 +69,9 @@ const PROTOCOL_VARIABLES: [&str; 2] = [
     "OTEL_EXPORTER_OTLP_PROTOCOL",
 ];
 
-/// Returns the values from these variables, validated together with the values of the file in `base`. The variables may
-/// be meant for all programs on a machine. As OpenTelemetry requires, invalid ones are ignored with a warning.
+/// Converts the OpenTelemetry variables to overrides. Each is validated together with `base`, which has the values of
+/// the file. The variables may be meant for all programs on a machine. As OpenTelemetry requires, invalid variables are
+/// ignored with a warning.
 pub(super) fn of_environment(
     variables: &BTreeMap<String, String>,
     base: &Config,
@@ -122,7 +123,7 @@ pub(super) fn of_environment(
     if traces.batch_spans_max > traces.queue_spans_max
         && let Some(text) = given(QUEUE_VARIABLE)
     {
-        // Batches may not be larger than the queue.
+        // A batch must not be larger than the queue, so the batch size is lowered to the size of the queue.
         let path = "telemetry.traces.batch_spans_max".to_owned();
         values
             .overrides

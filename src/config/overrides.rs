@@ -26,7 +26,7 @@ pub struct Override {
 }
 
 impl Override {
-    /// A field that the flag `name` sets to `text`. `name` has no dashes.
+    /// Creates an override for the flag `name`, which sets the field at `path` to `text`. `name` has no leading dashes.
     pub fn of_flag(name: &str, path: impl Into<String>, text: impl Into<String>) -> Self {
         Self {
             origin: Origin::Flag {
@@ -37,7 +37,7 @@ impl Override {
         }
     }
 
-    /// The field of the flag `name` of `serve`. `None` if there is no such flag, or it does not set a field.
+    /// Creates an override for the flag `name` of `serve`. `None` if there is no such flag, or it does not set a field.
     pub fn of_short_name(name: &str, text: impl Into<String>) -> Option<Self> {
         let short = short_names().find(|short| short.flag == name)?;
         Some(Self::of_flag(name, short.path, text))
@@ -49,7 +49,7 @@ impl Override {
 pub(super) struct EnvironmentValues {
     /// In rising order of precedence.
     pub(super) overrides: Vec<Override>,
-    /// Errors in variables of this program. The node does not start with them.
+    /// Errors in `SHARD_CACHE_` variables. Any of these errors prevents the node from starting.
     pub(super) problems: Vec<Problem>,
     /// Warnings about variables that are ignored.
     pub(super) ignored: Vec<Problem>,
@@ -108,8 +108,8 @@ pub(super) fn unknown_fields(flags: &[Override]) -> Vec<Problem> {
     unknown.map(problem).collect()
 }
 
-/// Sets the field in the tree to the text of an override, because every field also parses from text. Empty text
-/// restores the default.
+/// Stores the text of an override in its field of `tree`. No conversion is needed, because fields of every type can be
+/// parsed from text. Empty text restores the default.
 pub(super) fn apply(tree: &mut Value, defaults: &Value, value: &Override) {
     let pointer = format!("/{}", value.path.replace('.', "/"));
     if let (Some(position), Some(default)) =
@@ -156,7 +156,7 @@ fn unknown_variable(name: &str, path: &str) -> Problem {
     problem
 }
 
-/// Path in the name of a variable with [`NESTED_PREFIX`], even if there is no such field.
+/// The field path that the name of a variable with [`NESTED_PREFIX`] stands for. Does not check that the field exists.
 pub(super) fn nested_path(name: &str) -> Option<String> {
     let nested = name.strip_prefix(NESTED_PREFIX)?;
     Some(nested.replace("__", ".").to_lowercase())

@@ -24,7 +24,7 @@ impl Entry {
         format!("/{}", self.path.replace('.', "/"))
     }
 
-    /// The flag and the short variable that set it, if any.
+    /// The flag that sets this field, and the variable that is named after the flag. `None` if the field has no flag.
     fn short_names(&'static self) -> Option<ShortNames> {
         let flag = self.setting.flag?;
         Some(ShortNames {
@@ -35,7 +35,7 @@ impl Entry {
     }
 }
 
-/// Flag and short variable of a field.
+/// The flag of a field, and the variable that is named after it, such as `grpc-port` and `SHARD_CACHE_GRPC_PORT`.
 pub(crate) struct ShortNames {
     /// Flag of `serve`, without dashes.
     pub(crate) flag: &'static str,

@@ -12,7 +12,7 @@ const CLUSTER_ID_BYTES_MAX: usize = 64;
 const SEEDS_MAX: usize = 128;
 /// Shortest `node.drain_timeout`. A graceful shutdown takes this long even if the node has no data to hand over.
 pub(super) const DRAIN_TIMEOUT_MIN: Duration = Duration::from_secs(5);
-/// Lowest configurable limit on the rate at which a node copies records, in bytes per second.
+/// Lowest value that can be configured as the rate limit for copying records, in bytes per second.
 const COPY_BYTES_PER_SECOND_MIN: usize = 64 * 1024;
 
 pub(super) fn positive_duration(duration: &Duration) -> Option<String> {

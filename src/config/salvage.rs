@@ -14,11 +14,12 @@ use super::{
     overrides::{self, Override, with_override},
 };
 
-/// Largest number of lines that are removed from the end of a section until the rest can be parsed.
+/// If a section does not parse, lines are removed from its end until it does. This is the maximum number of removed
+/// lines.
 const LINES_SKIPPED_MAX: usize = 200;
 
-/// The defaults, with the valid values of the given fields from the file and the environment. All fields must be in the
-/// same section of the file.
+/// Returns the default configuration, in which the fields at `paths` have their values from the file and the
+/// environment. Invalid values are skipped. All these fields must be in `section`.
 pub fn salvage(section: &str, paths: &[&str]) -> Config {
     let sources = Sources {
         environment: environment::variables(),
@@ -55,7 +56,7 @@ fn file_values(file: &Path, section: &str, paths: &[&str]) -> Vec<Override> {
     paths.iter().filter_map(value).collect()
 }
 
-/// Parses the document or, if it is invalid, the section up to its first error.
+/// Parses the whole document. If the document is invalid, parses only `section`, up to its first error.
 fn tree(text: &str, section: &str) -> Value {
     // A non-breaking space at the start of a line may replace a space of the indentation, or be an additional
     // character. This function tries both.
@@ -73,7 +74,7 @@ fn tree(text: &str, section: &str) -> Value {
     longest.map(|(_, tree)| tree).unwrap_or_default()
 }
 
-/// Parses YAML that may have unquoted wildcard addresses, as in the file of a node.
+/// Parses YAML. Like a node, accepts wildcard addresses such as `::` without quotes.
 fn parsed(text: &str) -> Option<Value> {
     let quoted = bind::quoted(text).and_then(|quoted| serde_saphyr::from_str(&quoted).ok());
     quoted.or_else(|| serde_saphyr::from_str(text).ok())

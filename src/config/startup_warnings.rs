@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use super::{durations::format_duration, fields::Config, units::format_size};
 
-/// Memory that a node may use in addition to `max_memory`: a twentieth of `max_memory`, and a constant number of bytes.
+/// A node may use more memory than `max_memory`. The excess is up to `max_memory / OVERHEAD_DIVISOR + OVERHEAD_BYTES`.
 const OVERHEAD_DIVISOR: u64 = 20;
 const OVERHEAD_BYTES: u64 = 64 << 20;
-/// Longest time between the end of a graceful shutdown and the end of the process, which exports the last traces.
+/// Longest time between the end of a graceful shutdown and the exit of the process. The last traces are exported in
+/// this time.
 const EXIT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Warnings at the start of a node. Each says which field to change. `memory_bytes` is the memory of the machine or

@@ -1,8 +1,8 @@
 //! Finds the positions of the values in a YAML file, and inserts defaults for keys without a value.
 //!
-//! A key without a value (`server:`, `port: ~`, `port: ""`) means the default: it often remains when the fields of a
-//! section are commented out. The typed parser gets a text with the default inserted. This changes only the positions
-//! of values that follow on the same line.
+//! A key without a value (`server:`, `port: ~`, `port: ""`) means the default. Such keys often remain when the fields
+//! of a section are commented out. The defaults are inserted into the text before it is parsed into a `Config`. An
+//! insertion changes only the positions of values that follow on the same line.
 
 use std::{collections::BTreeMap, fmt, ops::Range};
 
@@ -85,8 +85,9 @@ fn default(path: &str, defaults: &Value) -> Option<String> {
     }
 }
 
-/// Range of the text to replace by the default: the explicit form of an absent value, or the position after the colon.
-/// `None` if the position is uncertain. The typed parser then reports the error.
+/// The range of the text that the default replaces. This is the explicit form of an absent value, such as `~`, or else
+/// the empty range after the colon. Returns `None` if the position is uncertain. Parsing the text into a `Config` then
+/// reports the error.
 fn gap(text: &str, key: &Spanned<String>, value: &Spanned<Tree>) -> Option<Range<usize>> {
     let range = |span: Span| {
         let start = usize::try_from(span.byte_offset()?).ok()?;

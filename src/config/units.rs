@@ -1,4 +1,4 @@
-//! Durations and sizes, for serde's `with`. `durations` parses and formats durations.
+//! Durations and sizes, for serde's `with`. The module `durations` has the parser and the formatter for durations.
 //!
 //! Error messages contain the invalid input and the accepted form.
 
@@ -11,7 +11,7 @@ use serde::{
 
 use super::durations::{DURATION_FORM, format_duration, parse_duration};
 
-/// Largest accepted size: 1 PiB. Sums of sizes cannot overflow.
+/// Largest accepted size: 1 PiB. The limit ensures that sums of sizes cannot overflow.
 const SIZE_BYTES_MAX: u64 = 1 << 50;
 
 /// Accepted form, for error messages.
@@ -41,7 +41,7 @@ pub(crate) fn format_size(bytes: u64) -> String {
     }
 }
 
-/// Deserializes a string or a number with the parser for text.
+/// Deserializes a string or a number. A number is converted to text first, so that `parse` handles both.
 struct TextOrNumber<T> {
     form: &'static str,
     parse: fn(&str) -> Result<T, String>,

@@ -1,5 +1,6 @@
-//! Warnings about variables that a node ignores although they are probably meant for it: `SHARD_CACHE_SEEDS` or
-//! `SHARDCACHE_SEED` instead of `SHARD_CACHE_SEED`, and `SHARD_CACHE_TTL`, which only client commands read.
+//! Warnings about variables that a node ignores although they are probably meant for it. Examples are misspellings of
+//! `SHARD_CACHE_SEED`, such as `SHARD_CACHE_SEEDS` and `SHARDCACHE_SEED`, and `SHARD_CACHE_TTL`, which only client
+//! commands read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +12,8 @@ use super::{
     service_links::is_service_link,
 };
 
-/// Names that other programs use for a field, in lower case without separators, and the variable of the field without
-/// its prefix.
+/// Pairs of a name that other programs use for a setting and the variable to suggest for it. The name is in lower case
+/// without separators. The variable lacks the prefix `SHARD_CACHE_`.
 const SYNONYMS: [(&str, &str); 19] = [
     ("address", "BIND"),
     ("host", "BIND"),
@@ -35,7 +36,7 @@ const SYNONYMS: [(&str, &str); 19] = [
     ("tlsca", "_SECURITY__CLIENT_CA_FILE"),
 ];
 
-/// Variables that only client commands read, and the field of a node with a similar meaning.
+/// Variables that only client commands read, each with the node's configuration field that has a similar meaning.
 const CLIENT_VARIABLES: [(&str, &str); 3] = [
     ("SHARD_CACHE_TTL", "server.cache.default_ttl"),
     ("SHARD_CACHE_CERTIFICATE_FILE", "security.certificate_file"),
@@ -90,7 +91,8 @@ fn find_unknown(
     let unknown = variables.iter().filter(is_unknown);
     let misspelt_known = misspelt.iter().filter_map(|(name, text)| {
         let right = environment::corrected_name(name)?;
-        // Scripts may set `SHARD_CACHE_SEED` to the value of `SHARDCACHE_SEED`.
+        // No warning if the correct variable has the same value: a script may have copied `SHARDCACHE_SEED` to
+        // `SHARD_CACHE_SEED`.
         let is_passed_on = variables.get(&right) == Some(text);
         if !names.is_known(&right) || is_passed_on || is_service_link(name, text, misspelt) {
             return None;
@@ -115,7 +117,8 @@ fn find_unknown(
 /// Known variables, and names that users may try for them.
 struct Names {
     known: BTreeSet<String>,
-    /// Names in lower case without separators, and the variable of each. The more likely ones come first.
+    /// Pairs of a name that users may try, in lower case without separators, and the variable to suggest for it. More
+    /// likely names come first.
     aliases: Vec<(String, String)>,
 }
 

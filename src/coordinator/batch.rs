@@ -30,8 +30,8 @@ use crate::{
     version::Version,
 };
 
-/// How long Sets are executed one by one after a batch had failures. Responses keep the order of requests, so one slow
-/// Set delays all others of its batch.
+/// After a batch had failures, Sets are executed one by one for this long. Responses keep the order of requests, so one
+/// slow Set would delay all other Sets of its batch.
 const BATCHING_PAUSE: Duration = Duration::from_secs(1);
 
 /// A Set request.
@@ -48,7 +48,7 @@ enum FirstAttempt {
     /// The Set must be retried.
     Retry {
         record: Box<Record>,
-        /// The newer version that an owner holds, if the Set must be retried because of one.
+        /// Set if the retry is needed because an owner holds a newer version. This is that version.
         newer: Option<Version>,
         may_be_applied: bool,
         requirement: QuorumRequirement,
@@ -61,8 +61,8 @@ impl FirstAttempt {
         let result = AttemptResult::reached(write, requirement, woken);
         let record = &write.record;
         let retry = |newer| Self::Retry {
-            // Keeps the version unless an owner has a newer one. Owners may already have stored the record, and with a
-            // second version it would look like a second write.
+            // The retry keeps the record's version unless an owner has a newer one. Some owners may already have stored
+            // the record, and under a new version it would look like a second write.
             record: Box::new(record.clone()),
             newer,
             may_be_applied: result.may_be_applied,
@@ -93,7 +93,8 @@ impl FirstAttempt {
 }
 
 impl Coordinator {
-    /// Whether Sets that arrived at this time should be executed as a batch.
+    /// Whether Sets that arrived at this time should be executed as a batch. False during the pause after a batch with
+    /// failures.
     pub fn may_batch(&self, arrived: Monotonic) -> bool {
         arrived.as_millis() >= u128::from(self.batching_paused_until_millis.load(Ordering::Relaxed))
     }
@@ -158,7 +159,8 @@ impl Coordinator {
             .store(until, Ordering::Relaxed);
     }
 
-    /// Retries a Set if the first attempt did not complete it.
+    /// Completes a Set of a batch, and records its metrics. Executes the Set on its own if it needs a retry, or if the
+    /// batch was not sent and `attempt` is `None`.
     async fn finish_set(
         &self,
         set: Set,
@@ -218,8 +220,8 @@ impl Coordinator {
             .await
     }
 
-    /// Sends all records to their owners. Returns `None` if a slot has no owners yet or too few are reachable; then
-    /// nothing was sent.
+    /// Sends all records to their owners. If a slot has no owners yet or too few reachable ones, sends nothing and
+    /// returns `None`.
     fn begin_batch(&self, sets: &[Set], options: RequestOptions) -> Option<ExchangeHandle<'_>> {
         let now = self.clock.now();
         let mut outlooks: Vec<(NodeId, PeerHealth)> = Vec::new();
@@ -269,8 +271,8 @@ impl Coordinator {
         options: RequestOptions,
         now: Now,
     ) {
-        // Operations by peer, and by whether a quorum probably needs them. The other operations may be delayed. They
-        // are queued first, so that one message carries both kinds.
+        // Groups the operations by peer, and by whether a quorum probably needs them. Operations that are not needed
+        // may be delayed. They are queued first, so that they travel in the same message as the needed ones.
         let mut batches: BTreeMap<(NodeId, bool), Vec<Operation>> = BTreeMap::new();
         let mut own = Vec::new();
         handle.batch(|writes| {

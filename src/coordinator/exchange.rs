@@ -1,5 +1,5 @@
-//! The states of exchanges: the operations of one attempt, and the owners' replies to them. A *hint* is a copy of a
-//! record that the coordinator keeps for an owner that missed it, and delivers later.
+//! The states of exchanges. An *exchange* consists of the operations of one attempt and the owners' replies to them. A
+//! *hint* is a copy of a record that the coordinator keeps for an owner that missed it, and delivers later.
 
 use super::{
     explanation::{Hint, ReplicaRequest},
@@ -15,9 +15,8 @@ use crate::{
     update::{UpdateError, UpdateOutcome},
 };
 
-/// Each operation carries a token that matches its reply to the exchange. One byte of the token, the position, selects
-/// the owner and, in a batch, the record. This many low bits of the byte select the owner. The remaining bits select
-/// the record.
+/// Number of low bits in a token's position byte that select the owner. In a batch, the remaining bits of the byte
+/// select the record. Each operation carries a token, which matches the reply to its exchange.
 const POSITION_BITS: u32 = 3;
 /// Maximum number of Sets in a batch. More would not fit into the position byte of a token.
 pub const BATCH_SETS_MAX: usize = 1 << (u8::BITS - POSITION_BITS);
@@ -61,7 +60,7 @@ pub(super) fn to_read(reply: OperationReply) -> ReadReply {
     match reply {
         OperationReply::Read(reply) => reply,
         OperationReply::Failed(failure) => ReadReply::Failed(failure),
-        // An owner that rejects the prepare round of an update sends the same message as for a write.
+        // An owner rejects the prepare round of an update with the same message with which it rejects a write.
         OperationReply::Write(WriteReply::Newer { version, .. }) => ReadReply::Newer(version),
         OperationReply::Write(_) | OperationReply::Accepted | OperationReply::UpdateResults(_) => {
             ReadReply::Failed(Failure::Broken)
@@ -90,7 +89,8 @@ impl pending::Exchange for Exchange {
             }
             Self::Updates(results) => {
                 *results = match reply {
-                    // The results may arrive before this acknowledgement that the other node has queued the updates.
+                    // `Accepted` only says that the other node has queued the updates. The results may have arrived
+                    // before it, and are kept.
                     OperationReply::Accepted => results.take(),
                     OperationReply::UpdateResults(results) => Some(Ok(results)),
                     OperationReply::Failed(failure) => Some(Err(failure)),
@@ -103,7 +103,7 @@ impl pending::Exchange for Exchange {
     }
 
     fn stall(&mut self, position: u8) {
-        // A write has been sent to all owners, so no other owner can replace a late one.
+        // Only reads replace a late owner. A write has already been sent to all owners.
         if let Self::Read(read) = self {
             read.tally.stall(position);
         }
@@ -191,8 +191,8 @@ pub(super) struct WriteExchange {
 pub(super) enum Hinting {
     /// Owners that missed the record get a hint if at least one owner has stored it.
     Enabled,
-    /// No owner gets a hint. Either the write is retried, or it is the write-back of a read. If an owner misses a
-    /// write-back, a later read or anti-entropy repairs its copy.
+    /// No owner gets a hint. This applies to an attempt that is retried, and to the write-back of a read. If an owner
+    /// misses a write-back, a later read or anti-entropy repairs its copy.
     Disabled,
 }
 
@@ -239,13 +239,14 @@ impl BatchExchange {
         let before = count(&write.tally);
         write.tally.record_reply(position, reply);
         let after = count(&write.tally);
-        // A late reply can replace the failure that a broken link caused. A decided write can then become open again.
+        // The counts can also rise: a late reply can replace the failure that a broken link caused, so a write that had
+        // an outcome can become open again.
         self.open = self.open + after.0 - before.0;
         self.unanswered = self.unanswered + after.1 - before.1;
     }
 }
 
-/// The position in a token for the reply of one owner about one of the writes.
+/// The position byte of a token in a batch. It combines the index of the write with the position of the owner.
 pub(super) fn batch_position(write: usize, position: u8) -> u8 {
     // `write` is less than BATCH_SETS_MAX, so the result fits into a byte.
     u8::try_from(write << POSITION_BITS).unwrap_or(u8::MAX) | position

@@ -24,13 +24,14 @@ pub struct Explanation {
     /// Number of owners that the consistency level requires.
     pub needed: u8,
     pub attempts: u32,
-    /// Number of attempts that were necessary because an owner had a newer version.
+    /// Number of retries that were necessary because an owner had a newer version.
     pub restamps: u32,
     /// Requests to owners, in the order in which they were sent. If there were more than 64, only the last 64.
     pub requests: Vec<ReplicaRequest>,
-    /// When the node received the request.
+    /// When the node received the request. All other times are relative to this one.
     pub since: Monotonic,
-    /// Stages in order, each with its end relative to `since`. The final stage, the response, has not ended.
+    /// The stages that have ended, in order, each with its end relative to `since`. The final stage, which builds the
+    /// response, is not included.
     pub stages: Vec<(Stage, Duration)>,
 }
 
@@ -38,7 +39,7 @@ pub struct Explanation {
 #[derive(Clone, Debug)]
 pub struct ExplainedOwner {
     pub name: String,
-    /// Its last reply. Also `Unreachable` if it was not asked because its link is down.
+    /// The owner's last reply. `Unreachable` is also used if the owner was not asked because its link is down.
     pub answer: OwnerAnswer,
     /// Its rendezvous score for the slot.
     pub score: u64,
@@ -48,7 +49,7 @@ pub struct ExplainedOwner {
     pub liveness: Option<Liveness>,
     /// State of the link to it. `None` for this node.
     pub reach: Option<LinkState>,
-    /// Whether it is a full owner. `None` if it did not say.
+    /// Whether it is a full owner. `None` if no reply has reported this.
     pub is_full: Option<bool>,
 }
 
@@ -68,7 +69,7 @@ pub struct ReplicaRequest {
     pub choice: Choice,
     /// When the request was sent, relative to [`Explanation::since`].
     pub sent: Duration,
-    /// When it replied or failed, relative to [`Explanation::since`].
+    /// When the owner replied or the request failed, relative to [`Explanation::since`].
     pub answered: Option<Duration>,
     pub reply: OwnerReply,
     pub hint: Hint,
@@ -80,7 +81,7 @@ pub struct OwnerReply {
     /// The reply in one word.
     pub answer: OwnerAnswer,
     pub version: Option<Version>,
-    /// Whether the node is a full owner. `None` if it did not say.
+    /// Whether the node is a full owner. `None` if the reply does not report this.
     pub is_full: Option<bool>,
     /// Why the owner has no value, if known.
     pub cause: Option<MissCause>,
@@ -174,7 +175,7 @@ named! {
     /// The purpose of a request to an owner.
     Purpose {
         Read = "read",
-        /// Fetch the record, after a reply with only its version.
+        /// Fetch the record from an owner that has returned only its version.
         Fetch = "fetch",
         /// Store a client's write.
         Write = "write",
@@ -186,9 +187,9 @@ named! {
     Choice {
         /// The attempt asked this owner from the start.
         First = "first",
-        /// An owner that was asked before failed, or its link stalled.
+        /// This owner replaces another owner whose request failed or whose link stalled.
         Next = "next",
-        /// The owners that were asked before were late, and the hedging budget allowed another request.
+        /// The owners that were asked earlier were late, and the hedging budget allowed another request.
         Hedge = "hedge",
     }
 
@@ -203,7 +204,7 @@ named! {
         Due = "due",
     }
 
-    /// An event during a request. Spans contain them, explanations do not.
+    /// An event during a request. Events appear in spans, but not in explanations.
     Event {
         /// Another owner was asked because the first ones were late.
         HedgeSent = "hedge_sent",
@@ -215,7 +216,7 @@ named! {
         Restamped = "restamped",
         /// The version that was read was written back to a write quorum.
         WriteBack = "write_back",
-        /// The slot's configuration had changed, so the request waited for this node to learn it.
+        /// The slot's configuration had changed, so the request waited until this node learned the new one.
         Reconfigured = "reconfigured",
     }
 
@@ -227,9 +228,9 @@ named! {
         Plan = "plan",
         /// Waiting for a quorum. Includes the time to send the operations and to access the coordinator's own copy.
         Quorum = "quorum",
-        /// Fetching the record, after replies with only its version.
+        /// Fetching the record from an owner that has returned only its version.
         Fetch = "fetch",
-        /// Writing the version that was read back to a write quorum.
+        /// Writing back: storing the version that was read on a write quorum.
         WriteBack = "write_back",
         /// Waiting for this node to learn the slot's new configuration.
         Reconfiguration = "reconfiguration",

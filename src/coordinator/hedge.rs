@@ -1,8 +1,9 @@
 //! Hedged reads. If the first owners are late, a read also asks another one. Such an additional request is a *hedge*.
 //!
 //! - [`delay`] decides when owners are late.
-//! - [`HedgeBudget`] limits how many reads are hedged. It is a token bucket to which each read adds a fraction of a token, as
-//!   in Dean and Barroso, "The Tail at Scale", CACM 2013. If many owners are slow, hedging therefore cannot double the load.
+//! - [`HedgeBudget`] limits how many reads are hedged. It is a token bucket to which each read adds a fraction of a
+//!   token, as in Dean and Barroso, "The Tail at Scale", CACM 2013. Even if many owners are slow, hedging therefore
+//!   cannot double the load.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -16,9 +17,9 @@ const HEDGE_COST: u64 = 1000;
 /// Capacity of the bucket, in hedges.
 const HEDGES_SAVED_MAX: u64 = 16;
 
-/// How long a read waits for its first owners before it is hedged: at least [`DELAY_MIN`] and at most `max`. `late_after` has
-/// the 95th percentile of each owner's round-trip times, which its link measures. An owner with too few measurements counts as
-/// `max`.
+/// How long a read waits for its first owners before it is hedged. This is the highest value in `late_after`, but at
+/// least [`DELAY_MIN`] and at most `max`. `late_after` has the 95th percentile of each owner's round-trip times. An
+/// owner with too few measurements has `None`, which counts as `max`.
 pub(super) fn delay(late_after: impl Iterator<Item = Option<Duration>>, max: Duration) -> Duration {
     let slowest = late_after.map(|it| it.unwrap_or(max)).max();
     slowest.unwrap_or(max).clamp(DELAY_MIN.min(max), max)
@@ -50,11 +51,11 @@ impl HedgeBudget {
         }
     }
 
-    /// Adds the share of one read to the bucket.
+    /// Adds the fraction of a token that one read earns to the bucket.
     pub(super) fn earn(&self) {
         let saved = self.saved.load(Ordering::Relaxed);
         if saved < HEDGES_SAVED_MAX * HEDGE_COST {
-            // Races can lose increments, which only makes the budget smaller.
+            // Concurrent calls can lose increments, which only makes the budget smaller.
             let earned = self.earned_per_read.load(Ordering::Relaxed);
             self.saved.store(saved + earned, Ordering::Relaxed);
         }

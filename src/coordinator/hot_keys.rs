@@ -14,8 +14,8 @@ use crate::{
     sync::{Mutex, lock, try_lock},
 };
 
-/// One in this many requests is counted. The deadline of a request decides whether it is one of them, see
-/// [`HotKeys::note`]. This is a prime, so that the resolution of the clock does not bias the sample.
+/// One in this many requests is counted. [`HotKeys::note`] selects them by their deadlines. The number is a prime, so
+/// that the resolution of the clock does not bias the sample.
 const SAMPLE_INTERVAL: u32 = 61;
 /// Number of keys in the sketch. It contains every key with more than 1/`KEYS_MAX` of the sampled requests.
 const KEYS_MAX: usize = 128;
@@ -50,14 +50,15 @@ struct Entry {
     hash: u64,
     key: Bytes,
     count: u32,
-    /// Upper bound on the part of `count` that belongs to keys that this entry replaced.
+    /// The count that this key inherited from the key whose entry it replaced. `count` is too high by at most this
+    /// much.
     overestimate: u32,
 }
 
 impl HotKeys {
-    /// Counts a request for the key if it is in the sample. The sample consists of the requests whose `deadline` has
-    /// nanoseconds that are divisible by [`SAMPLE_INTERVAL`]. All other requests cost one division, and access no
-    /// shared state.
+    /// Counts a request for the key if the request is in the sample. That is the case if the nanoseconds of its
+    /// `deadline` are divisible by [`SAMPLE_INTERVAL`]. All other requests cost one division, and access no shared
+    /// state.
     pub(super) fn note(&self, key: &Key, deadline: Monotonic, clock: &dyn Clock) {
         if deadline.subsec_nanos().is_multiple_of(SAMPLE_INTERVAL) {
             self.count(key, clock.monotonic());

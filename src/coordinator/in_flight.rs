@@ -30,9 +30,9 @@ use crate::{
 const STRIPES: usize = 16;
 /// Interval at which deadlines are checked.
 const SWEEP_INTERVAL: Monotonic = Monotonic::from_millis(2);
-/// After this many checks of an empty table, the task that checks deadlines sleeps until the next exchange, so that an
-/// idle node causes no wakeups. The task does not sleep earlier, so that requests that arrive one at a time need not
-/// wake it.
+/// After this many consecutive checks of an empty table, the task that checks deadlines sleeps until the next exchange
+/// begins, so that an idle node causes no wakeups. If the task slept after the first such check, requests that arrive
+/// one at a time would each have to wake it.
 const SWEEPS_EMPTY_MAX: u32 = 50;
 
 /// All exchanges in flight of one node.
@@ -105,8 +105,8 @@ impl InFlightRequests {
         })
     }
 
-    /// Completes an exchange that has ended: keeps hints for owners that missed the write, and reports spans. Returns
-    /// the owners that get a hint.
+    /// Completes an exchange that has ended: keeps hints for owners that missed the write, and reports spans. For a
+    /// single write, returns the owners that get a hint. For other exchanges, returns an empty set.
     fn follow_up(&self, exchange: &Exchange) -> OwnerSet {
         let kept = match exchange {
             Exchange::Write(write) => self.keep_hints(write),
@@ -211,12 +211,12 @@ impl Completions for InFlightRequests {
     }
 }
 
-/// The caller's access to an exchange. After it is dropped, a write continues until all owners have replied or its
-/// deadline has passed. A read ends.
+/// The caller's access to an exchange. Dropping the handle ends a read. A write continues until all owners have replied
+/// or its deadline has passed.
 pub(super) struct ExchangeHandle<'a> {
     in_flight: &'a InFlightRequests,
     token: Token,
-    /// Set if the request is sampled.
+    /// Set if the request is sampled for tracing.
     spans: Option<Arc<ReplicaSpans>>,
 }
 

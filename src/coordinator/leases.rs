@@ -1,10 +1,13 @@
-//! Leases for transactions on several keys. A transaction leases its keys before it reads them. Owners then refuse other
-//! atomic updates of these keys, so the transaction rarely finds a conflict after it has stored some of its changes.
+//! Leases for transactions on several keys. A transaction leases its keys before it reads them. Owners then refuse
+//! other atomic updates of these keys, so the transaction rarely finds a conflict after it has stored some of its
+//! changes.
 //!
 //! No guarantee depends on leases. They can expire and do not stop plain writes, so each change of a transaction still
-//! checks the version that was read. For the same reason, a lease counts as granted if owners do not answer.
+//! checks the version that was read. Because this check detects conflicts, a transaction also proceeds if owners do not
+//! answer its request for a lease.
 //!
-//! Transactions of one node queue for their keys, so that only one of them competes with other nodes for a lease.
+//! Transactions on the same node wait for each other in local queues. For each key, only one transaction per node thus
+//! competes for the lease.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -26,13 +29,13 @@ use crate::{
     update::{Change, Condition, Expiry, Function, NotUpdated, Update, UpdateError},
 };
 
-/// Maximum number of leases of one transaction. Further keys get none.
+/// Maximum number of leases of one transaction. Further keys are not leased.
 const LEASES_MAX: usize = 256;
-/// How long a transaction waits for the owners' answers and for an update that is in progress. It is half the time
-/// after which owners let a lease expire.
+/// How long a transaction waits for a lease, including the wait for an update of the key that is in progress. This is
+/// half the time after which owners let a lease expire.
 const ACQUIRE_TIMEOUT: Monotonic = Monotonic::from_millis(250);
 
-/// Number of queues. Keys whose hashes have the same remainder share one.
+/// Number of queues. A key uses the queue at its hash modulo this number, so different keys can share a queue.
 const QUEUES: usize = 1024;
 /// After this time in a queue, a transaction asks for its leases anyway.
 const QUEUE_TIMEOUT: Monotonic = Monotonic::from_secs(2);
@@ -40,7 +43,7 @@ const QUEUE_TIMEOUT: Monotonic = Monotonic::from_secs(2);
 /// The queues in which the transactions of this node wait for each other.
 pub(super) struct LeaseQueues {
     queues: Box<[Mutex<()>]>,
-    /// Each waiting transaction holds a clone.
+    /// Each waiting transaction holds a clone, so the reference count gives their number.
     waiting: Arc<()>,
 }
 
@@ -60,17 +63,19 @@ impl LeaseQueues {
     }
 }
 
-/// The leases of one try of a transaction. Dropping this value releases them.
+/// The leases of one attempt of a transaction. Dropping this value releases them.
 pub struct Leases<'a> {
     coordinator: &'a Coordinator,
-    /// `None` while a member of the cluster runs a release without leases.
+    /// Identifies the transaction to the owners. `None` while a member of the cluster runs an older version of
+    /// shard-cache that does not support leases.
     lease: Option<Lease>,
     /// The keys whose owners were asked for a lease.
     keys: Vec<Key>,
 }
 
 impl Coordinator {
-    /// Waits for earlier transactions of this node on these keys. Later ones wait until the result is dropped.
+    /// Waits until earlier transactions of this node have left the queues of these keys, at most for `QUEUE_TIMEOUT`.
+    /// Later transactions wait until the caller drops the returned guards.
     pub async fn queue_for_leases(&self, keys: &[Key]) -> Vec<MutexGuard<'_, ()>> {
         let LeaseQueues { queues, waiting } = &self.lease_queues;
         let _counted = Arc::clone(waiting);
@@ -92,7 +97,7 @@ impl Coordinator {
         guards
     }
 
-    /// Starts a try of a transaction.
+    /// Starts an attempt of a transaction. No keys are leased yet.
     #[must_use]
     pub fn leases(&self) -> Leases<'_> {
         let lease = self.supports_functions().then(|| Lease {
@@ -106,7 +111,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns `false` if another transaction holds the lease of the key.
+    /// Asks the owners of a key for its lease. Returns `false` only if another transaction holds the lease.
     async fn acquire(&self, key: &Key, lease: &Lease, options: RequestOptions) -> bool {
         let recorder = Recorder::off(self);
         while let Ok(placement) = self.placement(key) {
@@ -117,7 +122,8 @@ impl Coordinator {
             let requirement = self.prepare_requirement(&placement);
             match self.prepare_round(attempt, requirement).await {
                 Ok(PrepareResult::Leased) => return false,
-                // An update is in progress. The lease already keeps the next one out.
+                // An update of the key is in progress, so wait for it to finish. The owners have recorded the lease and
+                // refuse new updates.
                 Ok(PrepareResult::Refused(_)) if self.clock.monotonic() < options.deadline => {
                     self.clock.sleep(LEASE_PAUSE).await;
                 }
@@ -160,7 +166,8 @@ impl Coordinator {
 }
 
 impl Leases<'_> {
-    /// Leases keys in their order, up to the limit. Returns `false` if another transaction holds one of them.
+    /// Leases the keys, up to a total of `LEASES_MAX` for the transaction. Returns `false` if another transaction holds
+    /// the lease of one of them.
     pub async fn acquire(&mut self, keys: &[Key]) -> bool {
         let Some(lease) = &self.lease else {
             return true;
@@ -179,8 +186,8 @@ impl Leases<'_> {
             .all(|is_granted| is_granted)
     }
 
-    /// Updates a key for the transaction. This node executes the update at once, because the updates in the key's
-    /// queue may be waiting for the lease.
+    /// Updates a key for the transaction, on this node. Bypasses the key's update queue. Queued updates may be waiting
+    /// for this lease, so waiting behind them would block until it expires.
     ///
     /// # Errors
     /// [`RequestError`]

@@ -96,7 +96,7 @@ use crate::{
 };
 
 /// Pause before a request is retried because the slot's owners have changed. The pause ends early if this node learns
-/// of the change. It grows by this much with each attempt, up to `RECONFIGURE_PAUSE_MAX`.
+/// of the change. With each attempt, the pause grows by this amount, up to `RECONFIGURE_PAUSE_MAX`.
 const RECONFIGURE_PAUSE: Duration = Duration::from_millis(10);
 const RECONFIGURE_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// How long a request waits for broken links to reconnect, and how often it checks.
@@ -104,11 +104,11 @@ const LINK_WAIT_MAX: Duration = Duration::from_millis(500);
 const LINK_PAUSE: Duration = Duration::from_millis(5);
 /// Largest value in bytes that an owner includes in its first reply to a read. For a larger value, the owner returns
 /// only the version, and the coordinator fetches the record with a second request. At most `LARGE_READS_MAX` of these
-/// second requests run at a time, because the memory limit for large responses does not cover a value until its
-/// response has been built.
+/// fetches run at a time. They need their own limit, because the memory limit for large responses counts a value only
+/// after its response has been built.
 const PROMPT_VALUE_BYTES_MAX: u32 = 64 * 1024;
 const LARGE_READS_MAX: usize = 8;
-/// The record, or only its version if the value is longer than `PROMPT_VALUE_BYTES_MAX`.
+/// Asks an owner for the record, or only for its version if the value is longer than `PROMPT_VALUE_BYTES_MAX`.
 const PROMPT_RECORD: Projection = Projection::RecordUpTo(PROMPT_VALUE_BYTES_MAX);
 
 /// Settings of the coordinator that must be equal on all nodes. [`Tuning`] has the settings that may differ.
@@ -133,7 +133,8 @@ pub struct Tuning {
     pub hedge_ratio: f64,
 }
 
-/// An optional duration in an atomic, because every request reads it. The resolution is one microsecond.
+/// An optional duration that can be read without a lock, because every request reads it. The resolution is one
+/// microsecond.
 #[derive(Debug)]
 struct OptionalDuration(AtomicU64);
 
@@ -187,7 +188,7 @@ pub struct Coordinator {
     batching_paused_until_millis: AtomicU64,
     store: Arc<Store>,
     workers: Arc<dyn Workers>,
-    /// For tasks that process update queues.
+    /// Lets the coordinator pass an `Arc` of itself to the tasks that process update queues.
     weak_self: Weak<Self>,
 }
 
@@ -200,7 +201,8 @@ struct Attempt<'a> {
     recorder: &'a Recorder<'a>,
     /// Set in the prepare round of an atomic update: owners promise to store nothing below this version for the key.
     ballot: Option<&'a Version>,
-    /// Set if an owner may execute this function instead of returning a large value.
+    /// A function that an owner may execute on a large value, so that it returns the function's reply and not the
+    /// value.
     function: Option<&'a Arc<dyn Function>>,
     /// Set in the accept round of an atomic update, if other owners can compute the new value from the previous one.
     patch: Option<&'a Arc<Patch>>,
@@ -228,7 +230,8 @@ impl<'a> Attempt<'a> {
     }
 }
 
-/// The slot and owners that an attempt uses. They stay the same even if the slot changes its owners during the attempt.
+/// The slot and owners that an attempt uses. This is a snapshot: it stays the same if the slot changes its owners
+/// during the attempt.
 #[derive(Clone)]
 struct Placement {
     slot: Slot,
@@ -335,7 +338,7 @@ impl Coordinator {
         self.policy
     }
 
-    /// Returns whether a key has a value. Scans use this. It does not count as a request in metrics.
+    /// Returns whether a key has a value. Scans use this method. Its reads do not count as requests in metrics.
     ///
     /// # Errors
     /// [`RequestError`]
@@ -484,8 +487,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Waits until this node learns that slots have changed their owners, at most for a short pause. Returns whether
-    /// the deadline allows another attempt.
+    /// Pauses before a retry after a change of owners. The pause ends early if this node learns of a change of any slot
+    /// or of the ring. Returns whether the deadline allows another attempt.
     async fn await_reconfiguration(
         &self,
         slot: Slot,

@@ -8,11 +8,11 @@
 //!
 //! Invariants:
 //!
-//! - An entry that needs follow-up is returned exactly once, by the call that ended it. An example of follow-up is to
-//!   keep the record of a write for owners that missed it.
-//! - A token of an ended entry never matches a later entry in the same place, because it contains a generation, which
-//!   counts the entries in that place.
-//! - The reply that decides an entry always wakes its caller.
+//! - An entry that needs follow-up is returned exactly once, by the call that ended it. Follow-up is work after the end
+//!   of an exchange, such as keeping the record of a write for owners that missed it.
+//! - The token of an ended entry never matches a later entry that reuses the same cell of the table. Each token
+//!   contains the cell's generation, which increases whenever an entry ends.
+//! - The reply that decides the outcome of an exchange always wakes its caller.
 
 use std::{
     future::poll_fn,
@@ -64,7 +64,8 @@ pub trait Exchange {
 pub struct Token(u64);
 
 impl Token {
-    /// Token of operations whose reply is not needed. It matches no entry, because no table has that many stripes.
+    /// Token of operations whose reply is not needed. It matches no entry, because it names a stripe that does not
+    /// exist.
     pub const NONE: Self = Self(u64::MAX);
 
     const OWNER_BITS: u32 = 8;
@@ -119,7 +120,7 @@ impl Token {
     }
 }
 
-/// The deadline of an exchange, and its hedging delay.
+/// The deadline of an exchange, and the time at which it is hedged.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
     /// The exchange ends at this time, even if replies are missing.
@@ -234,8 +235,8 @@ impl<E: Exchange> PendingTable<E> {
             expired: false,
         });
         let token = Token::new(stripe_index, index, cell.generation);
-        // Sequentially consistent with `occupied`. Either the sweep sees this entry there, or this call sees that the
-        // sweep waits, and wakes it.
+        // This code and `occupied` both use sequentially consistent operations, so that no wakeup is lost. Either
+        // `occupied` sees the new entry, or this call sees that the sweep is idle and wakes it.
         let before = self.entries.fetch_add(1, Ordering::SeqCst);
         drop(stripe);
         if before == 0 && self.idle.load(Ordering::SeqCst) {
@@ -322,8 +323,8 @@ impl<E: Exchange> PendingTable<E> {
         })
     }
 
-    /// Releases the caller's hold on an entry. Returns the exchange if it has ended and needs follow-up. Otherwise the
-    /// call that ends it later returns it.
+    /// Releases the caller's hold on an entry. Returns the exchange if it has ended and needs follow-up. If it has not
+    /// ended yet, the later call that ends it returns it.
     pub fn release(&self, token: Token) -> Option<E> {
         let mut stripe = lock(self.stripe(token)?);
         let entry = stripe.entry(token)?;

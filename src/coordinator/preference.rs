@@ -22,7 +22,8 @@ pub(super) struct Preference {
     late_after: [Option<Duration>; OWNERS_MAX],
 }
 
-/// Minimum number of copies of a write that are sent without delay, at any consistency level.
+/// Minimum number of owners to which a write is sent without delay, at any consistency level. The copies for the other
+/// owners may wait for a batch.
 const PROMPT_COPIES_MIN: u8 = 2;
 
 impl Preference {
@@ -45,7 +46,7 @@ impl Preference {
             } else {
                 let peer_health = peer_health(owner.node_id);
                 late_after[usize::from(position)] = peer_health.late_after;
-                // An unmeasured peer must rank behind this node.
+                // A peer without measurements has a round-trip time of zero, but must still rank behind this node.
                 let round_trip = peer_health.round_trip.max(Duration::from_micros(1));
                 (peer_health.reach, round_trip)
             };

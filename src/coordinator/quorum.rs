@@ -1,15 +1,15 @@
-//! A *tally* counts the owners' answers to one attempt of a request. It decides whether a quorum has been reached,
-//! whether further owners must be asked, or whether the request has failed, as soon as the answers allow it. No I/O and
-//! no clock.
+//! A *tally* counts the owners' answers to one attempt of a request. As soon as the answers allow it, the tally decides
+//! that a quorum has been reached, that further owners must be asked, or that the request has failed. It does no I/O
+//! and reads no clock.
 //!
 //! A quorum is a sufficient number of answers from one configuration (numbered owner list) of the slot. Together, the
 //! answering owners must have every write that was acknowledged in earlier configurations. That is the case in two
 //! situations (rule 5 in `docs/internals/slots.md`):
 //!
 //! - One of them is *full*: it has all these writes itself.
-//! - They include a *cover* of an earlier configuration, which is enough of its owners to intersect every write quorum,
-//!   and all owners in the cover *carry* this configuration. An owner carries the configuration that it was full in
-//!   before the slot changed its owners.
+//! - They include a *cover* of an earlier configuration, and every owner in the cover *carries* that configuration. A
+//!   cover is enough owners of a configuration to intersect all its write quorums. An owner carries the configuration
+//!   in which it was full before the slot changed its owners.
 
 mod read;
 mod write;
@@ -62,7 +62,7 @@ pub enum QuorumRule {
     /// owner in the cover carries that configuration. The answers then reflect all writes acknowledged in earlier
     /// configurations.
     FullOwner,
-    /// Any owners in the configuration.
+    /// Any owners in the configuration can form a quorum, even if they may lack earlier writes.
     AnyOwner,
 }
 

@@ -56,15 +56,15 @@ impl ReadSummary {
     }
 }
 
-/// A record that was fetched from an owner. If it is large, `permit` counts against the limit on concurrent fetches
-/// until the read returns.
+/// A record that was fetched from an owner. For a large record, `permit` is set. It counts against the limit on
+/// concurrent fetches of large records until the read returns.
 pub(super) struct FetchedRecord<'a> {
     pub(super) record: Option<Record>,
     pub(super) permit: Option<SemaphorePermit<'a>>,
 }
 
-/// How often a read asks the owners again because of [`Resolution::Superseded`]. After that, it settles the key (see
-/// [`SettlePolicy`]).
+/// Maximum number of times that a read asks the owners again after [`Resolution::Superseded`]. After that, the read
+/// settles the key (see [`SettlePolicy`]).
 const SUPERSEDED_MAX: u32 = 2;
 
 /// Whether a read may settle the key if it cannot confirm the newest version. Settling is an atomic update that keeps
@@ -72,7 +72,7 @@ const SUPERSEDED_MAX: u32 = 2;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SettlePolicy {
     Allowed,
-    /// The read fails instead.
+    /// The read fails instead of settling the key.
     Never,
 }
 
@@ -107,7 +107,7 @@ enum QuorumResult {
 
 /// The next step after a read quorum has answered.
 enum Resolution {
-    /// Return this. A write quorum holds the version if the consistency level requires it.
+    /// Return this result to the client. If the consistency level requires it, a write quorum holds the version.
     Answer(CommandResult),
     /// The newest record was removed before it could be fetched. Ask again.
     Retry,
@@ -118,8 +118,7 @@ enum Resolution {
 }
 
 impl Coordinator {
-    /// Reads a key. The future can be dropped at any time: a read
-    /// only copies existing records.
+    /// Reads a key. It is safe to drop the future at any time, because a read only copies existing records.
     pub(super) async fn read(
         &self,
         key: &Key,
@@ -191,8 +190,8 @@ impl Coordinator {
         }
     }
 
-    /// Settles a key and returns its value. An update that a failed coordinator left unfinished therefore blocks no
-    /// read.
+    /// Settles a key and returns its value. This keeps an update that a failed coordinator left unfinished from
+    /// blocking reads.
     async fn read_settled(
         &self,
         key: &Key,
@@ -209,7 +208,8 @@ impl Coordinator {
         Ok(done)
     }
 
-    /// The response, if the owners' answers suffice for it. Otherwise returns the answers, for `resolve`.
+    /// Builds the response from the owners' answers. If a fetch or a write-back is needed first, returns the answers as
+    /// `Err`, to be passed to `resolve`.
     fn reply_of(
         &self,
         attempt: Attempt<'_>,
@@ -266,7 +266,8 @@ impl Coordinator {
         })
     }
 
-    /// Completes a read whose answers do not suffice: fetches the record and writes it back where necessary.
+    /// Completes a read that needs more than the owners' first answers. Fetches the record and writes it back, as far
+    /// as necessary.
     async fn resolve(
         &self,
         attempt: Attempt<'_>,
@@ -288,7 +289,8 @@ impl Coordinator {
         let Some(record) = fetched.record else {
             return Ok(Resolution::Retry);
         };
-        // A fetched record can be newer than all answers, which then do not show whether a write quorum holds it.
+        // The fetched record can be newer than all answers. In that case, the answers say nothing about how many owners
+        // hold it.
         let version = Some(record.version);
         let holders = if version == done.version {
             replies.holders
@@ -324,8 +326,8 @@ impl Coordinator {
         }))
     }
 
-    /// Returns the newest record. Fetches it from an owner if the answers only had its version. Returns none if that
-    /// owner no longer has it or the fetch failed; the caller then asks the owners again.
+    /// Returns the newest record. Fetches it from an owner if the answers only had its version. The result has no
+    /// record if that owner no longer has it or the fetch failed. The caller then asks the owners again.
     pub(super) async fn record_of<'a>(
         &'a self,
         attempt: Attempt<'_>,
@@ -372,7 +374,8 @@ impl Coordinator {
         }
     }
 
-    /// Whether the newest version has to be written back: at `QUORUM` and `ALL`, if fewer than a write quorum hold it.
+    /// Whether the newest version has to be written back. This is the case at `QUORUM` and `ALL` if fewer owners than a
+    /// write quorum hold it.
     fn must_write_back(&self, placement: &Placement, holders: u8, options: RequestOptions) -> bool {
         match options.consistency {
             Consistency::One => false,
@@ -502,9 +505,10 @@ impl Coordinator {
         }
     }
 
-    /// Returns the result if there is one, and otherwise the further owners to ask. If the hedging delay has passed and
-    /// the budget allows it, the owners asked so far count as late, so that the tally, which counts the answers, calls
-    /// for another owner.
+    /// Returns the result of the read if it is decided, and otherwise the further owners to ask.
+    ///
+    /// Also starts a hedge if the hedging delay has passed and the budget allows it. To do so, it marks all unanswered
+    /// requests as late, which makes the tally ask for another owner.
     fn next_step(
         &self,
         read: &mut ReadExchange,
@@ -538,8 +542,8 @@ impl Coordinator {
         })
     }
 
-    /// Fetches the record from an owner that is known to hold it. Tries `wants` in order until one returns the record.
-    /// Waits for a permit before it requests a record of unlimited size.
+    /// Fetches the record from an owner that is known to hold it. Requests each projection in `wants` in turn, until
+    /// the owner returns the record. Waits for a permit before it requests a record of unlimited size.
     async fn fetch<'a>(
         &'a self,
         attempt: Attempt<'_>,
@@ -567,7 +571,7 @@ impl Coordinator {
         FetchedRecord { record, permit }
     }
 
-    /// Waits for a permit to fetch a large record. Returns none if the deadline passes first.
+    /// Waits for a permit to fetch a large record. Returns `None` if the deadline passes first.
     async fn await_large_read(&self, options: RequestOptions) -> Option<SemaphorePermit<'_>> {
         if let Ok(permit) = self.large_reads.try_acquire() {
             return Some(permit);
@@ -672,7 +676,8 @@ impl Coordinator {
     }
 }
 
-/// The result of a read whose deadline has passed: the answers so far if the client accepts a degraded result.
+/// The result of a read whose deadline has passed. If the client accepts a degraded result and enough owners have
+/// answered for one, returns the answers so far. Otherwise returns a timeout.
 fn at_deadline(
     tally: &ReadTally,
     requirement: QuorumRequirement,

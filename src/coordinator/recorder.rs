@@ -1,7 +1,9 @@
-//! Records how a request is executed. An *exchange* is the operations of one attempt and the owners' replies to them.
-//! The coordinator reports each event once: an attempt, a request to an owner, a reply, a hedge, a retry, the end. A
-//! [`Recorder`] derives metrics from them, the spans of sampled requests, and the [`Explanation`] that a client asked
-//! for. A request that is neither sampled nor explained only updates metrics.
+//! Records how a request is executed. The coordinator reports each event once: an attempt, a request to an owner, a
+//! reply, a hedge, a retry, the end. From these events, a [`Recorder`] derives the metrics. It also derives spans if
+//! the request is *sampled* for tracing, and an [`Explanation`] if the request is *explained*, which means that the
+//! client asked for one.
+//!
+//! An *exchange* consists of the operations of one attempt and the owners' replies to them.
 
 use std::sync::Arc;
 
@@ -58,7 +60,8 @@ struct Timeline {
     requests: Vec<ReplicaRequest>,
     events: Vec<(Event, Monotonic)>,
     attempts: u32,
-    /// The plan of the last attempt and the number of owners that it needs. Only for explanations.
+    /// The slot and owners of the last attempt, and the number of owners that the attempt needs. Set only for explained
+    /// requests.
     planned: Option<(Placement, u8)>,
 }
 
@@ -156,8 +159,8 @@ impl<'a> Recorder<'a> {
             Event::HedgeRefused => Some(metrics.hedges.get(HedgeOutcome::NoBudget)),
             Event::Restamped => Some(&metrics.restamps),
             Event::WriteBack => Some(metrics.read_repairs.get(RepairMode::Blocking)),
-            // `Coordinator::next_step` updates the metric `hedges` itself, because a hedge also counts if no owner is
-            // left to ask. In that case there is no `HedgeSent` event.
+            // `HedgeSent` updates no metric here, because `Coordinator::next_step` counts hedges itself. It also counts
+            // a hedge if no owner is left to ask, in which case there is no `HedgeSent` event.
             Event::HedgeSent | Event::OwnerReplaced | Event::Reconfigured => None,
         };
         if let Some(counter) = counter {

@@ -42,8 +42,8 @@ impl ReplicaRequests {
         }
     }
 
-    /// Reports the spans if the request is sampled. The exchange has ended, and with it all requests without a reply.
-    /// `kept` are the owners that get a hint.
+    /// Reports the spans of an exchange that has ended, if the request is sampled. The spans of requests without a
+    /// reply end now. `kept` are the owners that get a hint.
     pub(super) fn end(&self, kept: OwnerSet) {
         let Some(spans) = &self.spans else { return };
         let now = self.clock.monotonic();
@@ -104,7 +104,8 @@ impl ReplicaSpans {
     }
 }
 
-/// Whether an owner failed to answer. A newer version is an answer.
+/// Whether the span of a request with this answer counts as failed. An owner that reports a newer version has not
+/// failed.
 const fn is_failure(answer: OwnerAnswer) -> bool {
     match answer {
         OwnerAnswer::Ok | OwnerAnswer::Newer | OwnerAnswer::Miss | OwnerAnswer::NotAsked => false,

@@ -35,7 +35,7 @@ pub struct RequestOptions {
     pub degrade: Degrade,
     /// When the node received the request. Durations in metrics and explanations start here.
     pub arrived: Monotonic,
-    /// When the request fails if it has not succeeded.
+    /// The request fails if it has not succeeded by this time.
     pub deadline: Monotonic,
     /// Whether the response explains how the request was executed.
     pub detail: Detail,
@@ -75,7 +75,7 @@ impl Detail {
 /// Whether a request may succeed with fewer owners than its consistency level requires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Degrade {
-    /// The request fails instead.
+    /// The request fails if too few owners take part.
     Refuse,
     /// One owner suffices. The response is then marked as degraded.
     Accept,
@@ -90,8 +90,8 @@ pub enum Ttl {
     Never,
     /// Expires after this long.
     After(Duration),
-    /// An update keeps the expiry of the existing value. If there is none, the new value expires after this time, or
-    /// never if this is `None`.
+    /// An update keeps the expiry of the existing value. If the key has no value, the new value expires after the given
+    /// time. With `None`, it never expires.
     Keep(Option<Duration>),
 }
 
@@ -109,8 +109,8 @@ pub struct Request {
 #[derive(Clone, Debug)]
 pub enum Command {
     Get,
-    /// A Get for a function that only reads the value. If the value is large and this node has no copy, an owner
-    /// executes the function. The result then has the function's reply in `updated`, and no `hit`.
+    /// Reads a value in order to pass it to a read-only function. If the value is large and this node has no copy, an
+    /// owner executes the function. The result then has the function's reply in `updated`, and no `hit`.
     Evaluate(Arc<dyn Function>),
     /// Returns whether the key has a value, without the value.
     Exists,
@@ -119,8 +119,8 @@ pub enum Command {
         ttl: Ttl,
     },
     Delete,
-    /// A conditional or relative change of the existing value. If no time to live is given, the existing expiry is
-    /// kept, except that a touch applies the default time to live.
+    /// An atomic update: a change that has a condition or depends on the existing value. If no time to live is given,
+    /// the existing expiry is kept, except that a touch applies the default time to live.
     Update {
         what: Box<(Condition, Change)>,
         ttl: Ttl,
@@ -167,8 +167,8 @@ impl Command {
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub result: Result<CommandResult, RequestError>,
-    /// How the request was executed, if that was requested. Failed requests have an explanation too, unless no owners
-    /// were determined.
+    /// How the request was executed, if the client asked for an explanation. A failed request also has one, unless it
+    /// failed before its owners were known.
     pub explain: Option<Box<Explanation>>,
 }
 
@@ -299,8 +299,8 @@ impl RequestError {
     }
 }
 
-/// Text such as "1 of 2 owners answered". Enough owners are still no quorum if they may lack writes that were
-/// acknowledged before the slot changed owners. The text then says so.
+/// Returns text such as "1 of 2 owners answered". A request can also fail although enough owners have answered, because
+/// they may all lack writes that were acknowledged before the slot changed owners. The text then gives this reason.
 fn tally(done: u8, needed: u8, what: &str, is_late: bool) -> String {
     let had = if is_late { "had " } else { "" };
     if done >= needed {

@@ -5,7 +5,8 @@
 //! - *Accept:* the new value is computed from the newest answer, and stored with the ballot as its version.
 //!
 //! Queued updates of a key share the two rounds. Each update is computed from the result of the previous update. To
-//! *settle* a key is to run an update that keeps its value. This completes what a failed coordinator left unfinished.
+//! *settle* a key is to run an update that keeps its value. This completes an update that a failed coordinator left
+//! unfinished.
 //!
 //! See Rystsov, "CASPaxos: Replicated state machines without logs", 2018, and Lamport, "Paxos made simple", 2001.
 
@@ -32,14 +33,15 @@ use crate::{
     version::Version,
 };
 
-/// Pause before the third try of an update. The second try follows the first one at once. The pause doubles with each
-/// further try, at most `PAUSE_DOUBLINGS_MAX` times. After a promise, an owner briefly reserves the key for that
-/// coordinator. The longest pause outlasts this reservation, so that one of several competing coordinators gets all
-/// promises.
+/// Base of the exponential backoff between tries of an update. The second try follows the first at once, and the third
+/// follows after this pause. The pause doubles with each further try, at most `PAUSE_DOUBLINGS_MAX` times.
+///
+/// After a promise, an owner briefly reserves the key for the coordinator that got the promise. The longest pause
+/// outlasts this reservation, so that one of several competing coordinators gets all promises.
 const RETRY_PAUSE: Monotonic = Monotonic::from_millis(2);
 const PAUSE_DOUBLINGS_MAX: u32 = 7;
-/// Pause before the next try if a transaction holds the lease of the key. It does not grow, because owners reserve a
-/// released key for waiting updates only briefly.
+/// Pause before the next try if a transaction holds the lease of the key. The pause does not grow. After a lease is
+/// released, owners keep the key free for waiting updates only briefly, and a longer pause would miss that time.
 pub(super) const LEASE_PAUSE: Monotonic = Monotonic::from_millis(1);
 /// Interval at which this node looks for promises older than `PROMISE_AGE_MILLIS` and settles their keys, at most
 /// `SETTLE_BATCH_MAX` at a time.
@@ -52,7 +54,7 @@ const SETTLE_TIMEOUT: Monotonic = Monotonic::from_millis(500);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Tries {
     Once,
-    /// Until their deadline, or until other updates have preempted them `updates.tries_max` times.
+    /// Updates are tried until their deadline, or until other updates have preempted them `updates.tries_max` times.
     UntilDeadline,
 }
 
@@ -62,7 +64,7 @@ enum RoundsOutcome {
     /// Nothing was stored. An owner has promised a higher ballot to another coordinator, or the slot's configuration
     /// has changed.
     NotStored,
-    /// Nothing was stored. Another update got the owners' promises between the rounds.
+    /// Nothing was stored. Between the two rounds, the owners promised a higher ballot to another update.
     Preempted,
     /// Nothing was stored. Another transaction holds the lease of the key.
     Leased,
@@ -144,9 +146,9 @@ impl Coordinator {
         }
     }
 
-    /// Rejects updates without the two rounds if none of them would change anything. This is checked against the local
-    /// copy first, and then confirmed with a quorum read. Otherwise returns `None`. Most attempts to take a lock that
-    /// is already held end here.
+    /// Avoids the two rounds if none of the updates would change anything, and returns their outcomes. Checks the
+    /// updates against the local copy first, and confirms the result with a quorum read. Returns `None` if the rounds
+    /// are needed. Most attempts to take a lock that is already held end here.
     async fn reject_by_reading(
         &self,
         key: &Key,
@@ -214,7 +216,7 @@ impl Coordinator {
         self.check_reachable(&placement, requirement, options)
             .await
             .map_err(not_applied)?;
-        // Each update gets its own version, although only the last one is stored, because clients may compare versions.
+        // Each update gets its own version, because clients may compare versions. Only the last version is stored.
         let versions: Vec<Version> = updates.iter().map(|_| self.next_version()).collect();
         let Some((first, ballot)) = versions.first().zip(versions.last()) else {
             return Ok(RoundsOutcome::Done(Vec::new()));
@@ -244,8 +246,9 @@ impl Coordinator {
         if has_record && fetched.record.is_none() {
             return Ok(RoundsOutcome::NotStored);
         }
-        // Versions serve as fencing tokens, so each update needs a higher one than the record before it. This includes
-        // the first of the updates that share these rounds.
+        // Versions serve as fencing tokens, so each update needs a higher version than the record that it replaces. The
+        // promises guarantee this only for the ballot, which is the version of the last update. The version of the
+        // first update is therefore checked here.
         if let Some(newer) = fetched
             .record
             .as_ref()
@@ -268,13 +271,14 @@ impl Coordinator {
             ..attempt
         };
         // The accept round runs even if no condition is met and the value stays as it is. The newest record may be on
-        // one owner only, and later reads must return what this client is told.
+        // one owner only. It must reach a quorum, so that later reads return the value that this client has seen.
         let outcomes = self.accept_round(attempt, applied).await;
         drop(fetched.permit);
         outcomes
     }
 
-    /// The patch from which other owners can compute a new record, if they all support patches and it is small.
+    /// Returns a patch from which the other owners can compute `new` from `base`. Returns `None` if there are no other
+    /// owners, if a member does not support patches, or if the patch would be too large.
     fn patch(&self, placement: &Placement, base: &Record, new: &Record) -> Option<Arc<Patch>> {
         let has_peers = placement.configuration.sole_owner() != Some(self.own);
         let patch = (has_peers && self.supports_functions()).then(|| Patch::between(base, new));
@@ -293,7 +297,7 @@ impl Coordinator {
         }
     }
 
-    /// Moves the clock above a version that an owner knows, so that the next ballot is higher.
+    /// Advances the hybrid logical clock past a version that an owner has reported, so that the next ballot is higher.
     fn raise_clock_above(&self, version: Version) -> Result<(), UpdateError> {
         match self.version_above(version) {
             Some(_) => Ok(()),
@@ -325,8 +329,8 @@ impl Coordinator {
             let owner = owners.get(usize::from(*position));
             owner.is_some_and(|owner| owner.node_id == self.own)
         };
-        // Peers first, so that they work while this node reads its own copy. If this node is an owner, peers only
-        // return their version.
+        // Asks peers first, so that they work while this node reads its own copy. If this node is an owner, peers
+        // return only their version.
         let (own, peers): (Vec<u8>, Vec<u8>) = (0..requirement.owners).partition(is_own);
         let projection = if own.is_empty() {
             PROMPT_RECORD
@@ -380,10 +384,12 @@ impl Coordinator {
         Ok(RoundsOutcome::Done(outcomes))
     }
 
-    /// Asks the owners to confirm an update that only some of them have stored. Returns whether each owner of a write
-    /// quorum holds its record, or a newer one from a plain write. The update then took effect before that write. An
-    /// owner does not confirm if it has promised a higher ballot to another update, and that update may have been
-    /// computed without this one.
+    /// Checks whether an update took effect although too few owners have stored it, by writing its record back. Returns
+    /// `true` if each owner of a write quorum holds the record, or a newer record from a plain write. In the second
+    /// case, the update counts as applied just before that write.
+    ///
+    /// An owner that has promised a higher ballot to a competing update does not count, because the competing update
+    /// may have computed its value without seeing this record.
     async fn precedes_newer(&self, attempt: Attempt<'_>, record: &Record) -> bool {
         let attempt = Attempt {
             patch: None,

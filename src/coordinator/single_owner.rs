@@ -1,6 +1,6 @@
-//! Requests for keys that only this node owns. They need no *exchange* (an entry in the table of pending operations and
-//! replies), because there are no replies to wait for. Requests that need retries, and those that are sampled or
-//! explained, take the full path with an exchange.
+//! The fast path for keys that only this node owns. Requests on this path need no *exchange* (an entry in the table of
+//! pending operations and replies), because there are no replies to wait for. A request takes the *full path*, with an
+//! exchange, if it needs a retry, is sampled for tracing, or asks for an explanation.
 
 use std::{sync::RwLockReadGuard, time::Duration};
 
@@ -30,8 +30,8 @@ use crate::{
 /// attempt fails if another thread changes the key at the same time.
 const ATTEMPTS_MAX: usize = 4;
 
-/// Executes consecutive requests for keys that only this node owns. While this value exists, no slot changes its
-/// owners, so that no request has to be repeated for this reason. Do not hold it across an `await`.
+/// Executes consecutive requests for keys that only this node owns. While this value exists, it blocks all changes of
+/// owners, so no request has to be retried because of such a change. Do not hold it across an `await`.
 pub struct SingleOwner<'a> {
     coordinator: &'a Coordinator,
     options: RequestOptions,
@@ -48,8 +48,8 @@ pub(super) struct LocalSlot {
 }
 
 impl SingleOwner<'_> {
-    /// Executes a Get, an Exists or a Set. Returns `None` for other commands, if the key has other owners, or if the request
-    /// needs the full path.
+    /// Executes a Get, an Exists or a Set. Returns `None` for any other command. Also returns `None` if the key has
+    /// other owners or the request needs the full path.
     pub fn execute(&self, key: &Key, command: &Command) -> Option<CommandResult> {
         let Self {
             coordinator,
@@ -77,8 +77,8 @@ impl SingleOwner<'_> {
         Some(done)
     }
 
-    /// Executes a function of the key's value. Returns `None` if the key has other owners, or if the
-    /// update needs the full path.
+    /// Updates a key with a function of its value. Returns `None` if the key has other owners, or if the update needs
+    /// the full path.
     pub fn update(&self, key: &Key, compute: Compute<'_>) -> Option<()> {
         let coordinator = self.coordinator;
         let local = coordinator.local_slot_at(key, || self.now)?;

@@ -1,6 +1,6 @@
 //! Tests of the coordinator with three nodes in one process. A test chooses for each node whether it answers, stays
-//! silent, loses its link or is unreachable. Time passes only when a task sleeps, as the deadline sweep does, so the
-//! speed of the machine does not matter.
+//! silent, loses its link or is unreachable. The clock is simulated, and advances only when a task sleeps. The speed of
+//! the machine therefore does not matter.
 
 use bytes::Bytes;
 use shard_cache_membership::identity::BootId;
@@ -46,7 +46,7 @@ struct TestCluster {
     clock: Arc<LeapClock>,
 }
 
-/// Only one of three owners is reachable.
+/// The error of a request for which only one of three owners is reachable.
 const NO_QUORUM: RequestError = RequestError::Unavailable(Unavailable::NoQuorum {
     reachable: 1,
     owners: 3,
@@ -151,7 +151,7 @@ impl TestCluster {
         self.run(settled).await;
     }
 
-    /// Runs a request concurrently with the deadline sweep.
+    /// Runs a request concurrently with the task that ends exchanges at their deadlines.
     async fn run<T>(&self, request: impl Future<Output = T>) -> T {
         tokio::select! {
             biased;
@@ -531,7 +531,8 @@ async fn owners_in_another_configuration_do_not_count() {
 #[tokio::test]
 async fn a_restarted_node_does_not_answer_under_its_old_boot_id() {
     let world = TestCluster::new();
-    // All rings name a boot id of node 2 that is not its own.
+    // Node 2 has the boot id 12, but all rings list it with the boot id 77, as if it had restarted since they were
+    // built.
     (0..3).for_each(|node| world.use_ring(node, ring([11, 77, 13])));
     world.set_behaviour(2, Behaviour::Unreachable);
     let error = world.set("one").await.unwrap_err();

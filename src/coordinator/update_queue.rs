@@ -1,9 +1,10 @@
 //! Queues the atomic updates of each key.
 //!
 //! Normally the node that receives an update executes it. If several nodes update the same key, they forward their
-//! updates to its first reachable owner. That node executes them in order. An update takes two message rounds among the
-//! owners (see `rounds`), and queued updates share them, so that many concurrent increments cost little more than one.
-//! Safety does not depend on this: if two nodes execute updates of a key at once, they are only slower.
+//! updates to the key's first reachable owner, which executes them in order. An update takes two message rounds among
+//! the owners (see `rounds`). Queued updates share these rounds, so many concurrent increments cost little more than
+//! one. Forwarding is only an optimisation: if two nodes execute updates of a key at once, the results are still
+//! correct.
 //!
 //! A key has a queue, and a task that processes it, only while updates are waiting.
 
@@ -47,11 +48,11 @@ use crate::{
     },
 };
 
-/// Maximum number of updates that share their two rounds, and of the bytes in their values.
+/// Limits for the updates that share one pair of rounds: their number, and the total bytes of their values.
 const SHARED_UPDATES_MAX: usize = 1024;
 const SHARED_BYTES_MAX: usize = 1024 * 1024;
-/// Size of the table of contended keys, and how long a key counts as contended after several clients have written it
-/// concurrently.
+/// A key is *contended* if several clients write it concurrently. These are the size of the table of contended keys,
+/// and how long a key counts as contended after the last conflict.
 const CONTENDED_KEYS: usize = 1024;
 const CONTENDED_FOR_MILLIS: u64 = 10_000;
 /// Pause before another attempt to settle a key if the outcome of the last one is unknown.
@@ -72,12 +73,12 @@ type Result<T = UpdateOutcome> = std::result::Result<T, UpdateError>;
 pub struct UpdateLimits {
     /// Maximum number of updates of one key that are queued at this node.
     pub queue_max: u32,
-    /// How often an update may be preempted by other updates before it fails.
+    /// An update fails after other updates have preempted it this many times.
     pub tries_max: u32,
     /// Maximum size of the value that results from an update, in bytes.
     pub value_bytes_max: usize,
-    /// Values above this size in bytes stay on their owners. An update sends only a patch, and an owner executes
-    /// read-only functions instead of returning the value.
+    /// Values above this size in bytes count as large, and are not sent between nodes where that can be avoided. An
+    /// update sends only a patch. An owner executes a read-only function itself instead of returning the value.
     pub large_value_bytes: usize,
     /// Decodes functions that other nodes forward.
     pub decode_function: DecodeFunction,
@@ -86,7 +87,7 @@ pub struct UpdateLimits {
 /// Updates of one key that another node has forwarded in one message, or a single update from a client of this node.
 struct Group {
     updates: Vec<QueuedUpdate>,
-    /// The node that gets the results, and its token for them.
+    /// The node that waits for the results, and the token by which that node matches them to its request.
     reply_to: (NodeId, u64),
 }
 
@@ -162,8 +163,8 @@ impl UpdateQueues {
         groups
     }
 
-    /// Removes the group with this `reply_to` from the queue. Returns whether it was still queued and thus has not been
-    /// applied.
+    /// Removes the group with this `reply_to` from the queue. Returns whether the group was still queued, in which case
+    /// its updates have not been applied.
     fn withdraw(&self, key: &Key, reply_to: (NodeId, u64)) -> bool {
         let mut queues = lock(&self.queues);
         let Some(queue) = queues.get_mut(key) else {
@@ -217,8 +218,8 @@ impl Coordinator {
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> std::result::Result<CommandResult, RequestError> {
-        // Records the owners for the explanation that a client may have requested. It omits the two rounds, because
-        // another node may execute them.
+        // Records the owners, in case the client has asked for an explanation. The explanation omits the two rounds,
+        // because another node may execute them.
         let placement = self.placement(key)?;
         recorder.attempt();
         recorder.planned(
@@ -363,8 +364,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Whether all members support updates by a [`Function`](crate::update::Function), and the values that functions
-    /// create.
+    /// Whether all members support updates by a [`Function`](crate::update::Function), and the types of values that
+    /// functions create, such as lists and sets.
     #[must_use]
     pub fn supports_functions(&self) -> bool {
         Feature::Functions.is_supported_by_all(&self.view.borrow())
@@ -432,8 +433,9 @@ impl Coordinator {
         let has_function = |group: &Group| group.updates.iter().any(|it| it.update.is_function());
         let is_bound_here = groups.iter().any(is_forwarded)
             || groups.iter().any(has_function) && !self.supports_functions();
-        // Forwarded updates are executed here, even if this node is not the first reachable owner. They are never
-        // forwarded twice. Functions are not forwarded either while a member runs a release that does not know them.
+        // Updates that were forwarded to this node are executed here, even if this node is not the first reachable
+        // owner, so that no update is forwarded twice. Functions are also executed here while a member runs an older
+        // release that does not support them.
         let first = if is_bound_here {
             None
         } else {
@@ -468,15 +470,17 @@ impl Coordinator {
         }
     }
 
-    /// Executes updates of a key that is not contended. Returns `None` if the first reachable owner should execute
-    /// them, because other updates compete with them or this node has no copy of the key. Nothing was changed then.
+    /// Tries once to execute updates of a key that is not contended. Returns `None` without changing anything if the
+    /// updates should be forwarded to the first reachable owner. This is the case if other updates compete with them,
+    /// or if they have a condition or a function and this node is not an owner.
     async fn execute_uncontended(
         &self,
         key: &Key,
         updates: &[QueuedUpdate],
     ) -> Option<Vec<Result>> {
-        // Only an owner can find in its own store that a condition is not met. Another node would need both rounds for
-        // that. To execute a function, it would also have to fetch the value and send it back.
+        // Conditions and functions are cheaper on an owner. An owner can see in its own store that a condition is not
+        // met, whereas any other node needs both rounds for that. To execute a function, any other node must also fetch
+        // the value and send the new value back.
         let is_owner = || {
             let placement = self.placement(key).ok();
             placement
@@ -545,8 +549,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends the results of updates to the node that waits for them. If they are lost, that node reports the outcome as
-    /// unknown.
+    /// Sends the results of updates to the node that waits for them. If the message is lost, that node reports the
+    /// outcome as unknown.
     fn report(&self, (node, token): (NodeId, u64), results: Vec<Result>) {
         if node == self.own {
             self.in_flight

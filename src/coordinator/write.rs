@@ -28,11 +28,11 @@ use crate::{
     version::Version,
 };
 
-/// How often a write is retried with a higher version after an owner had a newer one. After that, the write joins the
-/// queue of the key's updates.
+/// Maximum number of *restamps*: retries of a write with a higher version because an owner had a newer one. After that,
+/// the write joins the queue of the key's updates.
 const RESTAMPS_MAX: u32 = 4;
-/// Pause before a write that was retried `RESTAMPS_MAX` times is retried again. Used only if a member of the cluster
-/// does not support atomic updates, because the write then cannot join their queue.
+/// Pause before the next retry of a write that has used up its `RESTAMPS_MAX` restamps. Used only if the write cannot
+/// join the queue of the key's updates, because a member of the cluster does not support atomic updates.
 const RESTAMP_PAUSE: Monotonic = Monotonic::from_millis(5);
 
 /// The result of one attempt. `outcome` is `None` if the deadline passed first. Small, because the request's future
@@ -46,7 +46,8 @@ pub(super) struct AttemptResult {
 }
 
 impl AttemptResult {
-    /// The result of an attempt at the time when its caller is woken.
+    /// Reads the result of an attempt from its exchange after the caller was woken. Disables hints if the attempt will
+    /// be retried.
     pub(super) fn reached(
         write: &mut WriteExchange,
         requirement: QuorumRequirement,
@@ -186,8 +187,9 @@ impl Coordinator {
         }
     }
 
-    /// Writes the record that a read found to a write quorum, before the read returns. Owners with a newer version
-    /// count as well. Returns `None` if the deadline passed first or the table of in-flight requests is full.
+    /// Stores the record that a read found on a write quorum, before the read returns. Owners with a newer version
+    /// count towards the quorum as well. Returns `None` if the deadline passed first or the table of in-flight requests
+    /// is full.
     pub(super) async fn write_back(
         &self,
         attempt: Attempt<'_>,
@@ -367,8 +369,8 @@ impl Coordinator {
             && first.is_some_and(|first| first.node_id != node_id)
     }
 
-    /// Returns a new version above `newer`, which an owner holds. `None` if `newer` is too far ahead of this node's
-    /// clock.
+    /// Returns a new version above `newer`, the version that an owner has reported. Returns `None` if `newer` is too
+    /// far ahead of this node's clock.
     pub(super) fn version_above(&self, newer: Version) -> Option<Version> {
         let wall_millis = self.clock.wall_millis();
         if self.hybrid.observe(newer.stamp, wall_millis).is_err() {
@@ -394,7 +396,8 @@ fn with_planted_bugs(requirement: QuorumRequirement) -> QuorumRequirement {
     }
 }
 
-/// The error for an attempt that was not made. If an earlier attempt was sent, the outcome is unknown.
+/// The error for an attempt that could not be sent. If an earlier attempt may have been applied, the outcome is
+/// unknown.
 fn not_attempted(unavailable: Unavailable, may_be_applied: bool, needed: u8) -> RequestError {
     if may_be_applied {
         RequestError::Unknown { stored: 0, needed }

@@ -6,15 +6,15 @@
 //! the coordinator's table of pending requests is full or the node drains. A batch can be sent again after a lost
 //! answer, because merging a record twice has no effect.
 //!
-//! Each target has its own rate. It is low when the target returns, rises while the target responds quickly, and falls
-//! when it does not (see `background`).
+//! Each target has its own rate limit. The limit starts low when the target becomes reachable again. It rises while the
+//! target responds quickly, and falls otherwise (see `background`).
 //!
 //! Failed deliveries are retried after growing pauses of up to [`RETRY_PAUSE_MAX`]. A failed call delays all hints of
 //! its target. A target refuses a record if it has no configuration of the slot yet, if its clock is behind, or if an
 //! update of the key is in progress. Refused records do not delay the other hints of the target.
 //!
-//! In this module, the *marks* of a target are the slots for which this node has dropped hints. When a target has
-//! received all hints that it accepts, this node asks it to repair these slots.
+//! In this module, the *marks* of a target are the slots for which this node has dropped hints. After this node has
+//! delivered all hints that the target accepts, it asks the target to repair these slots.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,12 +51,12 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// Pause between two batches, so that a returning node is not flooded.
 const BATCH_PAUSE: Duration = Duration::from_millis(5);
-/// Longest pause before a failed call or refused records are retried. After the clock of a target has been corrected,
-/// it receives its hints within this time.
+/// Longest pause before a failed call or refused records are retried. If a target has refused hints because of a wrong
+/// clock, it therefore receives them within this time after its clock is corrected.
 pub const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Placeholder root for a delivery without records. A root identifies the origin of a slot's data, and targets refuse
-/// records of another root than their own.
+/// Placeholder root for a delivery without records. A root identifies the origin of a slot's data. A target refuses
+/// records whose root differs from the one that it has for the slot.
 const NO_ROOT: u64 = 0;
 
 pub struct HintDelivery {
@@ -136,7 +136,8 @@ impl HintDelivery {
         self.context.clock.sleep(pause).await;
     }
 
-    /// Delivers one batch to each reachable target, and moves the hints of departed ones.
+    /// Delivers one batch to each reachable target. Moves the hints of targets that have left the cluster to the
+    /// present owners.
     async fn step(&mut self) -> Step {
         self.hints.expire();
         let Some(ring) = self.context.map.ring.load_full() else {
@@ -169,7 +170,7 @@ impl HintDelivery {
         view.member(target).is_some_and(|member| member.has_left()) && !is_in_ring()
     }
 
-    /// Drops marks of targets that are no longer members. They would never be sent.
+    /// Drops the marks of targets that are no longer members, because these marks could never be sent.
     fn drop_marks_of_unknown_members(&self, ring: &Ring) {
         let view = self.context.view.borrow();
         let hints = &self.hints;
@@ -181,8 +182,8 @@ impl HintDelivery {
         }
     }
 
-    /// Delivers one batch to a target, or its marks if no hints are due. Returns [`Step::Busy`] if something was
-    /// delivered.
+    /// Delivers one batch to a target. If no hints are due, sends the target's marks instead. Returns [`Step::Busy`] if
+    /// something was delivered.
     async fn deliver(&mut self, target: NodeId) -> Step {
         if self.context.transport.reach(target) != LinkState::Up {
             return Step::Idle;
@@ -387,7 +388,8 @@ impl HintDelivery {
             HintQueue::Refused => {
                 schedule.refused.fail(now, &mut self.rng);
             }
-            // The records that were refused now are retried together with those that were refused before.
+            // If a backoff is already running, newly refused records are retried together with the earlier ones when it
+            // ends.
             HintQueue::Fresh if left.is_empty() || schedule.refused.is_failing() => {}
             HintQueue::Fresh => {
                 let refused = left.len();

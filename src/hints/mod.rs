@@ -1,9 +1,10 @@
 //! Hinted handoff: keeps records for owners that missed a write, and delivers them later. Such a record is a *hint*,
 //! and the owner is its *target*.
 //!
-//! - `store`: the pending hints of each target, with their limits. Pure.
-//! - [`delivery`]: delivers hints when their target is back, or to the present owners if the target has left.
-//! - `origins`: the traces of the requests that hints come from.
+//! - `store`: the pending hints of each target, with their limits. No I/O and no clock.
+//! - [`delivery`]: delivers hints when their target is reachable again, or to the present owners if the target has
+//!   left.
+//! - `origins`: links hints to the traces of the requests that caused them.
 
 pub mod delivery;
 mod origins;
@@ -38,8 +39,8 @@ use crate::{
 /// marks of a target take a fixed amount of memory, however many hints were dropped.
 pub struct PendingHints {
     store: Mutex<HintStore>,
-    /// The marked slots of each target. Contains only targets with marked slots. Locked after `store` if both are
-    /// locked.
+    /// The marked slots of each target. Contains only targets with marked slots. To hold both locks, lock `store`
+    /// first.
     marks: Mutex<BTreeMap<NodeId, SlotSet>>,
     origins: HintOrigins,
     slots: u16,
@@ -112,7 +113,7 @@ impl PendingHints {
         }
     }
 
-    /// Targets with marked slots, by rising id.
+    /// Targets with marked slots, sorted by node id.
     pub fn marked(&self) -> Vec<NodeId> {
         lock(&self.marks).keys().copied().collect()
     }
@@ -127,7 +128,7 @@ impl PendingHints {
         lock(&self.marks).remove(&target).unwrap_or_default()
     }
 
-    /// Adds marks again that could not be sent to the target.
+    /// Puts marks back after an attempt to send them to the target has failed.
     pub fn restore_marks(&self, target: NodeId, slots: &SlotSet) {
         if !slots.is_empty() {
             let mut marks = lock(&self.marks);
@@ -135,13 +136,13 @@ impl PendingHints {
         }
     }
 
-    /// Targets with pending hints, by rising id.
+    /// Targets with pending hints, sorted by node id.
     pub fn targets(&self) -> Vec<NodeId> {
         lock(&self.store).targets()
     }
 
-    /// Hints of one queue for a target, with at most `bytes_max` bytes of keys and values. They remain pending until
-    /// [`PendingHints::delivered`].
+    /// Returns hints of one queue for a target, with at most `bytes_max` bytes of keys and values. The first hint is
+    /// returned even if it is larger. The hints remain pending until [`PendingHints::delivered`] confirms them.
     pub fn batch(&self, target: NodeId, which: HintQueue, bytes_max: usize) -> Vec<(Key, Record)> {
         let now_millis = self.clock.wall_millis();
         lock(&self.store).take_batch(target, which, bytes_max, now_millis)
@@ -183,7 +184,7 @@ impl PendingHints {
         moved.len()
     }
 
-    /// Drops all hints of a target by command of an operator. The target still lacks the records, so their slots are
+    /// Drops all hints of a target at an operator's request. The target still lacks the records, so their slots are
     /// marked.
     pub fn discard(&self, target: NodeId) {
         let dropped = lock(&self.store).discard(target);
@@ -191,14 +192,14 @@ impl PendingHints {
         self.mark(&dropped);
     }
 
-    /// Drops the hints of all keys for which `is_void` returns true: the old data of their slots was declared lost or
-    /// discarded, so the hints must not be delivered.
+    /// Drops the hints of all keys for which `is_void` returns true. Use it if the old data of their slots was declared
+    /// lost or discarded, so that the hints must not be delivered.
     pub fn forget(&self, is_void: impl Fn(&Key) -> bool) {
         let dropped = lock(&self.store).forget(is_void);
         self.count_dropped(HintDropReason::PeerGone, dropped);
     }
 
-    /// Drops all hints and marks, because this node discards its ring and all data.
+    /// Drops all hints and marks. Called when this node discards its ring and all data.
     pub fn clear(&self) {
         self.forget(|_key| true);
         lock(&self.marks).clear();

@@ -1,5 +1,5 @@
-//! Remembers which sampled requests hints come from, so that the span of their delivery can link to them. A *hint* is a
-//! record that this node keeps for an owner that missed it.
+//! Remembers the *origin* of a hint, which is the span of the sampled request that caused it. The span of the hint's
+//! delivery links to this origin. A *hint* is a record that this node keeps for an owner that missed it.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -11,7 +11,7 @@ use crate::{
     trace::TraceParent,
 };
 
-/// Maximum number of origins. Beyond it, the oldest are dropped, and the spans of their delivery have no link.
+/// Maximum number of origins. Beyond it, the oldest origins are dropped, and their hints are delivered without a link.
 const ORIGINS_MAX: usize = 1024;
 const LINKS_MAX: usize = 32;
 

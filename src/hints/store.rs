@@ -1,4 +1,5 @@
-//! Stores hints: records for owners that missed a write. Pure: time is a parameter.
+//! Stores hints: records for owners that missed a write. Such an owner is the hint's *target*. The store does no I/O,
+//! and callers pass the current time.
 //!
 //! For each target and key, only the newest record is kept, so delivery takes one write per key. Hints that a target
 //! has refused are in a separate queue, so that they do not delay others. If a size limit is exceeded, the oldest hints
@@ -55,7 +56,7 @@ pub struct HintStore {
     targets: BTreeMap<NodeId, TargetQueues>,
     bytes: usize,
     sequence: u64,
-    /// Time of the last change. No hint has a later date.
+    /// Time of the last change, in milliseconds. No hint has a later timestamp.
     latest_millis: u64,
 }
 
@@ -83,7 +84,7 @@ impl HintStore {
         )
     }
 
-    /// Adds a hint that was moved from another target, with its age.
+    /// Adds a hint that was moved from another target. The hint keeps its age.
     pub fn add_since(&mut self, target: NodeId, hint: MovedHint, now_millis: u64) -> AddOutcome {
         self.update_clock(now_millis);
         let MovedHint {
@@ -132,10 +133,12 @@ impl HintStore {
     }
 
     /// Returns hints of one queue for a target, with at most `bytes_max` bytes of keys and values, but at least one
-    /// hint if there are any. Fresh hints are returned oldest first. A batch of refused hints starts after the hint
-    /// that was last refused on a retry, so that all of them are retried in rotation. Hints remain pending until
-    /// [`delivered`](Self::delivered) confirms them, and another call returns them again. Hints older than the window
-    /// are skipped, and expired values are returned as ghosts.
+    /// hint if there are any. Hints older than the window are skipped, and expired values are returned as ghosts.
+    ///
+    /// Fresh hints are returned oldest first. Refused hints are returned in rotation: a batch starts after the hint
+    /// that the target has most recently refused again.
+    ///
+    /// The hints remain pending, and later calls return them again, until [`delivered`](Self::delivered) confirms them.
     #[must_use]
     pub fn take_batch(
         &self,
@@ -161,8 +164,8 @@ impl HintStore {
             .collect()
     }
 
-    /// Records that the target has these versions or newer ones. A hint that has been replaced since it was sent
-    /// remains pending. Its age then counts from the time when its current record was added.
+    /// Records that the target has these versions or newer ones. If a newer record has replaced a hint's record since
+    /// it was sent, the hint remains pending. Its age then counts from the time when the newer record was added.
     pub fn delivered(&mut self, target: NodeId, confirmed: &[(Key, Version)]) {
         let Some(queue) = self.targets.get_mut(&target) else {
             return;
@@ -202,7 +205,7 @@ impl HintStore {
         dropped
     }
 
-    /// Drops all hints of a target by command of an operator, although the target lacks the records.
+    /// Drops all hints of a target at an operator's request, although the target lacks the records.
     pub fn discard(&mut self, target: NodeId) -> Vec<DroppedHint> {
         let mut dropped = Vec::new();
         while let Some(lost) = self.drop_oldest(target) {
@@ -267,8 +270,8 @@ impl HintStore {
         now_millis.saturating_sub(since_millis) > self.limits.window_millis
     }
 
-    /// If the wall clock was set back, hints with later dates are dated to now. Otherwise they would outlive the
-    /// window.
+    /// Records the current time. If the wall clock was set back, timestamps of hints that now lie in the future are
+    /// lowered to `now_millis`. Otherwise these hints would outlive the window.
     fn update_clock(&mut self, now_millis: u64) {
         if now_millis < self.latest_millis {
             for queue in self.targets.values_mut() {

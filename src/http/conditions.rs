@@ -1,9 +1,11 @@
 //! Conditional requests, and headers that the cache does not support.
 //!
-//! The version of a value serves as its entity tag, because every write has its own version. The cache stores no
-//! modification dates and no content encodings, and it does not assemble partial values. A write with a header that
-//! needs one of these is rejected before anything changes. If the node ignored the header, the write could replace a
-//! value that the client wants to keep. Reads ignore ranges and dates, as HTTP allows.
+//! The version of a value serves as its entity tag, because every write has its own version.
+//!
+//! The cache stores no modification dates and no content encodings, and it does not assemble partial values. If a
+//! header of a write needs any of these features, the write is rejected before anything changes. If the node ignored
+//! the header, the write could replace a value that the client wants to keep. Reads ignore ranges and dates, as HTTP
+//! allows.
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -109,7 +111,7 @@ pub(super) fn failed_read(headers: &HeaderMap, tag: &HeaderValue) -> Option<Stat
         .then_some(StatusCode::NOT_MODIFIED)
 }
 
-/// The format of `x-shardcache-version`.
+/// Formats a version for the header `x-shardcache-version`.
 pub(super) fn version_text(Version { stamp, writer }: Version) -> String {
     format!("{}.{}.{writer:016x}", stamp.millis(), stamp.counter())
 }

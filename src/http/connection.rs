@@ -3,8 +3,9 @@
 //! The port supports HTTP/1.1, and HTTP/2 with prior knowledge. A client may close its sending side after a request.
 //!
 //! While the node drains, every HTTP/1.1 response has `Connection: close`, so that the client reconnects to another
-//! node. After the notice period (`node.drain_notice`), the node closes idle connections on which a client has sent a
-//! request. It accepts new connections until the process ends, for example for health probes.
+//! node. After the notice period (`node.drain_notice`), the node closes idle connections, except those on which the
+//! client has not sent a request yet. The node accepts new connections until the process ends, for example for health
+//! probes.
 
 use std::{
     convert::Infallible, future::poll_fn, net::SocketAddr, pin::pin, sync::Arc, time::Duration,
@@ -63,12 +64,14 @@ pub struct Port {
 pub(super) struct Caller {
     address: SocketAddr,
     pub(super) access: Access,
-    /// `None` for HTTP/2, where a client cancels a request by resetting its stream.
+    /// The connection, to detect that the client has closed it. `None` for HTTP/2, where a client cancels a request by
+    /// resetting its stream.
     socket: Option<Socket>,
 }
 
 impl Caller {
-    /// Whether the client has the rights of an operator.
+    /// Whether the client is an operator: a user with the `admin` permission, or a local client if the node does not
+    /// require authentication.
     pub(super) fn is_operator(&self) -> bool {
         self.access.is_operator(is_local(self.address))
     }
@@ -95,8 +98,9 @@ struct Connection {
 }
 
 impl Port {
-    /// Creates the state of a port that executes requests through `guard` and serves the profiles of `debugging`.
-    /// `leaving` is cancelled when the node starts to drain, and `notice_over` when the notice period has ended.
+    /// Creates the shared state of the port. Requests are executed through `guard`, and `debugging` serves the
+    /// profiles. `leaving` is cancelled when the node starts to drain, and `notice_over` when the notice period has
+    /// ended.
     #[must_use]
     pub fn new(
         guard: &Arc<RequestGuard>,
@@ -209,7 +213,7 @@ impl Connection {
         let mut notice_over = pin!(self.port.notice_over.cancelled());
         let mut closing = pin!(closing.cancelled());
         poll_fn(|context| {
-            // A new connection without a request may belong to a health probe.
+            // A connection on which no request has arrived yet stays open, because it may belong to a health probe.
             let may_stay = !self.open.has_sent_request();
             let over = notice_over.as_mut().poll(context);
             if over.is_ready() && !may_stay {

@@ -40,13 +40,13 @@ pub struct Debugging {
     exposure: Exposure,
     clock: Arc<dyn Clock>,
     registry: TaskRegistry,
-    /// Allows one profile at a time, over all connections. Profiles use CPU time, and this work would appear in
-    /// concurrent profiles.
+    /// Allows one profile at a time, over all connections. Taking a profile uses CPU time, which would distort any
+    /// concurrent profile.
     permit: Arc<Semaphore>,
 }
 
 impl Debugging {
-    /// Profiles of this process and of the tasks in `registry`.
+    /// Creates the state for profiling this process and the tasks in `registry`.
     #[must_use]
     pub fn new(config: DebugConfig, clock: Arc<dyn Clock>, registry: TaskRegistry) -> Self {
         Self {
@@ -140,7 +140,7 @@ async fn index(
     Ok(INDEX)
 }
 
-/// Stops when the client disconnects, so that other profiles can start.
+/// Takes a CPU profile. Stops when the client disconnects, so that other profiles can start.
 async fn profile(
     (State(debugging), ConnectInfo(caller), Query(parameters)): ProfileRequest,
 ) -> Result<Response, ProfileRefusal> {

@@ -1,7 +1,7 @@
 //! Time limit for the headers of an HTTP/1 request.
 //!
-//! hyper starts its header timeout at the end of the previous request, which would also close idle keep-alive
-//! connections. This timer fires only if the client has sent something in the meantime.
+//! hyper starts its header timeout at the end of the previous request, so an ordinary timer would also close idle
+//! keep-alive connections. This timer fires only if the client has sent some bytes since the timer started.
 
 use std::{
     pin::Pin,
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
     use crate::{clock::Monotonic, http::socket::tests::connect};
 
-    /// A clock whose first sleeps end at once and whose later ones never end.
+    /// A clock on which a given number of sleeps end at once. All later sleeps never end.
     struct ElapsedClock(AtomicU64);
 
     fn clock_with(sleeps: u64) -> Arc<dyn Clock> {

@@ -136,8 +136,8 @@ pub(super) async fn remove(
 /// Reads a key and reserves memory (*room*) for its value until the last byte of the response is written, so that
 /// clients that do not read their responses cannot exhaust the node's memory.
 ///
-/// The size is known only after the read. If there is no room, the value is dropped, because keeping it would use the
-/// memory that the request waits for. The key is read again when there is room.
+/// The size is known only after the read. If there is no room, the request drops the value and waits, because holding
+/// the value would use memory without a reservation. It reads the key again when there is room.
 async fn read_reserved(
     guard: &RequestGuard,
     mut request: Request,
@@ -149,7 +149,8 @@ async fn read_reserved(
             return Ok(read);
         };
         let bytes = hit.value.bytes.len();
-        // The value may have grown in the meantime. In that case the reservation is released first.
+        // If the value has outgrown the reservation since the previous read, that reservation is released before a new
+        // one is made.
         let enough = room.take().filter(|_| reserved >= bytes);
         if let Some(room) = enough.or_else(|| guard.transit.try_reserve(bytes)) {
             hit.value.bytes = room.attach_to(std::mem::take(&mut hit.value.bytes));

@@ -46,7 +46,7 @@ pub(super) async fn list(
 ) -> Response {
     let (parameters, timeout) = match page_of(&uri) {
         Ok((parameters, timeout)) => (parameters, Ok(timeout)),
-        // `scan` returns this error, so that the request is counted.
+        // The error is passed to `scan`, which returns it, so that the invalid request is counted in the metrics.
         Err(invalid) => (ScanParameters::default(), Err(invalid)),
     };
     let client = (Api::Http, caller.access);

@@ -51,7 +51,7 @@ fn router(guard: Arc<RequestGuard>, debugging: Debugging) -> Router {
         .route("/api/v1/overview", get(probes::overview))
         .route("/v1/keys", get(keyspace::list))
         .route("/v1/flush", post(keyspace::flush))
-        // Keys may contain slashes. An empty key returns a specific error instead of 404.
+        // Keys may contain slashes. The route without a key lets an empty key get a specific error instead of 404.
         .route("/v1/keys/", keys.clone())
         .route("/v1/keys/{*key}", keys)
         .with_state(guard)
@@ -67,7 +67,7 @@ async fn unknown_path(method: Method, uri: Uri) -> Response {
     failure(StatusCode::NOT_FOUND, "NOT_FOUND", "no such path")
 }
 
-/// axum adds the header `Allow` with the methods of the path.
+/// Responds to a method that the path does not support. axum adds the header `Allow` with the supported methods.
 async fn unknown_method(method: Method) -> Response {
     if method == Method::OPTIONS {
         return StatusCode::NO_CONTENT.into_response();

@@ -156,7 +156,7 @@ fn whole_number(text: &str) -> Result<i64, String> {
     number.map_err(|_no_number| format!("`{text}`; expected a signed 64-bit integer"))
 }
 
-/// Parses a switch. A name without a value means true.
+/// Parses a boolean parameter. A parameter without a value, such as `?touch`, means true.
 fn flag(text: &str) -> Result<bool, String> {
     if text.is_empty() {
         Ok(true)

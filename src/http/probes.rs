@@ -2,8 +2,8 @@
 //!
 //! `/health` and `/livez` return 200 while the process responds, so that a node without a quorum is not restarted.
 //! `/readyz` returns 200 if clients can use the node. With `?copied`, it returns 200 only if the node has also copied
-//! all data that it must store. A rolling restart can then continue with the next node. `/startupz` returns 200 after
-//! the node has entered the ring, the set of members that store data.
+//! all data that it must store, which tells a rolling restart that it can continue with the next node. `/startupz`
+//! returns 200 after the node has entered the ring, the set of members that store data.
 
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ pub(super) async fn live() -> &'static str {
     "ok\n"
 }
 
-/// Earlier releases ignore `copied`, so a probe with this parameter also works after a downgrade.
+/// `/readyz`. Older releases ignore the parameter `copied`, so a probe that uses it also works after a downgrade.
 pub(super) async fn ready(
     State(guard): State<Arc<RequestGuard>>,
     ConnectInfo(caller): ConnectInfo<Caller>,

@@ -59,7 +59,7 @@ pub(super) fn read(read: CommandResult, headers: &HeaderMap) -> Response {
     if let Some(tag) = tag {
         headers.insert(header::ETAG, tag);
     }
-    // Clients choose the values. Without this header, a browser might run one as a page or a script.
+    // Values are untrusted data from clients. Without this header, a browser might run a value as a page or a script.
     headers.insert(
         header::X_CONTENT_TYPE_OPTIONS,
         HeaderValue::from_static("nosniff"),

@@ -1,4 +1,4 @@
-//! A connection of the HTTP port, which hyper shares with other modules of the port.
+//! A connection of the HTTP port. hyper reads and writes it, and other modules of the port have access to it as well.
 //!
 //! The other modules need access for two reasons. The response to a rejected upload must reach the client before the
 //! connection closes, and some requests are cancelled when the client disconnects.
@@ -22,12 +22,13 @@ use crate::{
     security::Stream,
 };
 
-/// Most bytes of a single read. hyper doubles its buffer whenever a read fills it, up to 400 KiB for each connection,
-/// and never shrinks it. Reads of less than 32 KiB stop this growth.
+/// Maximum number of bytes in a single read. hyper doubles its buffer whenever a read fills it, up to 400 KiB for each
+/// connection, and never shrinks it. Reads of less than 32 KiB stop this growth.
 pub(super) const READ_BYTES_MAX: usize = 32 * 1024 - 1;
 /// Buffer size for bytes that are discarded.
 const DISCARD_BYTES_MAX: usize = 4 * 1024;
-/// Time between checks of a response that the client does not read.
+/// While a write is blocked because the client does not read, `Socket::written` checks at this interval whether to end
+/// the connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The connection. Clones share it.
@@ -37,7 +38,7 @@ pub(super) struct Socket(Arc<Shared>);
 struct Shared {
     // Uncontended: an HTTP/1 connection and its requests run in one task.
     stream: Mutex<Stream>,
-    /// Next check of a response that the client does not read. `None` while it makes progress.
+    /// Timer for the next check of a blocked write. `None` while writes make progress.
     next_check: Mutex<Option<BoxFuture<()>>>,
     open: Arc<OpenConnection>,
     transit: Transit,

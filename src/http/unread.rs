@@ -21,7 +21,7 @@ use hyper::body::Incoming;
 
 use crate::clock::{BoxFuture, Clock};
 
-/// Most bytes of a body that are discarded.
+/// Maximum number of bytes of a body that are read and discarded. If the body is longer, the connection is closed.
 const UNREAD_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// How long a client may take to send a body that is discarded.
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,8 +70,8 @@ impl BodyTracker {
         self.ends_connection.load(Relaxed)
     }
 
-    /// Stops reading the rest of the body. Only call this if the response closes the connection. Otherwise the rest of the
-    /// body would be read as the next request.
+    /// Stops reading the rest of the body. Call this only if the response closes the connection. Otherwise the rest of
+    /// the body would be read as the next request.
     pub(super) fn discard(&self) {
         *self.rest() = None;
     }

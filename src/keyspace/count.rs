@@ -1,8 +1,8 @@
 //! Counts the keys of a database.
 //!
 //! Small databases are counted exactly: a read quorum of the owners lists the keys, so that every acknowledged write
-//! counts. For large ones, a single owner of each slot counts. Slots without an answer are assumed to have as many keys
-//! as the other slots have on average.
+//! counts. For a large database, one owner of each slot reports how many keys it has. Slots without an answer are
+//! assumed to have as many keys as the other slots have on average.
 
 use std::collections::HashSet;
 
@@ -20,8 +20,8 @@ use crate::{
     survey::SurveyKind,
 };
 
-/// Keys are counted exactly only if the database has at most `NAMES_MAX` of them, and this node at most `ENTRIES_MAX`
-/// entries of all databases.
+/// Keys are counted exactly only if the database has at most `NAMES_MAX` keys, and this node stores at most
+/// `ENTRIES_MAX` entries in all databases together.
 const NAMES_MAX: u64 = 10_000;
 const ENTRIES_MAX: usize = 200_000;
 
@@ -39,15 +39,15 @@ impl Keyspace {
         self.check_members()?;
         let count = self.count_at(0, database, deadline).await?;
         if count > NAMES_MAX {
-            // The first owner that was asked for a slot may have missed a flush. If a count on the second owner of each
-            // slot finds less than half as many keys, that count is returned.
+            // The owners that were asked may have missed a flush, so the second owner of each slot counts as well. If
+            // the second count is less than half of the first, it is returned instead.
             let next = self.count_at(1, database, deadline).await;
             return Ok(next.ok().filter(|next| *next < count / 2).unwrap_or(count));
         }
         if self.context.store.stats().entries > ENTRIES_MAX {
             return Ok(count);
         }
-        // If too few owners answer, the count by single owners is the best estimate.
+        // If too few owners answer for an exact count, the estimate in `count` is returned.
         let left = deadline.saturating_sub(self.context.clock.monotonic());
         let by_name = self.count_names(database, self.context.clock.monotonic() + left / 2);
         Ok(by_name.await.unwrap_or(count))
@@ -75,8 +75,9 @@ impl Keyspace {
         Ok(names.len() as u64)
     }
 
-    /// Counts the keys of each slot on one of its owners. Takes the reachable owners in order of preference, with this
-    /// node first. Skips the first `skipped`, and asks the rest in turn until one answers.
+    /// Counts the keys of each slot on one of its owners, and returns the total. The reachable owners of a slot are
+    /// ordered by preference, with this node first. The first `skipped` of them are left out, and the rest are asked in
+    /// turn until one answers.
     async fn count_at(
         &self,
         skipped: usize,

@@ -1,13 +1,13 @@
 //! Cursors of scans, as clients see them: the position where the next page starts, as a number below 2^53.
 //!
 //! JavaScript represents numbers as floats, which are exact up to 2^53. Positions have up to 64 bits, so a cursor
-//! contains only the first [`POSITION_BITS`]. The next page therefore starts up to 2^[`DROPPED_BITS`] positions early,
-//! and may repeat a key.
+//! contains only the highest [`POSITION_BITS`] bits of its position. The next page therefore starts up to
+//! 2^[`DROPPED_BITS`] positions early, and may repeat a key.
 //!
-//! Nodes that support at most version 4 of the protocol between nodes return positions as cursors, without encoding
-//! them. These are 2^53 or more, except in the first 32 slots. To distinguish the two formats in those slots, encoded
-//! cursors end in the bits [`MARK`]. One in 8192 positions also ends in these bits. [`encode_legacy`] does not return
-//! such positions.
+//! Older nodes, which support at most version 4 of the protocol between nodes, return the position itself as the
+//! cursor. Such a *legacy* cursor is usually 2^53 or more, and so cannot be mistaken for an encoded cursor. In the
+//! first 32 slots, however, positions are below 2^53. To distinguish the two formats there, encoded cursors end in the
+//! bits [`MARK`]. One in 8192 positions also ends in these bits, and [`encode_legacy`] avoids those positions.
 
 const POSITION_BITS: u32 = 40;
 const DROPPED_BITS: u32 = u64::BITS - POSITION_BITS;
@@ -23,8 +23,8 @@ pub(super) const fn encode(position: u64) -> u64 {
     (position >> DROPPED_BITS) << MARK_BITS | MARK
 }
 
-/// The cursor of a position while a member supports only protocol 4 or older. This is the position itself, or the
-/// previous position if this one looks like an encoded cursor.
+/// The cursor of a position while some member supports only protocol version 4 or older. This is the position itself.
+/// If the position looks like an encoded cursor, the position before it is returned instead.
 pub(super) const fn encode_legacy(position: u64) -> u64 {
     if is_marked(position) {
         position - 1

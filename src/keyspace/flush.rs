@@ -1,15 +1,16 @@
 //! Flushes: every write that was acknowledged before a flush is removed, even on owners that are offline.
 //!
-//! First, the coordinator reads the clocks of a read quorum of each slot's owners, so that it has seen a clock above
-//! every acknowledged write. It then chooses a version above all of them. Owners ignore every record up to this
-//! version. They pass the version on whenever they copy data from each other, so hints and returning nodes cannot
-//! restore flushed keys.
+//! First, the coordinator reads the clocks of a read quorum of each slot's owners. The highest of these clocks is above
+//! every acknowledged write. The coordinator then chooses a higher version, the *flush version*. Owners ignore every
+//! record up to the flush version. They pass it on whenever they copy data from each other, so hints and returning
+//! nodes cannot restore flushed keys.
 //!
-//! An atomic update can read a value before the flush and write its result after it. Each update runs under a version,
-//! its *ballot*, and owners promise to store nothing older for its key. When owners answer a flush, they therefore
-//! return the highest ballot that they have promised. If it is above the flush, the coordinator repeats the flush with
-//! a higher version. This version is slightly ahead of the clock, so that it is also above the ballots of updates that
-//! start before it reaches the owners. Otherwise, frequent updates could force one repetition after another.
+//! An atomic update can read a value before the flush and write its result after it, which would restore flushed data.
+//! Each update runs under a version, its *ballot*, and owners promise to store nothing older for its key. When owners
+//! answer a flush, they therefore return the highest ballot that they have promised. If this ballot is above the flush
+//! version, the coordinator repeats the flush with a higher version. The new version is slightly ahead of the clock, so
+//! that it is also above the ballots of updates that start while the flush is on its way to the owners. Otherwise,
+//! frequent updates could force one repetition after another.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
@@ -24,8 +25,9 @@ use crate::{
     version::Version,
 };
 
-/// How far the version of a repeated flush is ahead of the clock, in milliseconds: initial and highest value. Owners
-/// reject versions more than 500 ms ahead of their clocks. The highest value is lower, because clocks differ.
+/// How far the version of a repeated flush is ahead of the clock, in milliseconds. The lead starts at `AHEAD_MILLIS`
+/// and doubles with each repetition, up to `AHEAD_MILLIS_MAX`. Owners reject versions more than 500 ms ahead of their
+/// clocks. The maximum stays well below that, because clocks differ.
 const AHEAD_MILLIS: u64 = 10;
 const AHEAD_MILLIS_MAX: u64 = 160;
 
@@ -65,8 +67,8 @@ impl Keyspace {
             let queried = self
                 .query_all_slots(&subject, Quorum::Flush, deadline)
                 .await;
-            // The configurations of all slots were known before, so an error can only occur after the flush was sent to
-            // some owners.
+            // The first query has shown that all slots have a configuration. An error here therefore means that the
+            // flush was sent and may have reached some owners.
             let coverage = queried.map_err(|unavailable| {
                 let (stored, needed) = match unavailable {
                     Unavailable::NoQuorum {
@@ -101,8 +103,8 @@ impl Keyspace {
         }
     }
 
-    /// Queries all slots until a quorum of each slot's owners has answered, or an owner has promised a ballot above the
-    /// flush.
+    /// Queries all slots until a quorum of each slot's owners has answered. Stops early if an owner has promised a
+    /// ballot above the flush version.
     ///
     /// # Errors
     /// [`Unavailable::NoQuorum`] with the number of owners that have answered, or [`Unavailable::Joining`].
@@ -162,8 +164,9 @@ impl Keyspace {
         Version::new(stamp, self.context.boot.load(Ordering::Acquire))
     }
 
-    /// Schedules the repair of one slot for each owner that has not answered. Repair also sends the flush to that
-    /// owner.
+    /// Makes sure that owners that have not answered learn of the flush. For each of them, schedules the repair of one
+    /// slot that it shares with this node, because a repair also transfers the flush. `informed` are the owners that
+    /// have answered.
     fn schedule_repair(&self, mut informed: BTreeSet<RingMember>) {
         let snapshot = self.context.map.snapshot.load();
         let own = snapshot.slots().filter(|slot| snapshot.is_full(*slot));

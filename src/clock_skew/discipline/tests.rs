@@ -162,8 +162,8 @@ fn differences_within_the_network_delay_cause_no_correction() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// Whatever the system clocks are set to, nodes that agree keep agreeing, and node time departs from true time by
-    /// at most a thousandth of the elapsed time plus the small steps that it follows.
+    /// Whatever the system clocks are set to, nodes that agree keep agreeing. Node time drifts from true time by at
+    /// most a thousandth of the elapsed time, plus the small steps of the system clock that it follows at once.
     #[test]
     fn nodes_that_agree_keep_agreeing(
         steps in prop::collection::vec(prop::collection::vec(-100_000_000i64..100_000_000, 4), 1..6),

@@ -1,8 +1,8 @@
-//! Values that are damaged, forged or look like something else, and JSON.
+//! Tests of values that are damaged, forged or contain bytes that look like an index, and of the conversion to JSON.
 
 use super::*;
 
-/// A collection with the numbers from 0 on as names.
+/// A collection whose entries are named "0", "1", and so on.
 fn sample(kind: Kind, entries: u32) -> Bytes {
     let names = (0..entries).map(|name| name.to_string());
     match kind {

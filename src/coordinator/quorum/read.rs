@@ -18,7 +18,7 @@ use crate::{
 /// The state of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadOutcome {
-    /// More answers are needed, and they are expected from owners that have been asked.
+    /// More answers are needed, and the owners that have already been asked can still provide them.
     Open,
     /// More answers are needed, and there are owners that have not been asked.
     QueryMore {
@@ -41,11 +41,11 @@ pub enum Newest {
     Nothing,
     /// Every value up to this version is invalid everywhere: it was deleted, has expired, or was flushed.
     Gone(Version),
-    /// An owner had a value of this version and has evicted it or let it expire. No other owner returned a value of
-    /// this or a higher version.
+    /// An owner had a value of this version, but the value was evicted or has expired. No other owner returned a value
+    /// of this or a higher version.
     Ghost(Version),
-    /// An owner has no record of the key any more and may have had a newer version than the other owners returned. The
-    /// read returns a miss.
+    /// An owner has dropped its ghosts, so it may have had a newer version of the key than the other owners returned.
+    /// The read returns a miss.
     Unsure,
     Value {
         version: Version,
@@ -55,7 +55,7 @@ pub enum Newest {
         holder: u8,
         /// Whether the owner returned only the version because the value is large.
         is_large: bool,
-        /// The reply of the read's function, if the owner has executed it.
+        /// Set if the read has a function and the owner has executed it. This is the function's reply.
         function_reply: Option<Box<Bytes>>,
     },
 }
@@ -85,7 +85,7 @@ pub struct ReadTally {
 }
 
 impl ReadTally {
-    /// Creates a tally without requests.
+    /// Creates a tally in which no owner has been asked yet.
     #[must_use]
     pub const fn new(requirement: QuorumRequirement) -> Self {
         Self {
@@ -178,7 +178,7 @@ impl ReadTally {
         ReadOutcome::Hopeless
     }
 
-    /// The highest version that made an owner reject the prepare round of an update.
+    /// The highest version that an owner gave as its reason for rejecting the prepare round of an update.
     #[must_use]
     pub fn refused_for(&self) -> Option<Version> {
         let replies = self.replies.iter().flatten();
@@ -202,7 +202,8 @@ impl ReadTally {
         self.count_by_state().0
     }
 
-    /// Whether fewer owners than required have answered, or these owners may lack earlier writes.
+    /// Whether the read is degraded: fewer owners than required have answered, or those that answered may lack earlier
+    /// writes.
     #[must_use]
     pub fn is_degraded(&self) -> bool {
         self.answered() < self.requirement.required || !self.is_rule_met()
@@ -300,7 +301,8 @@ impl ReadTally {
                 ReadReply::Newer(_) | ReadReply::Failed(_) => {}
             }
         }
-        // Both a majority and a read quorum intersect every write quorum.
+        // The other owners' answers suffice if they form a majority or a read quorum, because either intersects every
+        // write quorum.
         let enough = self
             .requirement
             .required
@@ -309,8 +311,8 @@ impl ReadTally {
     }
 
     /// Number of owners that hold `version` or know that it was removed. Returns 0 if these owners do not satisfy the
-    /// quorum rule: an owner that is still copying the slot may hold a record that the others reject, because they have
-    /// promised a higher version to an atomic update.
+    /// `QuorumRule`. Their copies then prove nothing: an owner that is still copying the slot may hold a record that
+    /// the other owners reject because they have promised a higher version to an atomic update.
     #[must_use]
     pub fn holders(&self, version: Version) -> u8 {
         let votes = self.votes(|reply| match reply {
@@ -357,8 +359,9 @@ impl ReadTally {
         }
     }
 
-    /// Prefers higher versions. Of equal versions, prefers a deletion, then a complete record, then a version whose
-    /// value is known to be large, then any other version, then a ghost.
+    /// Whether `candidate` should replace `current` as the newest answer. The higher version wins. For equal versions,
+    /// the order of preference is: a deletion, a complete record, a version whose value is known to be large, any other
+    /// version, a ghost.
     fn is_preferred(candidate: &Newest, current: &Newest) -> bool {
         let rank = |newest: &Newest| {
             let weight = match newest {

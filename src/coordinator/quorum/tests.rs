@@ -1,5 +1,5 @@
-//! Property tests of the tallies, which count the owners' answers and decide the outcome of a request, and a comparison
-//! with a simple implementation.
+//! Tests of the tallies, which count the owners' answers and decide the outcome of a request. They include property
+//! tests and a comparison with a simple implementation.
 
 use proptest::prelude::*;
 

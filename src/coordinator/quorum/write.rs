@@ -35,15 +35,16 @@ pub enum OnNewer {
     /// A client's write is retried with a higher version, because it must be ordered after all writes that were
     /// acknowledged before it.
     Restamp,
-    /// A write-back succeeds: it only requires that owners hold this version *or a newer one*.
+    /// The owner counts as if it had stored the record. Used for the write-back of a read, which only requires that
+    /// owners hold this version *or a newer one*.
     Satisfied,
-    /// An update must compute its value again. The write waits until it is known whether any owner stored the record,
-    /// because a retry is safe only if none did.
+    /// An atomic update must compute its value again. A retry is safe only if no owner has stored the record, so the
+    /// write first waits until that is known.
     Final,
 }
 
 impl OnNewer {
-    /// The kind of write, for the owners.
+    /// The kind of write, as reported to the owners.
     pub(in crate::coordinator) const fn origin(self) -> Origin {
         match self {
             Self::Restamp => Origin::Client,
@@ -85,8 +86,8 @@ impl WriteTally {
         }
     }
 
-    /// Adds the answer of the owner at `position`. The first answer counts. If it was the failure of a broken link, a
-    /// late answer replaces it.
+    /// Adds the answer of the owner at `position`. Only the owner's first answer counts, except that a late answer
+    /// replaces the failure that a broken link caused.
     pub fn record_reply(&mut self, position: u8, reply: WriteReply) {
         let is_open = matches!(
             self.reply_of(position),
@@ -192,7 +193,8 @@ impl WriteTally {
         self.requirement.owners - self.count(|_| true)
     }
 
-    /// Whether fewer owners than required have stored the record, or these owners may lack earlier writes.
+    /// Whether the write is degraded: fewer owners than required have stored the record, or those that stored it may
+    /// lack earlier writes.
     #[must_use]
     pub fn is_degraded(&self) -> bool {
         self.stored() < self.requirement.required || !self.is_rule_met()
@@ -209,10 +211,10 @@ impl WriteTally {
             || self.answered().any(|reply| match reply {
                 WriteReply::Stored { .. } | WriteReply::Failed(Failure::Broken) => true,
                 WriteReply::Newer { .. } | WriteReply::Promised { .. } => false,
-                // An owner in another configuration of the same root still stores writes other than atomic updates,
-                // although its answer does not count towards the quorum.
+                // An owner in another configuration of the slot still stores a plain write if the slot has the same
+                // root, although its answer does not count towards the quorum. It does not store an atomic update.
                 WriteReply::Failed(Failure::WrongConfig) => self.on_newer != OnNewer::Final,
-                // An owner without room for the value has removed the older one, which would be outdated.
+                // An owner without room for the new value has still removed the old value, so the write had an effect.
                 WriteReply::Failed(Failure::Shed) => true,
                 WriteReply::Failed(
                     Failure::Drift

@@ -10,8 +10,8 @@ const BEHAVIOURS: [Behaviour; 4] = [
     Behaviour::Unreachable,
 ];
 
-/// Time until the deadline of a request, in milliseconds. All requests share one test clock, which each of their sleeps
-/// advances, so the deadline must allow for the sum of these sleeps.
+/// Timeout of a request, in milliseconds. All requests share one simulated clock, and a sleep in any request advances
+/// it. The timeout must therefore exceed the sum of all their sleeps.
 const MILLIS: u64 = 2_000;
 
 fn keys() -> impl Iterator<Item = Key> {

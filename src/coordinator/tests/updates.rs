@@ -1,4 +1,4 @@
-//! Atomic updates, alone and with concurrent ones, and after a coordinator has failed.
+//! Tests of atomic updates: single updates, concurrent updates, and updates whose coordinator has failed.
 
 use futures_util::future::join_all;
 
@@ -32,8 +32,8 @@ impl TestCluster {
         self.run(join_all((0..count).map(add))).await
     }
 
-    /// Adds 1, and runs `other` on the two other owners between the rounds: after their promises, and before they are
-    /// asked to store the sum.
+    /// Adds 1 to the key. Between the two rounds of this update, calls `other` with the store of each of the two peers.
+    /// At that time the peers have given their promises, but have not been asked to store the sum.
     async fn add_while(&self, other: impl Fn(&Store)) -> Result<CommandResult, RequestError> {
         let peers = &self.nodes[1..];
         (1..3).for_each(|node| self.set_behaviour(node, Behaviour::Late));
@@ -153,8 +153,8 @@ async fn a_failed_condition_is_reported_after_a_quorum_holds_the_value() {
     assert!(matches!(world.held(0), Lookup::Hit(held) if held.body == Body::Value(text("first"))));
 }
 
-/// The owner must reject the update, because another coordinator may already have settled the key without it in the
-/// owner's configuration.
+/// The owner must reject the update. In the owner's configuration, another coordinator may already have settled the key
+/// without seeing this update.
 #[tokio::test]
 async fn an_owner_in_another_configuration_stores_writes_but_no_update() {
     let world = TestCluster::new();

@@ -95,7 +95,7 @@ async fn refused_hints_do_not_delay_others() {
     world.hints.add(PEER, &key("new"), &record(NONE));
     delivery.run_once().await;
     if !world.peers.holds(PEER, "new") {
-        // The first batch had the refused hint.
+        // The first batch contained only the refused hint, so the new hint needs a second batch.
         delivery.run_once().await;
     }
     assert!(world.peers.holds(PEER, "new"));
@@ -359,7 +359,7 @@ async fn hints_of_a_departed_member_go_to_the_present_owners() {
     assert_eq!(world.context.metrics.hints_moved.get(), 2);
     assert_eq!(world.context.metrics.hints_written.get(), 2 + 2 * 3);
     assert_eq!(world.peers.batches_to(FORMER), []);
-    // A write from before its departure may still add a hint.
+    // A write that began before the member left may still add a hint for it.
     world.hints.add(FORMER, &key("late"), &record(NONE));
     run_until(&mut delivery, Duration::from_secs(2)).await;
     assert_eq!(world.hints.targets(), []);

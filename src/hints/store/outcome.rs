@@ -29,12 +29,13 @@ pub struct DroppedHint {
     pub key: Key,
 }
 
-/// A hint of a target that has left the cluster.
+/// A hint whose target has left the cluster, and that is moved to the present owners of its key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MovedHint {
     pub key: Key,
     pub record: Record,
-    /// Time of the first undelivered write of the key, in milliseconds; for [`super::HintStore::add_since`].
+    /// Time of the first undelivered write of the key, in milliseconds. [`super::HintStore::add_since`] uses it to keep
+    /// the hint's age.
     pub since_millis: u64,
 }
 

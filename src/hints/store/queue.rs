@@ -8,13 +8,13 @@ use bytes::Bytes;
 use super::HINT_OVERHEAD_BYTES;
 use crate::{key::Key, store::Record, version::Version};
 
-/// Sort key by age: the date in milliseconds, then a sequence number for hints of the same millisecond.
+/// Sort key by age: the timestamp in milliseconds, then a sequence number that orders hints of the same millisecond.
 pub(super) type AgeKey = (u64, u64);
 
 /// Selects hints by whether the target has refused them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HintQueue {
-    /// The target has not refused the hint, or has accepted an older record of the key since.
+    /// The target has not refused the hint, or it has accepted a record of the key since its last refusal.
     Fresh,
     /// The target has refused the hint, and has accepted no record of the key since.
     Refused,
@@ -24,8 +24,8 @@ pub enum HintQueue {
 pub(super) struct TargetQueues {
     fresh: BTreeMap<AgeKey, Hint>,
     refused: BTreeMap<AgeKey, Hint>,
-    /// Start of the next batch of refused hints: after the hint that was last refused on a retry. All refused hints are
-    /// therefore retried in rotation.
+    /// Where the next batch of refused hints starts: after the hint that the target has most recently refused again.
+    /// All refused hints are therefore retried in rotation.
     refused_from: AgeKey,
     /// Finds the hint of a key. Never iterated, because the order would be random.
     age_keys: HashMap<Bytes, (HintQueue, AgeKey)>,
@@ -36,8 +36,9 @@ pub(super) struct TargetQueues {
 pub(super) struct Hint {
     pub(super) key: Key,
     pub(super) record: Record,
-    /// Sort key for the time when `record` was added. If `record` has replaced an older record that is in flight, the
-    /// hint keeps the older sort key. It changes to this one when the target confirms the older record.
+    /// Sort key for the time when `record` was added. If `record` has replaced an older record of the key, the hint at
+    /// first keeps the sort key of that older record. If the older record was in flight and the target confirms it, the
+    /// hint gets `renewed` as its sort key.
     renewed: AgeKey,
 }
 
@@ -108,16 +109,16 @@ impl TargetQueues {
         Some((age_key, hint))
     }
 
-    /// Makes the age of the key's hint count from the time when its current record was added, because the target has
-    /// confirmed an older record of the key.
+    /// Resets the age of the key's hint, so that it counts from the time when the current record was added. Called when
+    /// the target has confirmed an older record of the key.
     pub(super) fn renew(&mut self, key: &Key) {
         if let Some(hint) = self.remove(key) {
             self.put(HintQueue::Fresh, hint.renewed, hint);
         }
     }
 
-    /// Moves the key's hint to the refused ones. If it was already there, the next batch of refused hints begins after
-    /// it.
+    /// Moves the key's hint to the queue of refused hints. If the hint is already in that queue, the next batch of
+    /// refused hints begins after it.
     pub(super) fn refuse(&mut self, key: &Key) {
         match self.age_keys.get(key.bytes()).copied() {
             Some((HintQueue::Fresh, age_key)) => {

@@ -155,7 +155,7 @@ fn hints_that_are_refused_again_move_to_the_end_of_the_queue() {
         assert_eq!(batch, expected.map(key));
         store.refused(TARGET, &batch);
     }
-    // A first refusal does not change the order.
+    // A hint that is refused for the first time does not change where the next batch starts.
     store.add(TARGET, key(5), record(1, 10), 0);
     store.refused(TARGET, &[key(5)]);
     assert_eq!(first_two(&store), [3, 4].map(key));
@@ -176,7 +176,7 @@ fn refused_hints_age_and_are_dropped_like_others() {
     );
     assert_eq!(pending_in(&store, TARGET, HintQueue::Refused, 102), []);
     assert_eq!(lost(&store.expire(102)), [(1, 1)]);
-    // A clock that is set back does not make hints younger.
+    // After the clock is set back to 0, all hints have the timestamp 0 and expire one window later.
     store.refused(TARGET, &[key(2)]);
     store.add(TARGET, key(6), record(1, 10), 0);
     assert_eq!(lost(&store.expire(101)), [(1, 2), (1, 3), (1, 4), (1, 6)]);
