@@ -80,7 +80,7 @@ impl Requests {
         // in neither.
         changes.sort_by_key(|pending| pending.shrinks);
         let watched: HashSet<&Key> = transaction.watched.iter().map(|it| &it.key).collect();
-        let to_hybrid = |at: u64| at.saturating_sub_signed(transaction.caller.system_offset);
+        let to_hybrid = |at: u64| at.saturating_add_signed(-transaction.caller.system_offset);
         let changes = changes.into_iter().map(|pending| {
             let change = ConditionalChange {
                 read: pending.read,
