@@ -24,8 +24,8 @@ pub enum Feature {
     /// Scan cursors below 2^53, which JavaScript clients can represent. Older members would misread these cursors, and
     /// continue the scan at the wrong key.
     SmallCursors = 5,
-    /// Redis commands that are sent to other nodes as functions of a key's value. Also adds lists, sets and sorted
-    /// sets.
+    /// A node can send a Redis command to another node, which executes it on the key's value. Also adds lists, sets and
+    /// sorted sets.
     Functions = 6,
 }
 

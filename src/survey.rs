@@ -30,7 +30,8 @@ pub enum SurveyKind {
 /// The result of a survey. Fields that were not requested have their default.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct SurveyResult {
-    /// How the answer counts in the quorum of each slot, in the order of the query. `None` if it does not count.
+    /// For each slot of the query, whether the node is a full owner (see [`Vote`]). `None` if its answer does not count
+    /// towards the slot's quorum.
     pub votes: Vec<Option<Vote>>,
     /// The node's hybrid clock.
     pub clock: Stamp,

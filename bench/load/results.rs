@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde::Serialize;
 use shard_cache_bench::Report;
 
-/// One measurement of a row. Figures that the load generator does not report are NaN.
+/// One measurement of a row. Figures that the load generator never reports are NaN. An unknown server CPU time is 0.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize)]
 pub(crate) struct Sample {
     pub(crate) throughput: f64,
@@ -62,7 +62,7 @@ pub(crate) const METRICS: [(&str, Metric); 10] = [
 pub(crate) struct Results {
     /// One entry for each repetition, by the row's id. `None` if the measurement failed.
     samples: BTreeMap<String, Vec<Option<Sample>>>,
-    /// Why rows and single results are missing, by row id or name.
+    /// The reason for each missing result. The key is the id of a row, or a name as in `single`.
     pub(crate) missing: BTreeMap<String, String>,
     /// Results of measurements that are not rows (such as memory per entry), by name.
     pub(crate) single: BTreeMap<&'static str, f64>,

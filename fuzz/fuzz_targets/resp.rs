@@ -5,9 +5,10 @@
 
 #![no_main]
 
+// Includes only the parser, so that the target compiles in seconds.
 #[allow(
     dead_code,
-    reason = "the parser alone, so that it compiles in seconds; nodes use the rest"
+    reason = "this target does not call all functions of the parser"
 )]
 #[path = "../../src/resp/parser.rs"]
 mod parser;

@@ -1,8 +1,8 @@
 //! Timings and limits of the gossip protocol, as profiles.
 //!
 //! Invariant: the SWIM library foca accepts a configuration that passed `validate`. The only value that changes at run
-//! time is the suspicion timeout, which grows while this node is slow (see `health`). The payload limit is a constant,
-//! because foca allocates its send buffer once, for the initial limit.
+//! time is the suspicion timeout, which grows while this node is slow (see `health`). foca never resizes its send
+//! buffer, so the payload limit must not change.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ pub struct AgentConfig {
     pub probe_rtt: Duration,
     /// Number of other members that are asked to probe.
     pub indirect_probes: usize,
-    /// Time from suspect to down, multiplied by 1 + the local health score.
+    /// Time for which a member stays suspect before it is declared down. The agent multiplies it by (1 + the health
+    /// score). This score is 0 on a healthy node, and rises while the node is slow.
     pub suspect_timeout: Duration,
     /// Number of times that each update is sent. It does not depend on the size of the cluster, because deriving it
     /// from the size would give only 2 transmissions for three nodes.

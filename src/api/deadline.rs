@@ -6,7 +6,8 @@ use tonic::metadata::MetadataMap;
 
 use super::{convert::Invalid, limits::Limits};
 
-/// The node's deadline for a request precedes the client's deadline by 5 % of the timeout, but by at most this time.
+/// Maximum margin between the node's deadline and the client's. The margin is 5 % of the client's timeout, capped at
+/// this value.
 const HEAD_START_MAX: Duration = Duration::from_millis(10);
 
 /// The value of the header `grpc-timeout`.

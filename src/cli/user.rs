@@ -20,11 +20,11 @@ pub(super) enum UserCommand {
         /// Name of the user, without a colon.
         #[arg(value_name = "NAME", value_parser = name)]
         name: String,
-        /// Rights of the user. admin includes all others. Without rights, the user can only read the cluster's status
+        /// Permissions of the user. admin includes all others. Without any, the user can only read the cluster's status
         /// and metrics.
         #[arg(long = "right", value_name = "RIGHT", value_delimiter = ',', value_parser = forms::keyword::<Right>())]
         rights: Vec<Right>,
-        /// Restrict the rights to keys with this prefix. Repeat the flag for several.
+        /// Restrict the permissions to keys with this prefix. Repeat the flag for several.
         #[arg(long = "prefix", value_name = "PREFIX", value_parser = StringValueParser::new())]
         prefixes: Vec<String>,
         /// The file, which is created if it does not exist. Copy it to all nodes, and set security.users_file.

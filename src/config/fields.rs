@@ -301,7 +301,8 @@ sections! {
         #[sample = "/etc/shard-cache/clients.crt"]
         #[check(rules::not_empty)]
         pub client_ca_file: Option<PathBuf> = None,
-        /// File with users and their rights, written by `shard-cache user new`. Clients then authenticate with a token.
+        /// File with users and their permissions, written by `shard-cache user new`. Clients then authenticate with a
+        /// token.
         #[live = true]
         #[sample = "/etc/shard-cache/users.yaml"]
         #[check(rules::not_empty)]

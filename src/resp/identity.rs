@@ -1,4 +1,4 @@
-//! The user of a connection, and its rights.
+//! The user of a connection, and its permissions.
 
 use super::{
     command::{Credentials, Keys, ParsedCommand, Question, SessionCommand},
@@ -37,7 +37,7 @@ pub(super) const fn is_allowed_unauthenticated(parsed: &ParsedCommand) -> bool {
     )
 }
 
-/// Checks the right to execute a command that is not limited to certain keys.
+/// Checks the permission to execute a command that is not limited to certain keys.
 pub(super) fn authorize_question(access: &Access, question: &Question) -> Result<(), Denied> {
     match question {
         Question::Scan(options) => {
@@ -123,7 +123,7 @@ impl Identity {
         Ok(())
     }
 
-    /// Checks the rights that a command needs. The key of an [`ParsedCommand::Plain`] is checked separately.
+    /// Checks the permissions that a command needs. The key of a [`ParsedCommand::Plain`] is checked separately.
     pub(super) fn authorize(
         &self,
         database: Database,

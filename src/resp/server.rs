@@ -15,7 +15,7 @@ use crate::{key::Database, security::TokenHash};
 pub(super) const GROUPS: &[Group] = &[
     Group {
         commands: &[other("select", 2, select)],
-        differences: "There are 16 databases, 0 to 15. gRPC and HTTP use database 0. A [user](security.md#users) has the same rights in all databases.",
+        differences: "There are 16 databases, 0 to 15. gRPC and HTTP use database 0. A [user](security.md#users) has the same permissions in all databases.",
     },
     Group {
         commands: &[other("auth", -2, auth), other("hello", -1, hello)],

@@ -5,7 +5,8 @@
 //! - [`configuration`]: numbered owner lists of a slot, their order, and the size of a cover. A *cover* is enough
 //!   owners of one configuration to intersect every write quorum and every other cover.
 //! - [`state`]: what a node knows about one slot, as a pure state machine with one method per atomic step.
-//! - [`walk`]: decides whether the answers of peers include every acknowledged write (rules 11 and 16).
+//! - [`walk`]: for an owner that is not full, decides whether the peers that answered its pull together hold every
+//!   acknowledged write (rules 11 and 16).
 //!
 //! The approach follows reconfigurable atomic storage (Lynch and Shvartsman, "RAMBO", DISC 2002; Aguilera, Keidar,
 //! Malkhi and Shraer, "Dynamic atomic storage without consensus", J. ACM 2011). Every operation names a configuration,

@@ -51,7 +51,7 @@ pub enum Denied {
     WrongToken,
     #[error("access denied: this user may not access this key")]
     Key,
-    #[error("access denied: this requires the right `admin`")]
+    #[error("access denied: this requires the `admin` permission")]
     Admin,
 }
 

@@ -89,8 +89,8 @@ metrics! {
     connections: Gauge,
     /// Client connections that the node closed because of a timeout or a limit.
     connections_ended: Handles<ConnectionEnd, Counter>,
-    /// Client requests and connections that this node rejected, because credentials or rights were missing. The reason
-    /// tolerated counts requests without credentials that this node accepted, because its configuration does not
+    /// Client requests and connections that this node rejected, because credentials or permissions were missing. The
+    /// reason tolerated counts requests without credentials that this node accepted, because its configuration does not
     /// require credentials yet.
     access_denied: Handles<AccessDenial, Counter>,
     /// Connections that this node rejected at its port for other nodes.
@@ -123,8 +123,8 @@ metrics! {
     restamps: Counter,
     /// Atomic updates that this node executed, or forwarded to the first owner of the key that it could reach.
     updates_served: Counter,
-    /// Times that this node repeated atomic updates or Redis transactions, usually because another node had updated the same key at the same
-    /// time. Queued updates of one key run as a batch, which counts once.
+    /// Times that this node repeated atomic updates or Redis transactions, usually because another node had updated the
+    /// same key at the same time. Queued updates of one key run as a batch, which counts once.
     update_retries: Counter,
     /// Atomic updates that this node rejected, because too many updates of the same key were waiting.
     updates_refused: Counter,

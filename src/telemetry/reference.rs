@@ -87,7 +87,7 @@ const TAIL: &str = r#"
 Other values of labels that are not obvious:
 
 - `access_denied_total`: `no_token` (the request has no token), `wrong_token` (the token belongs to no user),
-  `certificate` (the client has no trusted certificate), `right` (the user lacks the right to the key or command),
+  `certificate` (the client has no trusted certificate), `right` (the user has no permission for the key or command),
   `plain` (the connection does not use TLS), `tolerated` (the request was accepted without credentials)
 - `connections_ended_total`: `idle` (no request for too long), `room` (there were too many connections, and this one had
   been idle longest), `address` (there were too many connections from its IP address, and this one had been idle
@@ -113,8 +113,8 @@ Other values of labels that are not obvious:
   coordinator know different owners of the slot), `drift` (a timestamp is too far ahead of a node's clock), `shed` (the
   owner has no memory for the value), `no_base` (the owner lacks the value to which a patch applies, so the node sends
   the whole value), `unsettled` (the owner first has to copy the slot, or an unfinished update of the
-  key has to be completed), `expired` (the deadline had passed when the request arrived), `unreachable` (the connection
-  to the owner was lost, or its send queue was full)
+  key has to be completed), `leased` (a Redis transaction holds the lease of the key), `expired` (the deadline had passed
+  when the request arrived), `unreachable` (the connection to the owner was lost, or its send queue was full)
 - `requests_shed_total`: `concurrency` (too many requests in progress), `cpu` (CPU utilisation too high), `transit` (no
   memory for a large request or response)
 

@@ -1,7 +1,8 @@
 //! Maintains this node's record (the description of itself that it gossips), its health score and the view.
+//! The health score is 0 on a healthy node, and rises while the node is slow.
 //!
-//! The *bump* of an identity or record is the start time of the process. Records with a higher bump replace those with
-//! a lower one.
+//! The *bump* is a generation number of a node's record and of its identity in foca. It begins as the start time of the
+//! process, and rises when the node must supersede an earlier identity or record.
 
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ impl Agent {
         self.publication.touch(at);
     }
 
-    /// Raises the record's bump to that of the identity, so that it replaces records of earlier identities.
+    /// Copies the bump of this node's identity to its record. After the identity was renewed with a higher bump, peers
+    /// therefore also replace their older copy of the record.
     pub(super) fn follow_identity(&mut self, at: Duration) {
         let bump = self.swim.identity().bump;
         self.context

@@ -24,8 +24,7 @@ pub enum HintQueue {
 pub(super) struct TargetQueues {
     fresh: BTreeMap<AgeKey, Hint>,
     refused: BTreeMap<AgeKey, Hint>,
-    /// Where the next batch of refused hints starts: after the hint that the target has most recently refused again.
-    /// All refused hints are therefore retried in rotation.
+    /// Cursor for retrying refused hints round-robin. When the target refuses a retried hint, the cursor moves past it.
     refused_from: AgeKey,
     /// Finds the hint of a key. Never iterated, because the order would be random.
     age_keys: HashMap<Bytes, (HintQueue, AgeKey)>,
@@ -36,9 +35,8 @@ pub(super) struct TargetQueues {
 pub(super) struct Hint {
     pub(super) key: Key,
     pub(super) record: Record,
-    /// Sort key for the time when `record` was added. If `record` has replaced an older record of the key, the hint at
-    /// first keeps the sort key of that older record. If the older record was in flight and the target confirms it, the
-    /// hint gets `renewed` as its sort key.
+    /// The queue position for the time when `record` was added. A hint keeps its old position when a newer record
+    /// replaces its record. If the target then confirms the replaced record, the hint moves to this position.
     renewed: AgeKey,
 }
 
@@ -133,6 +131,7 @@ impl TargetQueues {
         }
     }
 
+    /// Sets the times of hints that are in the future to `now_millis`.
     pub(super) fn date_back(&mut self, now_millis: u64) {
         let back = |(millis, sequence): AgeKey| (millis.min(now_millis), sequence);
         for which in [HintQueue::Fresh, HintQueue::Refused] {
