@@ -172,8 +172,8 @@ security:
   # PEM file with the CA that issues client certificates. Clients then need a
   # certificate for everything but health probes.
   # client_ca_file: /etc/shard-cache/clients.crt
-  # File with users and their rights, written by `shard-cache user new`. Clients
-  # then authenticate with a token.
+  # File with users and their permissions, written by `shard-cache user new`.
+  # Clients then authenticate with a token.
   # users_file: /etc/shard-cache/users.yaml
   # Largest number of TLS handshakes per second with clients, and the same
   # number with other nodes, 1 to 1000000. Further handshakes wait for up to 2s.
@@ -259,8 +259,8 @@ updates:
   # Largest number of updates of one key that wait at this node, 1 to 1000000.
   # The node rejects further ones with UNAVAILABLE.
   queue_max: 10000
-  # How often the node tries an update that fails because other nodes update the
-  # same key at the same time, 1 to 1000. Then the client gets UNAVAILABLE.
+  # How often updates from other nodes may preempt an update of the same key, 1
+  # to 1000. Then the client gets UNAVAILABLE.
   tries_max: 16
   # Largest number of keys for which this node, as an owner, tracks an
   # unfinished update, 1 to 100000000. Each takes 150 bytes and the size of the
@@ -323,8 +323,8 @@ telemetry:
     # http URL of the collector. TLS is not supported. Not set: no traces.
     # endpoint: http://127.0.0.1:4317
     # Which requests are traced: always_on, always_off or traceidratio (the
-    # share ratio). With the prefix parentbased_, the node follows the client's
-    # decision if the client has already decided.
+    # share that the field ratio sets). With the prefix parentbased_, the node
+    # follows the client's decision if the client has already decided.
     sampler: parentbased_traceidratio
     # Share of the requests that traceidratio and parentbased_traceidratio
     # trace, 0 to 1.
