@@ -70,17 +70,16 @@ impl Layout {
     /// Finds the entries of a value: by its index if it has one, otherwise by reading them all.
     ///
     /// Older releases write large hashes without an index, and the last field of such a hash may end with bytes that
-    /// look like an index. For a hash, this function therefore reads all fields, and accepts an index only if it begins
-    /// where the fields end.
+    /// look like an index. For a hash, this function therefore accepts an index only if it begins where the fields
+    /// end.
     pub(super) fn read(&self, value: &Bytes) -> Result<Contents, Malformed> {
         // A value with few entries has no index, but its last entry may end with bytes that look like one. Reading the
         // first `INDEXED_FROM` entries shows whether the value is large enough to have an index.
-        let is_hash = self.value == ValueFormat::Bytes;
-        let first = if is_hash { usize::MAX } else { INDEXED_FROM };
-        let (mut offsets, mut end) = self.scan(value, first)?;
+        let (mut offsets, mut end) = self.scan(value, INDEXED_FROM)?;
         if offsets.len() >= INDEXED_FROM {
+            let is_hash = self.value == ValueFormat::Bytes;
             let index = self.index(value, end);
-            if let Some(contents) = index.filter(|it| !is_hash || it.end == end) {
+            if let Some(contents) = index.filter(|it| !is_hash || self.ends_at_index(value, it)) {
                 return Ok(contents);
             }
             (offsets, end) = self.scan(value, usize::MAX)?;
@@ -105,6 +104,36 @@ impl Layout {
             (_, rest) = self.split(rest).ok_or(Malformed)?;
         }
         Ok((offsets, value.len() - rest.len()))
+    }
+
+    /// Whether the entries, read one after the other from the start, end exactly where the index begins.
+    ///
+    /// Each step to the next entry has to wait for the previous step. To let the CPU overlap the steps, this function
+    /// divides the entries into sections at some offsets from the index, and steps through all sections in turn. A wrong
+    /// offset is detected, because the section before it does not end there.
+    fn ends_at_index(&self, value: &[u8], index: &Contents) -> bool {
+        const SECTIONS: usize = 4;
+        let order = index.order.as_slice();
+        let mut ends: [usize; SECTIONS] = std::array::from_fn(|section| {
+            let next = order.get((section + 1) * order.len() / SECTIONS);
+            next.map_or(index.end, |offset| position(*offset).min(index.end))
+        });
+        ends.sort_unstable();
+        let mut positions = ends;
+        positions.rotate_right(1);
+        positions[0] = self.mark.len();
+        let mut has_moved = true;
+        while std::mem::take(&mut has_moved) {
+            for (at, end) in positions.iter_mut().zip(ends) {
+                if *at < end {
+                    let Some((_, rest)) = self.split(&value[*at..]) else {
+                        return false;
+                    };
+                    (*at, has_moved) = (value.len() - rest.len(), true);
+                }
+            }
+        }
+        positions == ends
     }
 
     /// Reads the index of a value. Returns `None` if there is no valid index. The caller has already read entries up to

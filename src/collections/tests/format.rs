@@ -134,6 +134,17 @@ fn a_member_may_look_like_an_index() {
 }
 
 #[test]
+fn the_last_field_of_an_older_release_may_end_with_an_index_of_the_other_fields() {
+    let indexed = sample(Kind::Hash, 100);
+    let (fields, index) = indexed.split_at(indexed.len() - hash::LAYOUT.index_bytes(100));
+    let length = u32::try_from(index.len()).expect("it is short");
+    let value = [fields, b"\0\0\0\x04last", &length.to_be_bytes(), index].concat();
+    let hash = Hash::read(&value.into()).expect("it is a hash");
+    assert_eq!(hash.len(), 101);
+    assert_eq!(hash.get(b"last").as_deref(), Some(index));
+}
+
+#[test]
 fn a_forged_index_does_not_repeat_a_large_entry() {
     let mut list = List::default();
     list.push_back(&[b'a'; 10_000]);
