@@ -631,6 +631,19 @@ impl Coordinator {
         position: u8,
         projection: Projection,
     ) {
+        self.submit_read(handle, attempt, position, projection, true);
+    }
+
+    /// Sends a read to the owner at `position`. If `is_awaited` is false, a busy link may delay the read to send it in a
+    /// batch.
+    pub(super) fn submit_read(
+        &self,
+        handle: &ExchangeHandle<'_>,
+        attempt: Attempt<'_>,
+        position: u8,
+        projection: Projection,
+        is_awaited: bool,
+    ) {
         let Attempt {
             placement,
             key,
@@ -669,7 +682,7 @@ impl Coordinator {
         };
         let sent = self
             .transport
-            .submit(owner.node_id, operation, self.clock.now(), true);
+            .submit(owner.node_id, operation, self.clock.now(), is_awaited);
         if sent.is_err() {
             handle.not_sent(position);
         }

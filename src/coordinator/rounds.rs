@@ -18,6 +18,7 @@ use crate::{
         Attempt, Coordinator, PROMPT_RECORD, Placement,
         exchange::{Exchange, ReadExchange},
         pending::{Schedule, WakeReason},
+        preference::Preference,
         quorum::{
             Newest, OnNewer, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome,
         },
@@ -337,8 +338,15 @@ impl Coordinator {
         } else {
             Projection::Version
         };
+        // As with writes, the requests that the quorum probably does not need may wait for a batch. Requests for a lease
+        // are not delayed, so that all owners grant it to the same transaction.
+        let now = self.clock.monotonic();
+        let peer_health = |peer| self.transport.peer_health(peer, now);
+        let preference = Preference::new(attempt.placement, self.own, peer_health);
+        let awaited = preference.prompt_copies(requirement);
         for position in peers {
-            self.send_read(&handle, attempt, position, projection);
+            let is_awaited = attempt.ballot.is_none() || awaited.contains(position);
+            self.submit_read(&handle, attempt, position, projection, is_awaited);
         }
         for position in own {
             self.send_read(&handle, attempt, position, PROMPT_RECORD);

@@ -270,3 +270,13 @@ async fn updates_are_rejected_while_a_member_does_not_support_them() {
     assert_eq!(refused.reason(), "old_member");
     assert!(matches!(world.held(0), Lookup::Miss(_)));
 }
+
+#[tokio::test]
+async fn both_rounds_are_deferrable_for_the_owner_beyond_the_quorum() {
+    let world = TestCluster::new();
+    world.set_behaviour(2, Behaviour::Unreachable);
+    let added = world.update(Condition::Always, Change::Add(1)).await;
+    added.unwrap();
+    let deferrable = crate::sync::lock(&world.peers.deferrable).clone();
+    assert_eq!(deferrable, [NODES[2], NODES[2]]);
+}
