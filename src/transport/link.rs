@@ -36,8 +36,7 @@ use crate::{
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of operations in a batch.
 const BATCH_OPERATIONS_MAX: usize = 1024;
-/// If this many bytes are queued, operations are no longer deferred. Batching saves little for large operations, and
-/// they would fill the queue.
+/// If this many bytes wait to be sent, operations are no longer deferred. Batching saves little for large operations.
 const DEFERRED_BYTES_MAX: usize = 32 * 1024;
 /// Estimated size of an operation without its key and value, in bytes.
 const OPERATION_OVERHEAD_BYTES: usize = 96;
@@ -92,6 +91,9 @@ struct State {
     queue: VecDeque<Queued>,
     /// Size of the queue in bytes. Includes writes that are in flight as patches, because the link keeps their values.
     queued_bytes: usize,
+    /// Size of the operations that were queued since the last flush, in bytes. A write with a patch counts without its
+    /// value.
+    deferred_bytes: usize,
     /// Until this time, writes are sent without patches.
     patches_paused_until: Monotonic,
     /// Whether the queue is to be sent now. Otherwise its operations are deferred.
@@ -242,6 +244,12 @@ impl Link {
             });
         }
         state.queued_bytes += bytes;
+        state.deferred_bytes += match &operation.kind {
+            Kind::Write {
+                patch: Some(patch), ..
+            } => patch.instructions.len() + OPERATION_OVERHEAD_BYTES,
+            _ => bytes,
+        };
         state.queue.push_back(Queued {
             operation,
             bytes,
@@ -543,11 +551,12 @@ impl State {
         let is_busy = self
             .last_sent
             .is_some_and(|last| now.saturating_sub(last) < busy);
-        is_busy && self.queued_bytes < DEFERRED_BYTES_MAX
+        is_busy && self.deferred_bytes < DEFERRED_BYTES_MAX && self.queued_bytes < BATCH_BYTES_MAX
     }
 
     /// Marks the queue to be sent now. Returns the writer's waker if it is waiting.
     fn flush(&mut self) -> Option<Waker> {
+        self.deferred_bytes = 0;
         if self.queue.is_empty() {
             return None;
         }

@@ -16,6 +16,7 @@ use crate::{
     operation::{Kind, Origin, Projection, WriteReply},
     patch::Patch,
     ring::{SlotConfiguration, slot::Vote},
+    store::{Body, Form, Value},
     test_nodes::record,
 };
 
@@ -527,6 +528,27 @@ fn drained_as_patches(link: &Link, session: u64) -> Vec<bool> {
     };
     let is_patch = |it: &Queued| matches!(it.operation.kind, Kind::Write { patch: Some(_), .. });
     batch.iter().map(is_patch).collect()
+}
+
+#[test]
+fn patches_of_large_values_are_deferred_until_the_values_fill_a_batch() {
+    let (link, session) = up_within(LinkLimits {
+        queue_bytes_max: usize::MAX,
+        ..LIMITS
+    });
+    submit(&link, operation(1, 1), at(0), None).unwrap();
+    assert_eq!(drained(&link, session, at(0)), [1]);
+    for (token, sent) in [(2, vec![]), (3, vec![2])] {
+        let mut write = patch_write(token);
+        if let Kind::Write { record, .. } = &mut write.kind {
+            record.body = Body::Value(Value {
+                bytes: vec![0; BATCH_BYTES_MAX / 2].into(),
+                form: Form::Bytes,
+            });
+        }
+        submit(&link, write, at(0), Some(at(1))).unwrap();
+        assert_eq!(drained(&link, session, at(0)), sent);
+    }
 }
 
 #[test]
