@@ -24,21 +24,42 @@ pub(crate) async fn measure(
     let numbers = row.random_numbers().to_string();
     let mut arguments = vec!["-c", &connections, "-P", &pipeline, "-r", &numbers];
     arguments.extend(words);
-    let estimate = run(&system.endpoints, ESTIMATE_REQUESTS, &arguments).await?;
-    let requests = estimate.throughput / nodes as f64 * duration.as_secs_f64();
-    run(&system.endpoints, requests, &arguments).await
+    let trial = vec![ESTIMATE_REQUESTS; nodes];
+    let estimates = run(&system.endpoints, &trial, &arguments).await?;
+    // Each node gets requests in proportion to its speed, so that all connections are active until about the same time.
+    let requests = estimates
+        .iter()
+        .map(|it| it.throughput * duration.as_secs_f64());
+    let requests: Vec<f64> = requests.collect();
+    let samples = run(&system.endpoints, &requests, &arguments).await?;
+    combine(&samples, &requests).context("no endpoint")
+}
+
+/// Returns the latencies of the slowest endpoint. The throughput is the number of all requests, divided by the time of
+/// the endpoint that finished last.
+fn combine(samples: &[Sample], requests: &[f64]) -> Option<Sample> {
+    let seconds = samples
+        .iter()
+        .zip(requests)
+        .map(|(sample, requests)| requests / sample.throughput);
+    let slowest = samples
+        .iter()
+        .min_by(|one, other| one.throughput.total_cmp(&other.throughput))?;
+    Some(Sample {
+        throughput: requests.iter().sum::<f64>() / seconds.fold(0.0, f64::max),
+        ..*slowest
+    })
 }
 
 pub(crate) async fn delete_all_keys(system: &System) -> Result<()> {
-    run(&system.endpoints[..1], 1.0, &["-c", "1", "flushall"]).await?;
+    run(&system.endpoints[..1], &[1.0], &["-c", "1", "flushall"]).await?;
     Ok(())
 }
 
-/// Sends `requests` requests to each endpoint, to all endpoints at the same time. Returns the figures of the slowest
-/// endpoint, with its throughput multiplied by the number of endpoints.
-async fn run(endpoints: &[String], requests: f64, arguments: &[&str]) -> Result<Sample> {
+/// Sends requests to all endpoints at the same time. `requests` and the result have one element for each endpoint.
+async fn run(endpoints: &[String], requests: &[f64], arguments: &[&str]) -> Result<Vec<Sample>> {
     let mut processes = Vec::new();
-    for endpoint in endpoints {
+    for (endpoint, requests) in endpoints.iter().zip(requests) {
         let (host, port) = endpoint.rsplit_once(':').context("endpoint without port")?;
         let process = Command::new("redis-benchmark")
             .args(["-h", host, "-p", port, "--csv"])
@@ -64,14 +85,7 @@ async fn run(endpoints: &[String], requests: f64, arguments: &[&str]) -> Result<
         }
         samples.push(parse(&String::from_utf8_lossy(&output.stdout))?);
     }
-    let slowest = samples
-        .into_iter()
-        .min_by(|one, other| one.throughput.total_cmp(&other.throughput))
-        .context("no endpoint")?;
-    Ok(Sample {
-        throughput: slowest.throughput * endpoints.len() as f64,
-        ..slowest
-    })
+    Ok(samples)
 }
 
 /// Parses the last line of the CSV output. Its columns are the command, requests per second, and the mean, minimum,
@@ -105,6 +119,17 @@ fn parse(csv: &str) -> Result<Sample> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_throughput_of_several_endpoints_counts_until_the_last_one_ends() {
+        let sample = |throughput, p50_us| Sample {
+            throughput,
+            p50_us,
+            ..Sample::default()
+        };
+        let combined = combine(&[sample(300.0, 1.0), sample(100.0, 3.0)], &[600.0, 400.0]).unwrap();
+        assert_eq!((combined.throughput, combined.p50_us), (250.0, 3.0));
+    }
 
     #[test]
     fn figures_follow_a_command_with_commas() {
