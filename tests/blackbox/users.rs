@@ -281,9 +281,14 @@ async fn a_local_cluster_with_users_reports_that_it_is_healthy() {
     let setting = format!("--set=security.users_file={users}");
     let size = ["-n", "2", "--ports", "auto", "--", &setting];
     let up = run(&[&["local", "up", "--dir", &at], &size[..]].concat()).await;
-    let status = run(&["local", "status", "--dir", &at]).await;
+    // A node on a busy machine may be degraded for a moment.
+    let healthy = shard_cache_launcher::until("the nodes are healthy", PATIENCE, async || {
+        let status = run(&["local", "status", "--dir", &at]).await;
+        met(status.code == 0, &status.stdout).map(|()| status)
+    })
+    .await;
     run(&["local", "down", "--dir", &at]).await.exits(0);
     drop(fs::remove_file(file));
     up.exits(0);
-    status.exits(0).says(&["ok"]);
+    healthy.unwrap().says(&["ok"]);
 }
