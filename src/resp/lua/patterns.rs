@@ -98,6 +98,13 @@ impl<'a> Matcher<'a> {
         self.call.state.spend(self.call.lua, BYTE)
     }
 
+    /// Counts one step for each of `bytes` bytes that were read.
+    pub(super) fn steps(&self, bytes: usize) -> Result<(), Failure> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let units = bytes.saturating_mul(BYTE);
+        self.call.state.spend(self.call.lua, units)
+    }
+
     fn byte(&self, place: usize) -> Option<u8> {
         self.pattern.get(place).copied()
     }
@@ -167,7 +174,7 @@ impl<'a> Matcher<'a> {
     fn longest(&mut self, at: usize, place: usize, end: usize) -> MatchEnd {
         let mut last = at;
         while self.is_match(last, place, end) {
-            self.step()?;
+            self.steps(end - place)?;
             last += 1;
         }
         loop {
@@ -184,7 +191,7 @@ impl<'a> Matcher<'a> {
 
     fn shortest(&mut self, mut at: usize, place: usize, end: usize) -> MatchEnd {
         loop {
-            self.step()?;
+            self.steps(end - place)?;
             if let matched @ Some(_) = self.matches(at, end + 1)? {
                 return Ok(matched);
             }
@@ -269,6 +276,7 @@ impl<'a> Matcher<'a> {
         let capture = index.and_then(|index| self.captures[..self.count].get(index));
         match capture {
             Some(&Capture::Text { begin, end }) => {
+                self.steps((end - begin).min(self.text.len() - at))?;
                 let is_match = self.text[at..].starts_with(&self.text[begin..end]);
                 Ok(is_match.then_some(at + end - begin))
             }
@@ -284,7 +292,10 @@ impl<'a> Matcher<'a> {
                 Err(Failure::at("malformed pattern (ends with '%')"))
             }
             Some(ESCAPE) => Ok(place + 2),
-            Some(b'[') => self.set_end(place + 1),
+            Some(b'[') => {
+                let end = self.set_end(place + 1)?;
+                self.steps(end - place).map(|()| end)
+            }
             _ => Ok(place + 1),
         }
     }

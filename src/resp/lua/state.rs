@@ -79,7 +79,7 @@ impl State {
 
     /// Counts work whose amount depends on the script. Fails if the script has exceeded its time or its memory.
     pub(super) fn spend(&self, lua: &Lua, units: u32) -> Result<(), Failure> {
-        let units = self.units.get() + units;
+        let units = self.units.get().saturating_add(units);
         if units < UNITS {
             self.units.set(units);
             return Ok(());

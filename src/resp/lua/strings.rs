@@ -165,8 +165,12 @@ impl Replacement {
 
 /// Writes a replacement with the captures in it.
 fn expand(replacement: &[u8], matcher: &Matcher<'_>, output: &mut Vec<u8>) -> Result<(), Failure> {
+    matcher.steps(replacement.len())?;
     let mut bytes = replacement.iter();
     while let Some(&byte) = bytes.next() {
+        if output.len() > OUTPUT_BYTES_MAX {
+            return Err(out_of_memory());
+        }
         if byte != b'%' {
             output.push(byte);
             continue;

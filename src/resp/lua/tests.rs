@@ -90,6 +90,9 @@ fn a_script_cannot_continue_when_its_time_is_over() {
         "while true do pcall(coroutine.wrap(function() while true do end end)) end",
         "while true do pcall(string.gsub, 'x', 'x', function() while true do end end) end",
         "return string.find(string.rep('a', 10000), string.rep('.-', 20) .. 'b')",
+        "return string.find(string.rep('a', 100), '[' .. string.rep('b', 1e5) .. ']')",
+        "return string.find(string.rep('a', 100), '^[' .. string.rep('b', 1e5) .. 'a]*')",
+        "return string.gsub(string.rep('a', 100), '(b?)', string.rep('%1', 1e5))",
         "local t = {} for i = 1, 26 do t = {t, t} end return cjson.encode(t)",
         "local t = {} for i = 1, 26 do t = {t, t} end return t",
     ] {
@@ -135,6 +138,7 @@ fn memory_is_limited() {
         "return string.rep('x', 16 * 1024 * 1024 + 1)",
         "local t = {} for i = 1, 30 do t[i] = string.rep(i, 1e6) end",
         "local s = string.rep('x', 1e6) return string.gsub(s, 'x', s)",
+        "return string.gsub(string.rep('x', 1e5), '.+', string.rep('%0', 1e4), 1)",
         "return cjson.decode('[' .. string.rep('[],', 1e6) .. '[]]')",
     ] {
         check_error(code, "its memory exceeded the limit of 16 MiB");
