@@ -1,7 +1,7 @@
 //! Commands that only read and change the values of their keys. The parser of a command returns a function of these
 //! values. The same function serves clients, transactions and scripts.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, iter, sync::Arc};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
@@ -15,6 +15,7 @@ use super::{
     reply::{Protocol, Reply},
 };
 use crate::{
+    key::Database,
     update::{Effect, Function, Input},
     version::Version,
 };
@@ -42,6 +43,8 @@ struct ParsedCall<F: ?Sized> {
 enum CallKeys {
     One(Bytes),
     Several(Vec<Bytes>),
+    /// A destination in this database, and a source in the selected database.
+    Across(Database, [Bytes; 2]),
 }
 
 impl Call {
@@ -72,6 +75,21 @@ impl Call {
         Self::new(command, CallKeys::Several(keys), apply)
     }
 
+    /// A command on a destination key and a source key. The function gets their entries in this order. The destination
+    /// is in `database`, or in the selected database if that is `None`.
+    pub(super) fn to_database(
+        command: &Arguments,
+        database: Option<Database>,
+        keys: [Bytes; 2],
+        apply: impl Fn(&mut Entries<'_>) -> Result<Reply, Fault> + Send + Sync + 'static,
+    ) -> Self {
+        let keys = match database {
+            Some(database) => CallKeys::Across(database, keys),
+            None => CallKeys::Several(keys.into()),
+        };
+        Self::new(command, keys, apply)
+    }
+
     fn new(
         command: &Arguments,
         keys: CallKeys,
@@ -93,14 +111,32 @@ impl Call {
         match &self.parsed.keys {
             CallKeys::One(key) => std::slice::from_ref(key),
             CallKeys::Several(keys) => keys,
+            CallKeys::Across(_, keys) => keys,
         }
+    }
+
+    /// The database and the name of each key, for a client that has selected the database `selected`.
+    pub(super) fn keys_in(&self, selected: Database) -> impl Iterator<Item = (Database, &Bytes)> {
+        let first = match self.parsed.keys {
+            CallKeys::Across(database, _) => database,
+            CallKeys::One(_) | CallKeys::Several(_) => selected,
+        };
+        iter::once(first)
+            .chain(iter::repeat(selected))
+            .zip(self.keys())
+    }
+
+    /// Whether the command uses no key but `name` in the selected database.
+    pub(super) fn uses_only(&self, name: &Bytes) -> bool {
+        !matches!(self.parsed.keys, CallKeys::Across(..))
+            && self.keys().iter().all(|key| key == name)
     }
 
     /// The name of the key, if the syntax of the command allows only one.
     pub(super) fn single_key(&self) -> Option<&Bytes> {
         match &self.parsed.keys {
             CallKeys::One(key) => Some(key),
-            CallKeys::Several(_) => None,
+            CallKeys::Several(_) | CallKeys::Across(..) => None,
         }
     }
 

@@ -361,6 +361,11 @@ impl<'a> Entries<'a> {
         self.places.len()
     }
 
+    /// Whether two keys of the command are the same key.
+    pub(super) fn is_same(&self, one: usize, other: usize) -> bool {
+        self.places[one] == self.places[other]
+    }
+
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Entry> {
         self.places.iter().map(|place| &self.all[*place])
     }

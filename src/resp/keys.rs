@@ -3,15 +3,17 @@
 use super::{
     call::Call,
     command::{ParsedCommand, Question},
+    entry::Entries,
     fault::Fault,
-    numbers::short_integer,
+    numbers::database,
     parser::Arguments,
     pattern::Pattern,
     reply::{OK, Reply},
     row::{Group, ParseResult, other, read, write},
     scanning::ScanOptions,
 };
-use crate::key::Database;
+
+const SAME_KEY: Fault = Fault::Other("ERR source and destination objects are the same");
 
 pub(super) const GROUPS: &[Group] = &[
     Group {
@@ -30,9 +32,10 @@ pub(super) const GROUPS: &[Group] = &[
         commands: &[
             write("rename", 3, |command| rename(command, true)).keys(1, 2, 1),
             write("renamenx", 3, |command| rename(command, false)).keys(1, 2, 1),
-            write("copy", -3, copy).keys(1, 2, 1).options("REPLACE"),
+            write("copy", -3, copy).keys(1, 2, 1).options("DB REPLACE"),
+            write("move", 3, move_key),
         ],
-        differences: "`COPY` does not support the option `DB`.",
+        differences: "",
     },
     Group {
         commands: &[
@@ -102,50 +105,52 @@ fn rename(command: &Arguments, overwrites: bool) -> ParseResult {
     .into())
 }
 
-/// `COPY source destination [REPLACE]`
+/// `COPY source destination [DB database] [REPLACE]`
 fn copy(command: &Arguments) -> ParseResult {
-    let overwrites = has_replace(command)?;
-    if command.get(1) == command.get(2) {
-        return Err(Fault::Other(
-            "ERR source and destination objects are the same",
-        ));
-    }
-    let names = vec![command.bytes(1), command.bytes(2)];
-    Ok(Call::on_keys(command, names, move |entries| {
-        let content = entries[0].content().cloned();
-        let is_copied = content.is_some() && (overwrites || !entries[1].exists());
-        if is_copied {
-            entries[1].replace(content);
-        }
-        Ok(Reply::flag(is_copied))
-    })
-    .into())
-}
-
-/// Parses the options of COPY. Returns whether REPLACE is among them.
-fn has_replace(command: &Arguments) -> Result<bool, Fault> {
-    let (mut has_replace, mut has_database) = (false, false);
+    let (mut overwrites, mut target) = (false, None);
     let mut place = 3;
     while place < command.len() {
         let option = command.get(place);
         if option.eq_ignore_ascii_case(b"replace") {
-            has_replace = true;
+            overwrites = true;
         } else if option.eq_ignore_ascii_case(b"db") && place + 1 < command.len() {
             place += 1;
-            let number = u8::try_from(short_integer(command.get(place))?).ok();
-            number.and_then(Database::new).ok_or(Fault::Database)?;
-            has_database = true;
+            target = Some(database(command.get(place))?);
         } else {
             return Err(Fault::Syntax);
         }
         place += 1;
     }
-    if has_database {
-        return Err(Fault::Other(
-            "ERR shard-cache: COPY does not support the option DB",
-        ));
+    let names = [command.bytes(2), command.bytes(1)];
+    Ok(Call::to_database(command, target, names, move |entries| {
+        copy_entry(entries, overwrites).map(Reply::flag)
+    })
+    .into())
+}
+
+/// `MOVE key database`
+fn move_key(command: &Arguments) -> ParseResult {
+    let target = Some(database(command.get(2))?);
+    let names = [command.bytes(1), command.bytes(1)];
+    Ok(Call::to_database(command, target, names, |entries| {
+        Ok(Reply::flag(
+            copy_entry(entries, false)? && entries[1].delete(),
+        ))
+    })
+    .into())
+}
+
+/// Copies the second entry to the first, with its expiry. Returns whether it was copied.
+fn copy_entry(entries: &mut Entries<'_>, overwrites: bool) -> Result<bool, Fault> {
+    if entries.is_same(0, 1) {
+        return Err(SAME_KEY);
     }
-    Ok(has_replace)
+    let content = entries[1].content().cloned();
+    let is_copied = content.is_some() && (overwrites || !entries[0].exists());
+    if is_copied {
+        entries[0].replace(content);
+    }
+    Ok(is_copied)
 }
 
 /// Flushes are always synchronous.

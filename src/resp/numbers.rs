@@ -3,9 +3,16 @@
 use bytes::Bytes;
 
 use super::{fault::Fault, short_bytes};
+use crate::key::Database;
 
 /// Digits of the longest 64-bit integer, with its sign.
 const INTEGER_BYTES_MAX: usize = 20;
+
+/// The number of a database.
+pub(super) fn database(given: &[u8]) -> Result<Database, Fault> {
+    let number = u8::try_from(short_integer(given)?).ok();
+    number.and_then(Database::new).ok_or(Fault::Database)
+}
 
 /// A whole number: no blanks, no plus sign, no leading zeros.
 pub(super) fn integer(given: &[u8]) -> Result<i64, Fault> {

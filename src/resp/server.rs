@@ -3,14 +3,14 @@
 use super::{
     command::{About, Credentials, HelloOption, ParsedCommand, SessionCommand},
     fault::{Fault, lossy_text},
-    numbers::{integer, short_integer},
+    numbers::{database, integer},
     parser::Arguments,
     pattern::Pattern,
     reply::Protocol,
     row::{Group, ParseResult, other},
     subcommand::{Subcommand, lower},
 };
-use crate::{key::Database, security::TokenHash};
+use crate::security::TokenHash;
 
 pub(super) const GROUPS: &[Group] = &[
     Group {
@@ -102,9 +102,7 @@ fn auth(command: &Arguments) -> ParseResult {
 }
 
 fn select(command: &Arguments) -> ParseResult {
-    let database = u8::try_from(short_integer(command.get(1))?);
-    let database = database.ok().and_then(Database::new);
-    let database = database.ok_or(Fault::Database)?;
+    let database = database(command.get(1))?;
     Ok(ParsedCommand::Session(SessionCommand::Select(database)))
 }
 

@@ -183,10 +183,15 @@ impl Session {
         }
     }
 
-    /// The key of a name, if the user may access it.
+    /// The key of a name in the selected database, if the user may access it.
     fn key(&self, name: Bytes, op: Op) -> Result<Key, ApiError> {
+        self.key_in(self.database, name, op)
+    }
+
+    /// The key of a name in `database`, if the user may access it.
+    fn key_in(&self, database: Database, name: Bytes, op: Op) -> Result<Key, ApiError> {
         let guard = &self.port.guard;
-        let key = key_of(&guard.limits, self.database, name)?;
+        let key = key_of(&guard.limits, database, name)?;
         guard.check_key(self.identity.access(), op, &key)?;
         Ok(key)
     }
@@ -237,8 +242,8 @@ impl Session {
     /// A command of a transaction on several keys.
     fn item(&self, call: Call) -> Result<Item, ApiError> {
         let op = if call.is_write { Op::Update } else { Op::Get };
-        let names = call.keys().iter();
-        let keys = names.map(|name| self.key(name.clone(), op));
+        let names = call.keys_in(self.database);
+        let keys = names.map(|(database, name)| self.key_in(database, name.clone(), op));
         Ok(Item::Call(keys.collect::<Result<_, _>>()?, call))
     }
 

@@ -54,7 +54,8 @@ SYNTAX = """
 1 TOUCH key...
 1 RENAME pair
 1 RENAMENX pair
-1 COPY pair [REPLACE]
+1 COPY pair [DB database] [REPLACE]
+1 MOVE key database
 1 SCAN 0 COUNT all [MATCH names] [TYPE type]
 1 KEYS names
 1 DBSIZE

@@ -111,7 +111,7 @@ impl Host for SingleKey {
     fn call(&mut self, command: Arguments) -> Reply {
         match parse_in_script(&command, self.is_read_only) {
             Err(fault) => fault.into(),
-            Ok(ParsedCommand::Call(call)) if call.keys().iter().all(|key| *key == self.name) => {
+            Ok(ParsedCommand::Call(call)) if call.uses_only(&self.name) => {
                 let reply = call.apply_to_one(&mut self.entry);
                 let value_bytes = self.entry.raw().map_or(0, Bytes::len);
                 self.work.note_command(&call, value_bytes);
@@ -149,8 +149,8 @@ impl Keyspace {
     fn apply(&mut self, call: &Call) -> Result<Reply, ApiError> {
         let guard = &self.port.guard;
         let op = if call.is_write { Op::Update } else { Op::Get };
-        let keys = call.keys().iter().map(|name| {
-            let key = key_of(&guard.limits, self.database, name.clone())?;
+        let keys = call.keys_in(self.database).map(|(database, name)| {
+            let key = key_of(&guard.limits, database, name.clone())?;
             guard.check_key(&self.access, op, &key)?;
             Ok(key)
         });
