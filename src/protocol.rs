@@ -1,7 +1,7 @@
-//! Versions of the protocol between nodes. Gossip carries the range that each member supports.
+//! Versions of the protocol between nodes. Each member announces the range that it supports by gossip.
 //!
 //! A new kind of message gets a new version and a [`Feature`]. Nodes send the new message only while every member
-//! supports its version, so that a cluster can be upgraded node by node.
+//! that is not down supports its version, so that a cluster can be upgraded node by node.
 
 use shard_cache_membership::view::View;
 
@@ -24,8 +24,8 @@ pub enum Feature {
     /// Scan cursors below 2^53, which JavaScript clients can represent. Older members would misread these cursors, and
     /// continue the scan at the wrong key.
     SmallCursors = 5,
-    /// A node can send a Redis command to another node, which executes it on the key's value. Also adds lists, sets and
-    /// sorted sets.
+    /// A node can forward a Redis command to one owner of the key, which executes it on the key's value. Also adds
+    /// lists, sets and sorted sets.
     Functions = 6,
 }
 

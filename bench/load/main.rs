@@ -80,8 +80,8 @@ struct Measure {
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
     /// Measure only rows whose names contain one of these strings, such as `cluster set`. `commands` selects the rows
-    /// with Redis commands other than GET and SET. `memory`, `disturbed`, `lookup`, `observed` and `wrk` select the
-    /// other measurements.
+    /// with Redis commands other than GET and SET. The other measurements are `memory`, `disturbed` (one slow or lost
+    /// node), `lookup` (finding a key's owners), `observed` (cost of traces and scrapes) and `wrk` (HTTP).
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Short test run: two short repetitions with fewer keys.
@@ -425,7 +425,8 @@ async fn fill(row: &Row, system: &System, effort: RunSize) -> Result<()> {
     .await
 }
 
-/// Measures a row once. The caller must set `machine_us` in the result.
+/// Measures a row once. The caller must set `machine_us` in the result: the duration of a fixed computation, which
+/// shows how fast the machine was.
 async fn measure_once(row: &Row, system: &System, effort: RunSize) -> Result<Sample> {
     if row.command.is_some() {
         redis_benchmark::delete_all_keys(system).await?;

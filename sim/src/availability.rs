@@ -1,6 +1,6 @@
 //! Checks that an undisturbed cluster serves all keys. Nodes may join and leave faster than their data is copied. From
-//! 15 seconds after the last such change, every node must serve every key, even if much data is still to be copied,
-//! because nodes that leave gracefully hand over their data first.
+//! 15 seconds after the last such change, every node must serve every key, even if much data is still to be copied.
+//! This is possible because a leaving node keeps serving its slots until the new owners have copied them.
 //!
 //! The check is suspended during faults. After a node has lost its memory, it is also suspended until all owners have
 //! copied their data.
@@ -16,9 +16,10 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Number of keys that each check reads on every node.
 const KEYS: u32 = 8;
-/// Maximum number of attempts of a read, and the pause between them. A single attempt may fail, because the node may be
-/// adopting a new list of owners at that moment.
+/// Maximum number of attempts of a read. A single attempt may fail, because the node may be adopting a new list of
+/// owners at that moment.
 const TRIES: u32 = 4;
+/// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Number of the client that sends these reads, for the history.
 const READER: u32 = (1 << 30) + 2;

@@ -1,5 +1,8 @@
 //! Reads and changes a packed collection of any type. Each type (hash, list, set, sorted set) decides on the order of
-//! its entries.
+//! its entries. The *name* of an entry is a hash field, or a member of a set or sorted set.
+//!
+//! A client can store arbitrary bytes that begin with the prefix of a collection. Such a *forged* value may have an
+//! invalid index, and must not cause a panic.
 
 use std::{cmp::Ordering, mem, ops::Range};
 
@@ -23,8 +26,9 @@ pub(super) struct Table {
     buffer: Vec<u8>,
     /// Removed entries in `buffer`.
     gaps: Gaps,
+    /// The offsets of the entries, in the order of the collection.
     order: Offsets,
-    /// The offsets sorted by name. Without them, look-ups read all entries.
+    /// The same offsets, sorted by name. Without them, look-ups read all entries.
     names: Option<Offsets>,
 }
 
@@ -245,8 +249,7 @@ impl Table {
         }
         self.close_gaps();
         if self.len() >= INDEXED_FROM {
-            // Only a forged value has a different number of offsets by name than entries. These offsets are then
-            // rebuilt.
+            // In a forged value, `names` may have the wrong length. It is then rebuilt.
             self.names
                 .take_if(|names| names.as_slice().len() != self.order.as_slice().len());
             self.index_names();

@@ -70,7 +70,7 @@ pub(super) fn read(read: CommandResult, headers: &HeaderMap) -> Response {
     response
 }
 
-/// Response to a `PUT` or `POST`, after which the key has a value.
+/// Response to a `PUT` or `POST`.
 pub(super) fn stored(written: &CommandResult) -> Response {
     write(written, true)
 }
@@ -132,7 +132,7 @@ pub(super) fn refused(error: &ApiError) -> Response {
             .insert(header::WWW_AUTHENTICATE, schemes);
     }
     if let Some(pause) = error.retry_after() {
-        // The header `Retry-After` has whole seconds.
+        // The header `Retry-After` is in whole seconds.
         response
             .headers_mut()
             .insert(header::RETRY_AFTER, whole_seconds(pause).into());

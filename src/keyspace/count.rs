@@ -20,9 +20,9 @@ use crate::{
     survey::SurveyKind,
 };
 
-/// Keys are counted exactly only if the database has at most `NAMES_MAX` keys, and this node stores at most
-/// `ENTRIES_MAX` entries in all databases together.
+/// If a database has more keys than this, the count is an estimate.
 const NAMES_MAX: u64 = 10_000;
+/// If this node stores more entries than this in all databases together, the count is an estimate.
 const ENTRIES_MAX: usize = 200_000;
 
 impl Keyspace {
@@ -30,7 +30,7 @@ impl Keyspace {
     /// entries, and a read quorum of the owners answers. Otherwise an estimate.
     ///
     /// # Errors
-    /// [`RequestError`] if no owner of any slot answers.
+    /// [`RequestError`] if a member is too old to count keys, or if no owner of any slot answers.
     pub async fn count(
         &self,
         database: Database,
@@ -39,7 +39,7 @@ impl Keyspace {
         self.check_members()?;
         let count = self.count_at(0, database, deadline).await?;
         if count > NAMES_MAX {
-            // The owners that were asked may have missed a flush, so the second owner of each slot counts as well. If
+            // The owners that were asked may have missed a flush, so ask the second owner of each slot, too. If
             // the second count is less than half of the first, it is returned instead.
             let next = self.count_at(1, database, deadline).await;
             return Ok(next.ok().filter(|next| *next < count / 2).unwrap_or(count));

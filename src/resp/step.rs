@@ -57,7 +57,7 @@ impl Step {
         }
     }
 
-    /// The key, if there is only one, or the first key of a script.
+    /// The key of a single-key command, or the first key of a script. `None` for a transaction.
     pub(super) fn first_key(&self) -> Option<&Key> {
         match self {
             Self::Delete(key) => Some(key),
@@ -65,7 +65,8 @@ impl Step {
         }
     }
 
-    /// The key, if the command may be executed at once by a node that is its only owner.
+    /// The key of a command that has a fast path. If this node is the only owner of the key, it tries to execute the
+    /// command synchronously, without creating a future.
     pub(super) fn inline_key(&self) -> Option<&Key> {
         match self {
             Self::Plain(key, ..) | Self::Call(key, ..) => Some(key),
@@ -90,8 +91,8 @@ impl Step {
         }
     }
 
-    /// Returns the parts of this step if it is a `Call` that may change its key. Consecutive such steps on the same key
-    /// are executed together.
+    /// Returns the parts of this step if it is a `Call` that may change its key. If such calls on one key follow each
+    /// other, they are executed together.
     pub(super) const fn change(&self) -> Option<(&Key, &Call, Caller)> {
         match self {
             Self::Call(key, call, caller) if call.is_write => Some((key, call, *caller)),
@@ -99,8 +100,8 @@ impl Step {
         }
     }
 
-    /// Executes the command. `span` is its span if it is sampled. Rare commands are boxed, so that the futures of a Get and a
-    /// Set are small.
+    /// Executes the command. `span` is set if the request is traced. Rare commands are boxed, so that the futures of a
+    /// Get and a Set are small.
     pub(super) async fn run(self, requests: Requests, span: Option<Box<Span>>) -> Reply {
         match self {
             Self::Plain(key, command, form) => requests.plain((key, command), form, span).await,
@@ -178,7 +179,8 @@ impl Requests {
         }
     }
 
-    /// Executes consecutive commands on one key together. Returns an array with the reply to each.
+    /// Executes consecutive commands on one key together. Returns an array with the reply to each, or a null array if
+    /// the commands are a transaction whose watched key has changed.
     pub(super) async fn change_together(&self, key: Key, function: Arc<KeyFunction>) -> Reply {
         let count = function.calls.len();
         match self.ask(key, update_of(function)).await {
@@ -215,10 +217,11 @@ impl Requests {
         }
     }
 
-    /// Reads a value again that was dropped because no memory was available for it. `bytes` is its last known size.
+    /// Repeats a read whose result was dropped for lack of memory. `bytes` is the last known size of the value.
     pub(super) async fn read_deferred(&self, key: Key, mut bytes: usize) -> Reply {
         loop {
-            // Reserves from the node's budget. Later commands may need the connection's own share.
+            // Reserve from the node's budget of in-flight bytes, not from the connection's. Later commands may hold the
+            // connection's budget, and cannot release it before this reply is written.
             let room = match self.route.guard.transit.reserve(bytes).await {
                 Ok(room) => room,
                 Err(overloaded) => return refused(&overloaded.into()),
@@ -236,7 +239,7 @@ impl Requests {
     }
 }
 
-/// Converts an error to the reply that clients know.
+/// A step that only replies with this error, in the format of Redis.
 pub(super) fn answer(refusal: impl Into<ApiError>) -> Step {
     Step::Answer(refused(&refusal.into()))
 }

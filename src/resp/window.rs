@@ -229,8 +229,8 @@ impl Command {
         !matches!(self.state, State::Done(_))
     }
 
-    /// Whether the command may still access its key. A finished command does if its reply is [`Reply::Deferred`],
-    /// because the value is read again.
+    /// Whether the command may still access its key. This includes a finished read with a [`Reply::Deferred`]: its
+    /// value was dropped for lack of memory, and is read again when the reply is written.
     const fn may_access_key(&self) -> bool {
         matches!(self.state, State::Done(Reply::Deferred(_))) || self.is_running()
     }

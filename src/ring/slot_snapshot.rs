@@ -1,5 +1,5 @@
-//! An immutable snapshot of every slot's configuration and of this node's role in it. A request uses one snapshot
-//! throughout. When a slot changes, the node publishes a new snapshot.
+//! An immutable snapshot of every slot's configuration and of this node's role in it. Each attempt of a request uses
+//! one snapshot. When a slot changes, the node publishes a new snapshot.
 //!
 //! An owner is *full* if it has every write that was acknowledged in earlier configurations. A *root* identifies the
 //! origin of a slot's data, and changes when the slot is declared lost. An owner that is not full *carries* the earlier
@@ -175,12 +175,13 @@ impl SlotSnapshot {
         Some(&self.access(slot)?.1.configuration)
     }
 
-    /// Hash of the slot's root, as requests between nodes include it.
+    /// Hash of the slot's root. Requests between nodes include this hash.
     pub fn root(&self, slot: Slot) -> Option<u64> {
         Some(self.access(slot)?.1.id.root)
     }
 
-    /// How an answer in the configuration `requested` counts; `None` if this node must not answer (rule 4).
+    /// How this node's answer counts towards a quorum of the configuration `requested`. `None` if this node must not
+    /// answer (rule 4).
     pub fn vote(&self, slot: Slot, requested: SlotConfiguration) -> Option<Vote> {
         let (role, SharedConfiguration { id, .. }) = self.access(slot)?;
         let may = role.is_owner && !role.is_closed && *id == requested;
@@ -280,12 +281,13 @@ impl PublishedSlots {
         is_sole_owner.then_some((slot, shared.id))
     }
 
-    /// Hash of the slot's root, as requests between nodes include it.
+    /// Hash of the slot's root. Requests between nodes include this hash.
     pub fn root(&self, slot: Slot) -> Option<u64> {
         self.snapshot.load().root(slot)
     }
 
-    /// How an answer in the configuration `requested` would count; `None` if this node must not answer.
+    /// How this node's answer counts towards a quorum of the configuration `requested`. `None` if this node must not
+    /// answer.
     pub fn vote(&self, slot: Slot, requested: SlotConfiguration) -> Option<Vote> {
         let vote = self.snapshot.load().vote(slot, requested)?;
         if !vote.is_full

@@ -2,8 +2,8 @@
 //! random number that the peer chooses when it starts or discards its data.
 //!
 //! Each known peer has a *link*, which queues the operations for this peer. A task per link connects, reads replies,
-//! and reconnects with exponential backoff when the connection breaks. Whenever the connection can send more, it takes
-//! the whole queue as one batch.
+//! and reconnects with exponential backoff when the connection breaks. Whenever the connection can send more, it sends
+//! the queued operations as one batch, up to the size limit of a batch.
 
 use std::{
     collections::BTreeMap,
@@ -76,7 +76,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct StreamTransportConfig {
     /// This node's id. Operations for it go to its own replica.
     pub own: NodeId,
-    /// `cluster.id` of the configuration. Peers compare it at push-pull.
+    /// The setting `cluster.id`. Peers compare it at push-pull.
     pub cluster_id: String,
     /// The settings that must be equal on all nodes. Peers compare them at push-pull.
     pub parameters: String,
@@ -459,7 +459,7 @@ impl PeerTransport for StreamTransport {
             }
         };
         let decode = |response: peer::CompareSlotsResponse| {
-            // Older versions of the program do not send `ghosts`, so missing values count as 0.
+            // Earlier releases do not send `ghosts`, so missing values count as 0.
             let ghosts = response.ghosts.into_iter().chain(std::iter::repeat(0));
             let fingerprints = response.digests.into_iter().zip(ghosts);
             let fingerprints = fingerprints.map(|(digest, ghosts)| Fingerprint { digest, ghosts });

@@ -1,4 +1,4 @@
-//! A crypto provider for TLS 1.3 based on `ring`, for applications that have not installed one.
+//! A crypto provider for TLS 1.3 based on the `ring` crate, for applications that have not installed one.
 
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio_rustls::rustls::{
@@ -19,7 +19,7 @@ use super::{
     signing,
 };
 
-/// Most records that AES-GCM may encrypt with one key (RFC 8446, section 5.5, rounded down).
+/// Maximum number of records that AES-GCM may encrypt with one key (RFC 8446, section 5.5, rounded down).
 const AES_RECORDS_MAX: u64 = 1 << 24;
 
 pub(super) fn provider() -> CryptoProvider {

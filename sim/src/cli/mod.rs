@@ -1,4 +1,4 @@
-//! The commands of `shard-cache-sim`.
+//! The command line of `shard-cache-sim`.
 
 pub mod check;
 pub mod cpu_time;

@@ -48,13 +48,13 @@ pub struct SweepArguments {
     /// Number of concurrent runs, one thread each.
     #[arg(long, default_value_t = 1)]
     pub jobs: usize,
-    /// Run every Nth seed twice, and fail if the traces differ. 0 turns this off.
+    /// Run every Nth seed twice, and fail if the two runs have different events. 0 turns this off.
     #[arg(long, default_value_t = 10)]
     pub twice_every: u64,
     /// Continue after a failure.
     #[arg(long)]
     pub keep_going: bool,
-    /// Fail with exit code 8 if nodes took one of five rare code paths fewer than 100 times in all runs.
+    /// Fail with exit code 8 if nodes took one of five rare code paths fewer than 100 times, summed over all runs.
     #[arg(long)]
     pub gate: bool,
     #[command(flatten)]
@@ -73,7 +73,7 @@ impl SweepArguments {
 #[derive(Default, Serialize)]
 struct SweepTotals {
     runs: u64,
-    /// Seeds of the runs with a violation.
+    /// Seeds of the runs that failed.
     failed: Vec<u64>,
     vacuous: Vec<u64>,
     /// Seeds that were run twice and had different traces (hashes of all events).
@@ -120,7 +120,7 @@ pub fn each(seeds: Range<u64>, jobs: usize, try_one: impl Fn(u64) -> bool + Sync
     });
 }
 
-/// Runs the command. An error is the exit code.
+/// Runs the command, and returns the exit code in both variants of the result.
 pub fn run(arguments: &SweepArguments) -> Result<Exit, Exit> {
     let started = elapsed();
     let sum = Mutex::new(SweepTotals::default());

@@ -36,6 +36,7 @@ pub(super) enum EndPhase {
 
 pub(super) struct Endpoint {
     host: HostId,
+    /// Which start of the host's process opened this end.
     life: u32,
     pub(super) phase: EndPhase,
     pub(super) inbox: VecDeque<Bytes>,
@@ -234,7 +235,7 @@ impl World {
 enum Admitted {
     /// No process takes the segment, so it is lost or rejected.
     Lost,
-    /// The process is paused, so the segment arrives again at this time.
+    /// The process is paused, so a ping or pong is delivered again at this time.
     Later(Nanos),
     /// The segment opens a new connection to this host.
     Accepted(HostId),
@@ -348,7 +349,7 @@ impl State {
         wakers
     }
 
-    /// Closes an end that has no process, in response to a segment. Notifies the opposite end, unless that segment was
+    /// Closes an end that no process holds open, in response to a segment. Notifies the opposite end, unless that segment was
     /// a [`Segment::End`] (`is_end`).
     fn refuse(&mut self, now: Nanos, id: ConnectionId, side: Side, is_end: bool) {
         if let Some(connection) = self.connections.get(id) {

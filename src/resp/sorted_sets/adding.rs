@@ -18,7 +18,7 @@ const OPTIONS: [&[u8]; 6] = [b"nx", b"xx", b"gt", b"lt", b"ch", b"incr"];
 struct Condition {
     /// Whether the member must exist (XX) or must not (NX).
     exists: Option<bool>,
-    /// How the new score must compare to the present one (GT, LT). New members are always added.
+    /// How the new score must compare to the present one (GT, LT). Does not apply to new members.
     order: Option<Ordering>,
 }
 

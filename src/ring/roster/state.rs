@@ -16,7 +16,7 @@ const CODEC: bincode::config::Configuration<
     bincode::config::Limit<STATE_BYTES_MAX>,
 > = bincode::config::standard().with_limit::<STATE_BYTES_MAX>();
 
-/// The roster of one node, as another node adopts it. Bincode encodes the fields by position, so their order and types
+/// The roster in the form that is sent to other nodes. Bincode encodes the fields by position, so their order and types
 /// are part of the protocol between nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RosterState {
@@ -28,7 +28,6 @@ pub struct RosterState {
     pub(super) members: Vec<StateMember>,
 }
 
-/// One member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct StateMember {
     pub(super) member: RingMember,
@@ -36,7 +35,7 @@ pub(super) struct StateMember {
     /// clocks differ.
     pub(super) absent_for_nanos: Option<u64>,
     pub(super) zone: Option<ZoneId>,
-    /// Whether a ring has dropped the member because it was absent for the grace period.
+    /// Whether the member was removed from the ring because it was absent for `cluster.ring_down_grace`.
     pub(super) is_dismissed: bool,
 }
 

@@ -82,8 +82,8 @@ impl Network {
         other
     }
 
-    /// Source address of packets to the internet, or else the first address of this machine. IPv6 is used only if there
-    /// is no IPv4 address.
+    /// Source address of packets to the internet, or else the first address of this machine. Each of the two steps
+    /// prefers IPv4.
     pub(super) fn default_address(&self, bound: IpAddr) -> Option<IpAddr> {
         // Addresses from the documentation ranges (RFC 5737 and RFC 3849) stand for any host on the internet.
         let ipv4 = Ipv4Addr::new(192, 0, 2, 1).into();
