@@ -30,8 +30,8 @@ use crate::{
     version::Version,
 };
 
-/// After a batch had failures, Sets are executed one by one for this long. Responses keep the order of requests, so one
-/// slow Set would delay all other Sets of its batch.
+/// After a batch had failures, Sets are executed one by one for this long. A batch returns all its results together, so
+/// one slow Set would delay all other Sets of the batch.
 const BATCHING_PAUSE: Duration = Duration::from_secs(1);
 
 /// A Set request.

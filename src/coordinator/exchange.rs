@@ -15,8 +15,10 @@ use crate::{
     update::{UpdateError, UpdateOutcome},
 };
 
-/// Number of low bits in a token's position byte that select the owner. In a batch, the remaining bits of the byte
-/// select the record. Each operation carries a token, which matches the reply to its exchange.
+/// Number of low bits in a token's position byte that select the owner.
+///
+/// Each operation contains a token, which matches the reply to its exchange. The position byte is the token's lowest
+/// byte. It holds the owner's index in the configuration. In a batch, its remaining bits select the record.
 const POSITION_BITS: u32 = 3;
 /// Maximum number of Sets in a batch. More would not fit into the position byte of a token.
 pub const BATCH_SETS_MAX: usize = 1 << (u8::BITS - POSITION_BITS);
@@ -28,7 +30,7 @@ pub(super) enum Exchange {
     Batch(BatchExchange),
     /// A read. Boxed, because it has space for the replies of all owners.
     Read(Box<ReadExchange>),
-    /// Updates that this node has queued or forwarded. `None` until they have been executed.
+    /// Atomic updates that this node has queued, or forwarded to another node. `None` until they have been executed.
     Updates(Option<UpdateReplies>),
 }
 
@@ -36,7 +38,7 @@ pub(super) enum Exchange {
 #[derive(Debug)]
 pub(super) struct ReadExchange {
     pub(super) tally: ReadTally,
-    /// The hedging delay has passed.
+    /// The owners are late, so the read may be hedged: sent to another owner as well.
     pub(super) hedge_due: bool,
     pub(super) requests: Option<Box<ReplicaRequests>>,
 }
@@ -60,7 +62,8 @@ pub(super) fn to_read(reply: OperationReply) -> ReadReply {
     match reply {
         OperationReply::Read(reply) => reply,
         OperationReply::Failed(failure) => ReadReply::Failed(failure),
-        // An owner rejects the prepare round of an update with the same message with which it rejects a write.
+        // The request for a promise (the prepare round of an atomic update) is sent as a read. An owner rejects it with
+        // the same message with which it rejects a write.
         OperationReply::Write(WriteReply::Newer { version, .. }) => ReadReply::Newer(version),
         OperationReply::Write(_) | OperationReply::Accepted | OperationReply::UpdateResults(_) => {
             ReadReply::Failed(Failure::Broken)
@@ -191,8 +194,10 @@ pub(super) struct WriteExchange {
 pub(super) enum Hinting {
     /// Owners that missed the record get a hint if at least one owner has stored it.
     Enabled,
-    /// No owner gets a hint. This applies to an attempt that is retried, and to the write-back of a read. If an owner
-    /// misses a write-back, a later read or anti-entropy repairs its copy.
+    /// No owner gets a hint.
+    ///
+    /// This applies to an attempt that is retried, and to a *write-back*, in which a read copies the newest record that
+    /// it found to the other owners. If an owner misses a write-back, a later read or anti-entropy repairs its copy.
     Disabled,
 }
 

@@ -19,7 +19,7 @@ pub struct Explanation {
     pub configuration: SlotConfiguration,
     /// Hash of the current ring. `None` before the node has one.
     pub ring_hash: Option<u64>,
-    /// The owners in that configuration, in order of preference.
+    /// The owners in `configuration`, by descending score.
     pub owners: Vec<ExplainedOwner>,
     /// Number of owners that the consistency level requires.
     pub needed: u8,
@@ -158,9 +158,10 @@ named! {
         /// The owner rejected the coordinator's version, or the coordinator rejected the owner's version, because the
         /// version was too far ahead of the receiver's clock.
         Drift = "drift",
-        /// The owner had no memory for the value, or no room for another promise.
+        /// The owner had no memory for the value, or has reached `updates.promises_max`.
         Shed = "shed",
-        /// The owner must first copy the slot, or an unfinished update of the key must first be completed.
+        /// The owner must first copy the slot, an unfinished update of the key must first be completed, or a
+        /// transaction holds the lease of the key.
         Unsettled = "unsettled",
         /// The owner received the request after its deadline.
         Expired = "expired",
@@ -179,7 +180,7 @@ named! {
         Fetch = "fetch",
         /// Store a client's write.
         Write = "write",
-        /// Write back the version that a read found.
+        /// Copy the newest record that a read found to the owners, because fewer than a write quorum hold it.
         WriteBack = "write_back",
     }
 
@@ -187,9 +188,10 @@ named! {
     Choice {
         /// The attempt asked this owner from the start.
         First = "first",
-        /// This owner replaces another owner whose request failed or whose link stalled.
+        /// The owners that were asked earlier did not suffice, for example because a request failed or an owner did not
+        /// answer within `server.peer.stall_timeout`.
         Next = "next",
-        /// The owners that were asked earlier were late, and the hedging budget allowed another request.
+        /// The owners that were asked earlier were late, and `client.hedging.ratio` allowed another request.
         Hedge = "hedge",
     }
 
@@ -208,9 +210,9 @@ named! {
     Event {
         /// Another owner was asked because the first ones were late.
         HedgeSent = "hedge_sent",
-        /// The hedging budget did not allow another request.
+        /// The first owners were late, but `client.hedging.ratio` did not allow another request.
         HedgeRefused = "hedge_refused",
-        /// Another owner was asked because one failed or its link stalled.
+        /// Another owner was asked because the first ones did not suffice (see `Choice::Next`).
         OwnerReplaced = "owner_replaced",
         /// An owner had a newer version, so the write was retried with a higher one.
         Restamped = "restamped",

@@ -129,7 +129,8 @@ impl InFlightRequests {
         if !write.has_hint_targets() {
             return kept;
         }
-        // If the slot has been declared lost since the write was sent, its owners reject records from before the loss.
+        // If the slot has been declared lost since the write was sent, it has a new root. Its owners then reject
+        // records from before the loss, so a hint would be useless.
         if self.snapshot.root(write.slot) != Some(write.configuration.id().root) {
             return kept;
         }
@@ -161,8 +162,10 @@ impl InFlightRequests {
     }
 }
 
-/// Whether a reply has a version too far ahead of this node's clock. Such replies are rejected, so that one owner with
-/// a wrong clock cannot advance the hybrid logical clocks of other nodes.
+/// Whether a reply has a version more than `DRIFT_MAX_MILLIS` ahead of this node's clock.
+///
+/// Such replies are rejected, so that one owner with a wrong clock cannot advance the hybrid logical clocks of other
+/// nodes.
 fn is_ahead(reply: &OperationReply, wall_millis: impl FnOnce() -> u64) -> bool {
     let version = match reply {
         OperationReply::Write(
@@ -261,8 +264,8 @@ impl ExchangeHandle<'_> {
         requests
     }
 
-    /// Releases the exchange. Returns the owners that get a hint, or `None` if replies are still missing or the
-    /// exchange needs no follow-up.
+    /// Gives up the caller's access to the exchange. Returns the owners that get a hint, or `None` if replies are still
+    /// missing or `follow_up` has nothing to do.
     fn release(&self) -> Option<OwnerSet> {
         let ended = self.in_flight.pending.release(self.token)?;
         Some(self.in_flight.follow_up(&ended))

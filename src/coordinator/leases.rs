@@ -2,9 +2,9 @@
 //! other atomic updates of these keys, so the transaction rarely finds a conflict after it has stored some of its
 //! changes.
 //!
-//! No guarantee depends on leases. They can expire and do not stop plain writes, so each change of a transaction still
-//! checks the version that was read. Because this check detects conflicts, a transaction also proceeds if owners do not
-//! answer its request for a lease.
+//! No guarantee depends on leases. They can expire and do not stop plain writes (Set and Delete), so each change of a
+//! transaction still checks that the key has the version that the transaction read. Because this check detects
+//! conflicts, a transaction also proceeds if owners do not answer its request for a lease.
 //!
 //! Transactions on the same node wait for each other in local queues. For each key, only one transaction per node thus
 //! competes for the lease.
@@ -66,7 +66,7 @@ impl LeaseQueues {
 /// The leases of one attempt of a transaction. Dropping this value releases them.
 pub struct Leases<'a> {
     coordinator: &'a Coordinator,
-    /// Identifies the transaction to the owners. `None` while a member of the cluster runs an older version of
+    /// Identifies the transaction to the owners. `None` while a member of the cluster runs an older release of
     /// shard-cache that does not support leases.
     lease: Option<Lease>,
     /// The keys whose owners were asked for a lease.
@@ -186,8 +186,10 @@ impl Leases<'_> {
             .all(|is_granted| is_granted)
     }
 
-    /// Updates a key for the transaction, on this node. Bypasses the key's update queue. Queued updates may be waiting
-    /// for this lease, so waiting behind them would block until it expires.
+    /// Updates a key for the transaction, with this node as the coordinator.
+    ///
+    /// Bypasses the queue in which other atomic updates of the key wait. Queued updates may be waiting for this lease,
+    /// so waiting behind them would block until it expires.
     ///
     /// # Errors
     /// [`RequestError`]

@@ -17,7 +17,7 @@
 //! - `single_owner`: reads and writes of keys that only this node owns.
 //! - `batch`: several Sets that share one exchange.
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
-//! - `leases`: keeps other updates away from the keys of a transaction.
+//! - `leases`: reserves the keys of a transaction, so that owners refuse other atomic updates of them.
 //! - `recorder`: receives the events of a request, for metrics, spans and explanations.
 //! - `explanation`: how a request was executed, for clients that ask for it.
 //! - `hot_keys`: the most frequently requested keys.
@@ -103,9 +103,10 @@ const RECONFIGURE_PAUSE_MAX: Duration = Duration::from_millis(200);
 const LINK_WAIT_MAX: Duration = Duration::from_millis(500);
 const LINK_PAUSE: Duration = Duration::from_millis(5);
 /// Largest value in bytes that an owner includes in its first reply to a read. For a larger value, the owner returns
-/// only the version, and the coordinator fetches the record with a second request. At most `LARGE_READS_MAX` of these
-/// fetches run at a time. They need their own limit, because the memory limit for large responses counts a value only
-/// after its response has been built.
+/// only the version, and the coordinator fetches the record with a second request.
+///
+/// At most `LARGE_READS_MAX` of these fetches run at a time. They need their own limit, because the memory limit for
+/// large responses (`api::transit`) counts a value only after its response has been built.
 const PROMPT_VALUE_BYTES_MAX: u32 = 64 * 1024;
 const LARGE_READS_MAX: usize = 8;
 /// Asks an owner for the record, or only for its version if the value is longer than `PROMPT_VALUE_BYTES_MAX`.
@@ -199,12 +200,14 @@ struct Attempt<'a> {
     key: &'a Key,
     options: RequestOptions,
     recorder: &'a Recorder<'a>,
-    /// Set in the prepare round of an atomic update: owners promise to store nothing below this version for the key.
+    /// Set in the first (prepare) round of an atomic update: owners promise to store nothing below this version for the
+    /// key.
     ballot: Option<&'a Version>,
-    /// A function that an owner may execute on a large value, so that it returns the function's reply and not the
-    /// value.
+    /// A read-only function of the value, such as a Redis command. If the value is large, an owner may execute the
+    /// function and return its reply instead of the value.
     function: Option<&'a Arc<dyn Function>>,
-    /// Set in the accept round of an atomic update, if other owners can compute the new value from the previous one.
+    /// Set in the second (accept) round of an atomic update, if other owners can compute the new value from the
+    /// previous one.
     patch: Option<&'a Arc<Patch>>,
     /// Set if the attempt belongs to a transaction with leases.
     lease: Option<&'a Lease>,
@@ -365,7 +368,8 @@ impl Coordinator {
     /// has passed this check is completed, with retries, even if the node starts to leave.
     ///
     /// # Errors
-    /// [`Unavailable::Draining`] when the node is leaving, [`Unavailable::Clock`] when its clock is off.
+    /// [`Unavailable::Draining`] when the node is leaving, [`Unavailable::Clock`] when its clock disagrees with most of
+    /// its peers.
     pub fn check_admitting(&self) -> Result<(), Unavailable> {
         if self.draining.load(Ordering::SeqCst) {
             return Err(Unavailable::Draining);

@@ -1,5 +1,7 @@
-//! The table of pending exchanges. An *exchange* is the operations of one attempt and the owners' replies to them. Each
-//! exchange has one entry. The token that travels with each operation identifies the entry and the owner.
+//! The table of pending exchanges. An *exchange* is the operations of one attempt and the owners' replies to them.
+//!
+//! Each exchange has one entry. The token that travels with each operation identifies the entry and the owner's
+//! *position*, which is its index in the slot's configuration.
 //!
 //! A client's request waits on its entry with one future. The tasks that read replies from links put them into the
 //! entry, and a periodic sweep ends entries whose deadline has passed. No operation needs its own task, channel or
@@ -43,7 +45,7 @@ pub trait Exchange {
     /// Records that the owner at `position` is late.
     fn stall(&mut self, position: u8);
 
-    /// Called once if the hedging delay has passed without an outcome.
+    /// Called once if there is no outcome at `Schedule::hedge_at`. A read may then ask another owner as well.
     fn hedge(&mut self);
 
     /// Whether the caller must be woken: the outcome is known, or another owner must be asked.
@@ -55,7 +57,7 @@ pub trait Exchange {
     /// Whether replies still count after the caller has released the exchange.
     fn outlives_caller(&self) -> bool;
 
-    /// Whether the exchange must be returned when it ends, so that hints can be kept or spans reported.
+    /// Whether the table must return the exchange when it ends, so that the node can keep hints or report spans.
     fn needs_follow_up(&self) -> bool;
 }
 

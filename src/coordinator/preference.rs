@@ -12,7 +12,7 @@ use crate::{
     transport::{LinkState, PeerHealth},
 };
 
-/// The positions of a slot's owners in order of preference.
+/// A slot's owners in order of preference. Each is given as its *position*: its index in the slot's configuration.
 pub(super) struct Preference {
     positions: [u8; OWNERS_MAX],
     owners: usize,
@@ -22,13 +22,16 @@ pub(super) struct Preference {
     late_after: [Option<Duration>; OWNERS_MAX],
 }
 
-/// Minimum number of owners to which a write is sent without delay, at any consistency level. The copies for the other
-/// owners may wait for a batch.
+/// Minimum number of owners to which a write is sent without delay, at any consistency level. A busy link may delay the
+/// copies for the other owners, to send them together with later operations.
 const PROMPT_COPIES_MIN: u8 = 2;
 
 impl Preference {
     /// Ranks the owners: the node `own` first, then owners with a working link (shortest round-trip time first), then
-    /// owners whose link has stalled, then unreachable ones. `peer_health` returns the state of a peer.
+    /// owners whose link has stalled, then unreachable ones.
+    ///
+    /// A link has stalled if an operation is unanswered after `server.peer.stall_timeout`. `peer_health` returns the
+    /// state of a peer.
     pub(super) fn new(
         placement: &Placement,
         own: NodeId,

@@ -8,8 +8,8 @@
 //!
 //! - One of them is *full*: it has all these writes itself.
 //! - They include a *cover* of an earlier configuration, and every owner in the cover *carries* that configuration. A
-//!   cover is enough owners of a configuration to intersect all its write quorums. An owner carries the configuration
-//!   in which it was full before the slot changed its owners.
+//!   cover is enough owners of a configuration to intersect all its write quorums. An owner carries a configuration if
+//!   it was full when it left it, and can lack only writes that were acknowledged in it.
 
 mod read;
 mod write;
@@ -49,7 +49,8 @@ pub struct QuorumRequirement {
     pub owners: u8,
     /// Number of owners that must take part, 1 to `owners`.
     pub required: u8,
-    /// Number of owners that suffice for a degraded result. Equal to `required` if the request does not accept one.
+    /// Number of owners that suffice for a *degraded* result, which is a success below the consistency level. Equal to
+    /// `required` if the request does not accept one.
     pub least: u8,
     /// Whether the answering owners must together have all earlier writes.
     pub rule: QuorumRule,
@@ -67,7 +68,8 @@ pub enum QuorumRule {
 }
 
 impl QuorumRule {
-    /// Whether the votes satisfy the rule.
+    /// Whether the votes satisfy the rule. A vote is the part of an owner's answer that says whether the owner is full
+    /// or carries an earlier configuration.
     pub(crate) fn is_met(self, votes: impl Iterator<Item = Vote> + Clone) -> bool {
         let is_carried = |vote: Vote| {
             vote.carry.is_some_and(|carry| {

@@ -67,8 +67,9 @@ pub(super) struct FetchedRecord<'a> {
 /// settles the key (see [`SettlePolicy`]).
 const SUPERSEDED_MAX: u32 = 2;
 
-/// Whether a read may settle the key if it cannot confirm the newest version. Settling is an atomic update that keeps
-/// the value.
+/// Whether a read may settle the key. Settling is an atomic update that keeps the value.
+///
+/// A read needs it if the key is in doubt, or if owners keep rejecting the write-back because of a promise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SettlePolicy {
     Allowed,
@@ -79,10 +80,11 @@ pub(super) enum SettlePolicy {
 /// What a read asks of the owners.
 #[derive(Clone, Copy)]
 pub(super) struct ReadPlan<'a> {
-    /// What the first owner is asked for.
+    /// What the read asks of the most preferred owner (see `Preference`).
     pub(super) projection: Projection,
     pub(super) settling: SettlePolicy,
-    /// A function that the first owner executes instead of returning a large value.
+    /// A read-only function, such as a Redis command, that the most preferred owner executes instead of returning a
+    /// large value.
     pub(super) function: Option<&'a Arc<dyn Function>>,
 }
 
@@ -310,8 +312,8 @@ impl Coordinator {
                 }
             }
         }
-        // A ghost, the version of an expired or evicted value, is always a miss. Checking the record's expiry is not
-        // enough, because this node's clock may be behind.
+        // A ghost, the version of an expired or evicted value, is always a miss. The record that stands for it is
+        // already expired, but may not look expired if this node's clock is behind.
         let hit = if is_ghost {
             None
         } else {
@@ -507,8 +509,9 @@ impl Coordinator {
 
     /// Returns the result of the read if it is decided, and otherwise the further owners to ask.
     ///
-    /// Also starts a hedge if the hedging delay has passed and the budget allows it. To do so, it marks all unanswered
-    /// requests as late, which makes the tally ask for another owner.
+    /// Also starts a hedge if the owners are late and `client.hedging.ratio` allows it. A hedge is an additional
+    /// request to another owner. To start one, this method marks all unanswered requests as late, which makes the tally
+    /// ask for another owner.
     fn next_step(
         &self,
         read: &mut ReadExchange,

@@ -74,7 +74,8 @@ impl<'a> Recorder<'a> {
         }
     }
 
-    /// Starts recording a request. The admission stage has ended by then. `trace` is set if the request is sampled.
+    /// Starts recording a request. The time since its arrival counts as `Stage::Admission`. `trace` is set if the
+    /// request is sampled.
     pub(super) fn begin(
         coordinator: &'a Coordinator,
         (op, key): (Op, &Key),

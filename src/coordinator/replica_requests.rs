@@ -97,7 +97,7 @@ impl ReplicaSpans {
         self.scope.parent()
     }
 
-    /// The span of the request to the owner at `position`. Operations carry it, so that the owner's span becomes its
+    /// The span of the request to the owner at `position`. Operations contain it, so that the owner's span becomes its
     /// child.
     pub(super) fn to_owner(&self, position: u8) -> TraceParent {
         self.scope.member(self.family, position)

@@ -109,8 +109,10 @@ pub struct Request {
 #[derive(Clone, Debug)]
 pub enum Command {
     Get,
-    /// Reads a value in order to pass it to a read-only function. If the value is large and this node has no copy, an
-    /// owner executes the function. The result then has the function's reply in `updated`, and no `hit`.
+    /// Reads a value in order to pass it to a read-only function, such as a Redis command.
+    ///
+    /// If the value is large and this node has no copy, an owner executes the function. The result then has the
+    /// function's reply in `updated`, and no `hit`.
     Evaluate(Arc<dyn Function>),
     /// Returns whether the key has a value, without the value.
     Exists,
@@ -119,8 +121,10 @@ pub enum Command {
         ttl: Ttl,
     },
     Delete,
-    /// An atomic update: a change that has a condition or depends on the existing value. If no time to live is given,
-    /// the existing expiry is kept, except that a touch applies the default time to live.
+    /// An atomic update: a change that has a condition or depends on the existing value.
+    ///
+    /// If no time to live is given, the existing expiry is kept, except that `Change::Touch` applies the default time
+    /// to live.
     Update {
         what: Box<(Condition, Change)>,
         ttl: Ttl,
@@ -129,8 +133,8 @@ pub enum Command {
 
 /// What a command requires from the owners.
 pub(super) enum Execution {
-    /// A read. The first owner returns this part of the record, the others only their version. If there is a function,
-    /// the first owner may execute it instead of returning the record.
+    /// A read. One owner returns this part of the record, the others only their version. If there is a function, that
+    /// owner may execute it instead of returning the record.
     Read(Projection, Option<Arc<dyn Function>>),
     /// A write with its time to live.
     Write(Body, Ttl),
@@ -183,7 +187,7 @@ pub struct CommandResult {
     pub version: Option<Version>,
     /// Number of owners that confirmed the write. 0 for reads.
     pub stored: u8,
-    /// Whether fewer owners took part than the consistency level requires.
+    /// Whether fewer owners took part than the consistency level requires, or those that did may lack earlier writes.
     pub degraded: bool,
     /// Set for atomic updates, and if an owner has executed the function of a [`Command::Evaluate`].
     pub updated: Option<Box<UpdateReply>>,

@@ -41,8 +41,10 @@ use crate::{
 /// outlasts this reservation, so that one of several competing coordinators gets all promises.
 const RETRY_PAUSE: Monotonic = Monotonic::from_millis(2);
 const PAUSE_DOUBLINGS_MAX: u32 = 7;
-/// Pause before the next try if a transaction holds the lease of the key. The pause does not grow. After a lease is
-/// released, owners keep the key free for waiting updates only briefly, and a longer pause would miss that time.
+/// Pause before the next try if a transaction holds the lease of the key. The pause does not grow.
+///
+/// After a node has released a lease, owners refuse it a new one for a few milliseconds, so that waiting updates can
+/// run. A longer pause would miss that time.
 pub(super) const LEASE_PAUSE: Monotonic = Monotonic::from_millis(1);
 /// Interval at which this node looks for promises older than `PROMISE_AGE_MILLIS` and settles their keys, at most
 /// `SETTLE_BATCH_MAX` at a time.
@@ -62,10 +64,11 @@ pub(super) enum Tries {
 /// The result of both rounds.
 enum RoundsOutcome {
     Done(Vec<UpdateOutcome>),
-    /// Nothing was stored. An owner has promised a higher ballot to another coordinator, or the slot's configuration
-    /// has changed.
+    /// Nothing was stored. An owner holds or has promised a higher version, the slot's configuration has changed, or
+    /// the newest record could not be fetched or the new one written.
     NotStored,
-    /// Nothing was stored. Between the two rounds, the owners promised a higher ballot to another update.
+    /// Nothing was stored. Between the two rounds, owners promised a higher ballot to another update, or stored a newer
+    /// version.
     Preempted,
     /// Nothing was stored. Another transaction holds the lease of the key.
     Leased,
@@ -147,9 +150,10 @@ impl Coordinator {
         }
     }
 
-    /// Avoids the two rounds if none of the updates would change anything, and returns their outcomes. Checks the
-    /// updates against the local copy first, and confirms the result with a quorum read. Returns `None` if the rounds
-    /// are needed. Most attempts to take a lock that is already held end here.
+    /// Avoids the two rounds if none of the updates would change anything, and returns their outcomes.
+    ///
+    /// Checks the updates against the local copy first, and confirms the result with a quorum read. Returns `None` if
+    /// the rounds are needed. Most attempts to take a held lock with a set-if-absent cost only this read.
     async fn reject_by_reading(
         &self,
         key: &Key,
@@ -338,8 +342,8 @@ impl Coordinator {
         } else {
             Projection::Version
         };
-        // As with writes, the requests that the quorum probably does not need may wait for a batch. Requests for a lease
-        // are not delayed, so that all owners grant it to the same transaction.
+        // A busy link may delay the requests that the quorum probably does not need, to send them in a batch. Requests
+        // for a lease are not delayed, so that all owners grant it to the same transaction.
         let now = self.clock.monotonic();
         let peer_health = |peer| self.transport.peer_health(peer, now);
         let preference = Preference::new(attempt.placement, self.own, peer_health);
@@ -371,7 +375,8 @@ impl Coordinator {
         let stored = match result.outcome {
             Some(WriteOutcome::Acknowledged) => stored,
             // `precedes_newer` must not run after `Reconfigured`, because its write-back would store the record on
-            // owners in another configuration.
+            // owners in another configuration. There, another coordinator may already have settled the key without this
+            // update.
             Some(WriteOutcome::Hopeless)
                 if stored > 0 && self.precedes_newer(attempt, &record).await =>
             {
@@ -393,7 +398,7 @@ impl Coordinator {
     }
 
     /// Checks whether an update took effect although too few owners have stored it, by writing its record back. Returns
-    /// `true` if each owner of a write quorum holds the record, or a newer record from a plain write. In the second
+    /// `true` if each owner of a write quorum holds the record, or a newer record from a Set or Delete. In the second
     /// case, the update counts as applied just before that write.
     ///
     /// An owner that has promised a higher ballot to a competing update does not count, because the competing update

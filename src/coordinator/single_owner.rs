@@ -1,6 +1,6 @@
 //! The fast path for keys that only this node owns. Requests on this path need no *exchange* (an entry in the table of
-//! pending operations and replies), because there are no replies to wait for. A request takes the *full path*, with an
-//! exchange, if it needs a retry, is sampled for tracing, or asks for an explanation.
+//! pending operations and replies), because there are no replies to wait for. A request takes the *general path*, with
+//! an exchange, if it needs a retry, is sampled for tracing, or asks for an explanation.
 
 use std::{sync::RwLockReadGuard, time::Duration};
 
@@ -26,7 +26,7 @@ use crate::{
     version::Version,
 };
 
-/// Largest number of attempts to update a key without an exchange. After that, the update takes the full path. An
+/// Largest number of attempts to update a key without an exchange. After that, the update takes the general path. An
 /// attempt fails if another thread changes the key at the same time.
 const ATTEMPTS_MAX: usize = 4;
 
@@ -49,7 +49,7 @@ pub(super) struct LocalSlot {
 
 impl SingleOwner<'_> {
     /// Executes a Get, an Exists or a Set. Returns `None` for any other command. Also returns `None` if the key has
-    /// other owners or the request needs the full path.
+    /// other owners or the request needs the general path.
     pub fn execute(&self, key: &Key, command: &Command) -> Option<CommandResult> {
         let Self {
             coordinator,
@@ -78,7 +78,7 @@ impl SingleOwner<'_> {
     }
 
     /// Updates a key with a function of its value. Returns `None` if the key has other owners, or if the update needs
-    /// the full path.
+    /// the general path.
     pub fn update(&self, key: &Key, compute: Compute<'_>) -> Option<()> {
         let coordinator = self.coordinator;
         let local = coordinator.local_slot_at(key, || self.now)?;
@@ -124,7 +124,7 @@ impl Coordinator {
         })
     }
 
-    /// Stores a client's record. Returns `None` if the write needs the full path.
+    /// Stores a client's record. Returns `None` if the write needs the general path.
     pub(super) fn set_at(
         &self,
         local: LocalSlot,
@@ -144,7 +144,7 @@ impl Coordinator {
         }
     }
 
-    /// Reads a key. Returns `None` if the read needs the full path.
+    /// Reads a key. Returns `None` if the read needs the general path.
     pub(super) fn read_at(
         &self,
         local: LocalSlot,

@@ -1,10 +1,10 @@
 //! Queues the atomic updates of each key.
 //!
 //! Normally the node that receives an update executes it. If several nodes update the same key, they forward their
-//! updates to the key's first reachable owner, which executes them in order. An update takes two message rounds among
-//! the owners (see `rounds`). Queued updates share these rounds, so many concurrent increments cost little more than
-//! one. Forwarding is only an optimisation: if two nodes execute updates of a key at once, the results are still
-//! correct.
+//! updates to the first reachable owner in the slot's configuration, which executes them in order. An update takes two
+//! message rounds among the owners (see `rounds`). Queued updates share these rounds, so many concurrent increments
+//! cost little more than one. Forwarding is only an optimisation: if two nodes execute updates of a key at once, the
+//! results are still correct.
 //!
 //! A key has a queue, and a task that processes it, only while updates are waiting.
 
@@ -73,14 +73,17 @@ type Result<T = UpdateOutcome> = std::result::Result<T, UpdateError>;
 pub struct UpdateLimits {
     /// Maximum number of updates of one key that are queued at this node.
     pub queue_max: u32,
-    /// An update fails after other updates have preempted it this many times.
+    /// An update fails after other writes of the key have preempted it between its two rounds this many times.
     pub tries_max: u32,
     /// Maximum size of the value that results from an update, in bytes.
     pub value_bytes_max: usize,
-    /// Values above this size in bytes count as large, and are not sent between nodes where that can be avoided. An
-    /// update sends only a patch. An owner executes a read-only function itself instead of returning the value.
+    /// Values above this size in bytes count as large, and are not sent between nodes where that can be avoided.
+    ///
+    /// An update sends only a patch. An owner executes a read-only function, such as a Redis command, itself instead of
+    /// returning the value.
     pub large_value_bytes: usize,
-    /// Decodes functions that other nodes forward.
+    /// Decodes the functions in updates that other nodes forward. A function, such as a Redis command, computes the new
+    /// value from the current one.
     pub decode_function: DecodeFunction,
 }
 

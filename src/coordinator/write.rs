@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// Maximum number of *restamps*: retries of a write with a higher version because an owner had a newer one. After that,
-/// the write joins the queue of the key's updates.
+/// the write is executed as an atomic update (see `update_queue`).
 const RESTAMPS_MAX: u32 = 4;
 /// Pause before the next retry of a write that has used up its `RESTAMPS_MAX` restamps. Used only if the write cannot
 /// join the queue of the key's updates, because a member of the cluster does not support atomic updates.

@@ -55,7 +55,8 @@ pub enum Newest {
         holder: u8,
         /// Whether the owner returned only the version because the value is large.
         is_large: bool,
-        /// Set if the read has a function and the owner has executed it. This is the function's reply.
+        /// Set if the owner has executed a read-only function, such as a Redis command, instead of returning a large
+        /// value. This is the function's reply.
         function_reply: Option<Box<Bytes>>,
     },
 }
@@ -133,7 +134,8 @@ impl ReadTally {
     pub fn outcome(&self) -> ReadOutcome {
         let (good, prompt, late, unasked) = self.count_by_state();
         let is_enough = good >= self.requirement.required && self.is_rule_met();
-        // If the result is uncertain, owners that have not answered yet may know more.
+        // If an owner may have forgotten a newer version (`is_unsure`), a quorum does not end the read, because the
+        // remaining owners may still know that version.
         if is_enough && (unasked + prompt == 0 || !self.is_unsure()) {
             return ReadOutcome::Answered;
         }
@@ -178,7 +180,7 @@ impl ReadTally {
         ReadOutcome::Hopeless
     }
 
-    /// The highest version that an owner gave as its reason for rejecting the prepare round of an update.
+    /// The highest version that an owner gave as its reason for refusing a promise to an atomic update.
     #[must_use]
     pub fn refused_for(&self) -> Option<Version> {
         let replies = self.replies.iter().flatten();
@@ -311,8 +313,10 @@ impl ReadTally {
     }
 
     /// Number of owners that hold `version` or know that it was removed. Returns 0 if these owners do not satisfy the
-    /// `QuorumRule`. Their copies then prove nothing: an owner that is still copying the slot may hold a record that
-    /// the other owners reject because they have promised a higher version to an atomic update.
+    /// `QuorumRule`.
+    ///
+    /// Their copies then do not prove that later reads will find this version: an owner that is still copying the slot
+    /// may hold a record that the other owners reject because they have promised a higher version to an atomic update.
     #[must_use]
     pub fn holders(&self, version: Version) -> u8 {
         let votes = self.votes(|reply| match reply {

@@ -35,11 +35,13 @@ pub enum OnNewer {
     /// A client's write is retried with a higher version, because it must be ordered after all writes that were
     /// acknowledged before it.
     Restamp,
-    /// The owner counts as if it had stored the record. Used for the write-back of a read, which only requires that
-    /// owners hold this version *or a newer one*.
+    /// The owner counts as if it had stored the record.
+    ///
+    /// Used for a *write-back*, in which a read copies the newest record that it found to the owners. It only requires
+    /// that owners hold this version *or a newer one*.
     Satisfied,
-    /// An atomic update must compute its value again. A retry is safe only if no owner has stored the record, so the
-    /// write first waits until that is known.
+    /// An atomic update must compute its value again. If an owner has stored the record, a retry could apply the change
+    /// twice. The write therefore first waits until it is known that no owner has.
     Final,
 }
 
@@ -211,7 +213,7 @@ impl WriteTally {
             || self.answered().any(|reply| match reply {
                 WriteReply::Stored { .. } | WriteReply::Failed(Failure::Broken) => true,
                 WriteReply::Newer { .. } | WriteReply::Promised { .. } => false,
-                // An owner in another configuration of the slot still stores a plain write if the slot has the same
+                // An owner in another configuration of the slot still stores a Set or Delete if the slot has the same
                 // root, although its answer does not count towards the quorum. It does not store an atomic update.
                 WriteReply::Failed(Failure::WrongConfig) => self.on_newer != OnNewer::Final,
                 // An owner without room for the new value has still removed the old value, so the write had an effect.

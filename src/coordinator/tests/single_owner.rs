@@ -1,10 +1,10 @@
-//! A node that is the only owner returns the same results on the fast path and on the full path. Only the full path
-//! uses an *exchange*, an entry in the table of pending operations and replies.
+//! A node that is the only owner returns the same results on the fast path and on the general path. Only the general
+//! path uses an *exchange*, an entry in the table of pending operations and replies.
 
 use super::*;
 use crate::update::{Change, Condition, NewValue};
 
-/// Appends a letter, and returns the previous length. `None` if the update needs the full path.
+/// Appends a letter, and returns the previous length. `None` if the update needs the general path.
 fn append_letter(inline: &SingleOwner<'_>) -> Option<usize> {
     let mut length = 0;
     inline.update(&key(), &mut |input| {
