@@ -1,18 +1,18 @@
 //! Compares this node's clock with those of its peers, and decides whether the node may serve clients.
 //!
 //! Hybrid logical clocks do not reveal a wrong system clock, because they all follow the node that is furthest ahead.
-//! Nodes therefore compare their [node time](crate::clock::node_clock), which every batch of replies carries. The peer
-//! reads its clock after the request was sent and before the reply arrives, so the difference is known to within half
-//! of the round-trip time (Cristian, "Probabilistic clock synchronization", Distributed Computing 3, 1989). A peer
-//! counts as disagreeing only if network delay cannot explain the difference. Slow or paused nodes are thus not
-//! mistaken for nodes with a wrong clock.
+//! Nodes therefore compare their [node time](crate::clock::node_clock), which a peer includes in every batch of
+//! replies. The peer reads its clock after the request was sent and before the reply arrives, so the difference is
+//! known to within half of the round-trip time (Cristian, "Probabilistic clock synchronization", Distributed Computing
+//! 3, 1989). A peer counts as disagreeing only if network delay cannot explain the difference. Slow or paused nodes are
+//! thus not mistaken for nodes with a wrong clock.
 //!
 //! If two clocks differ, there is no way to tell which is right. With three or more clocks, the majority is taken to be
 //! right. A node that has disagreed with most of its peers for [`OFF_FOR`] rejects client requests. It serves them
 //! again after it has agreed with its peers for equally long.
 //!
-//! [`PeerClocks`] is shared between links, the task that assesses the clocks, and the coordinator. It reads no clock:
-//! callers pass the current time.
+//! [`PeerClocks`] is shared between the links to peers, which add samples, the task that assesses the clocks, and the
+//! coordinator. It reads no clock: callers pass the current time.
 
 pub mod discipline;
 
@@ -229,8 +229,8 @@ impl PeerClocks {
         }
     }
 
-    /// Records a sample of a peer's hybrid logical clock. Called when the peer has sent its ring in a push-pull, which
-    /// is a full exchange of membership state.
+    /// Records a sample of a peer's hybrid logical clock. Called when the peer has sent its ring in a push-pull, in
+    /// which two nodes send each other their complete member lists.
     pub fn observe_ring(&self, peer_millis: u64, now: Now, round_trip: Duration) {
         lock(&self.observed).ring_sample = Some(Sample::of_reply(peer_millis, now, round_trip));
     }
@@ -239,7 +239,8 @@ impl PeerClocks {
     /// `None` if the clocks agree.
     ///
     /// Network delay makes the time of the cluster uncertain, and the correction chooses the earliest possible time.
-    /// Being slightly behind is safer than being ahead, because after the join, node time is only stepped forward.
+    /// Being slightly behind is safer than being ahead, because after the join, node time can be stepped forward, but
+    /// moves back by only 1 ms per second.
     #[must_use]
     pub fn off_cluster(&self, now: Monotonic) -> Option<i64> {
         let sample = self.cluster_sample(now)?;

@@ -33,7 +33,7 @@ use crate::{clock::Clock, config::environment, node::ReloadError};
 /// Timeout for the response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of the text in a response, in bytes. Longer text is truncated, so that it fits into the buffer of the
-/// socket.
+/// socket and the node's write does not block.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// Timeout for a request after its connection was accepted.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);

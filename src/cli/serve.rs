@@ -284,7 +284,8 @@ async fn serve(
             () = &mut watchdog => {}
             () = stop.next() => break,
             () = node.drain_requested() => break,
-            // Another process has replaced the node, so there is nothing to hand over.
+            // Another process has taken over this node's name or address. Other nodes ignore this process, so it exits
+            // without a graceful shutdown.
             duplicate = node.superseded() => {
                 return Err(Failure::failed(format!("the node ended: {duplicate}")));
             }

@@ -8,7 +8,8 @@ use shard_cache_client::{Value, Version};
 
 use super::exit::Failure;
 
-/// Largest value that is read from stdin, in bytes. Nodes cannot be configured to accept larger values.
+/// Largest number of bytes that are read from stdin. It exceeds the highest possible `server.cache.max_value_size`, so
+/// a node rejects a value that was truncated here.
 const STDIN_BYTES_MAX: u64 = 9 * 1024 * 1024;
 
 /// The value of an argument: its text, or the bytes on stdin if it is `-`.

@@ -31,7 +31,8 @@ impl Gaps {
         let mut end = gaps.peek().map_or(buffer.len(), |gap| gap.start);
         let mut next = end;
         while let Some(gap) = gaps.next() {
-            // Gaps may overlap if a client has forged the value.
+            // Gaps may overlap, because a client can write any bytes as a value, including an index whose entries
+            // overlap.
             let start = gap.end.max(next);
             shifts.push(Shift {
                 start: number(start),

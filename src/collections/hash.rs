@@ -7,13 +7,14 @@ use super::{
     table::Table,
 };
 
-/// The format of a hash. Older releases of shard-cache read and write the same format, but without an index.
+/// The format of a hash. Older releases of shard-cache read and write the same format, but without the index of offsets
+/// that `layout.rs` describes.
 pub(super) const LAYOUT: Layout = Layout {
     mark: b"\xffshard-cache hash 1\n",
     value: ValueFormat::Bytes,
 };
 
-/// A packed hash.
+/// A hash whose fields are stored together in one value.
 #[derive(Clone, Debug)]
 pub struct Hash(Table);
 

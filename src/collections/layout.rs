@@ -35,7 +35,7 @@ pub struct Malformed;
 /// The format of one type of collection.
 #[derive(Debug)]
 pub(super) struct Layout {
-    /// The first bytes of each value. No UTF-8 text begins with them.
+    /// The first bytes of each value. No UTF-8 text begins with them, so text is never mistaken for a collection.
     pub(super) mark: &'static [u8],
     pub(super) value: ValueFormat,
 }
@@ -50,7 +50,7 @@ pub(super) enum ValueFormat {
     Bytes,
 }
 
-/// One entry of a collection. Damaged entries are empty.
+/// One entry of a collection. An entry that does not fit the format has an empty name and value.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Entry<'a> {
     pub(super) name: &'a [u8],
@@ -108,9 +108,9 @@ impl Layout {
 
     /// Whether the entries, read one after the other from the start, end exactly where the index begins.
     ///
-    /// Each step to the next entry has to wait for the previous step. To let the CPU overlap the steps, this function
-    /// divides the entries into sections at some offsets from the index, and steps through all sections in turn. A wrong
-    /// offset is detected, because the section before it does not end there.
+    /// The position of an entry is known only after the lengths in the previous entry have been read. To let the CPU
+    /// overlap these reads, this function divides the entries into sections at some offsets from the index, and steps
+    /// through all sections in turn. A wrong offset is detected, because the section before it does not end there.
     fn ends_at_index(&self, value: &[u8], index: &Contents) -> bool {
         const SECTIONS: usize = 4;
         let order = index.order.as_slice();

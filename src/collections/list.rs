@@ -14,7 +14,7 @@ pub(super) const LAYOUT: Layout = Layout {
     value: ValueFormat::Nothing,
 };
 
-/// A packed list.
+/// A list whose elements are stored together in one value.
 #[derive(Clone, Debug)]
 pub struct List(Table);
 

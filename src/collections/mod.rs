@@ -4,8 +4,8 @@
 //! value. `layout.rs` describes the format.
 //!
 //! Clients can write any value over gRPC. If the entries of a value don't fit its format, `read` returns [`Malformed`].
-//! If an index is damaged, look-ups may miss entries, and entries at wrong offsets read as empty. `len` and `iter`
-//! always agree.
+//! If the index of offsets at the end of a large value is damaged, look-ups may miss entries, and entries at wrong
+//! offsets read as empty. `len` and `iter` always agree.
 //!
 //! Offsets have 32 bits. A change that would extend a collection beyond 4 GiB is ignored.
 

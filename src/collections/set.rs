@@ -12,7 +12,7 @@ pub(super) const LAYOUT: Layout = Layout {
     value: ValueFormat::Nothing,
 };
 
-/// A packed set.
+/// A set whose members are stored together in one value.
 #[derive(Clone, Debug)]
 pub struct Set(Table);
 

@@ -14,7 +14,7 @@ pub(super) const LAYOUT: Layout = Layout {
     value: ValueFormat::Score,
 };
 
-/// A packed sorted set.
+/// A sorted set whose members are stored together in one value.
 #[derive(Clone, Debug)]
 pub struct SortedSet(Table);
 
@@ -132,7 +132,7 @@ fn score(entry: Entry<'_>) -> f64 {
     score.filter(|score| !score.is_nan()).unwrap_or_default()
 }
 
-/// Compares scores. Adding 0 turns -0 into 0.
+/// Compares scores. Adding 0 turns -0 into 0, so that the two compare as equal.
 fn compare(a: f64, b: f64) -> Ordering {
     (a + 0.0).total_cmp(&(b + 0.0))
 }

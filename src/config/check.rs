@@ -1,4 +1,5 @@
-//! Validates rules that involve several fields. A rule for a single field is named in the field's declaration.
+//! Validates rules that involve several fields. Rules for single fields are in `rules.rs`, and `fields.rs` assigns them
+//! to their fields.
 
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ use std::{
 pub(super) const PREFIX: &str = "SHARD_CACHE_";
 /// Path of the configuration file, unless a flag sets it.
 pub(super) const FILE_VARIABLE: &str = "SHARD_CACHE_CONFIG";
-/// A common misspelling of the prefix. The names of metrics begin this way, without the first underscore.
+/// A common misspelling of the prefix. Users make it because the names of metrics begin with `shardcache_`.
 const JOINED_PREFIX: &str = "SHARDCACHE_";
 const OTEL_PREFIX: &str = "OTEL_";
 
@@ -26,6 +26,8 @@ static REPLACED: Mutex<Option<BTreeMap<String, String>>> = Mutex::new(None);
 
 /// Makes [`variables`] return the given variables instead of those of this process. `None` ends the replacement.
 /// Returns the previous replacement, if any.
+///
+/// `shard-cache reload` uses this to pass the current environment of a systemd service to the running node.
 pub fn replace_variables(
     variables: Option<BTreeMap<String, String>>,
 ) -> Option<BTreeMap<String, String>> {

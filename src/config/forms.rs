@@ -215,7 +215,7 @@ impl Visitor<'_> for Ratio {
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<f64, E> {
-        // The conversion is exact within the range.
+        // Every `u32` converts to `f64` exactly. Larger numbers become `f64::MAX`, which `visit_f64` rejects.
         self.visit_f64(u32::try_from(number).map_or(f64::MAX, f64::from))
     }
 

@@ -70,8 +70,10 @@ const PROTOCOL_VARIABLES: [&str; 2] = [
 ];
 
 /// Converts the OpenTelemetry variables to overrides. Each is validated together with `base`, which has the values of
-/// the file. The variables may be meant for all programs on a machine. As OpenTelemetry requires, invalid variables are
-/// ignored with a warning.
+/// the file.
+///
+/// Invalid variables are ignored with a warning, as OpenTelemetry requires. They may be meant for other programs on the
+/// machine, so they must not prevent the node from starting.
 pub(super) fn of_environment(
     variables: &BTreeMap<String, String>,
     base: &Config,

@@ -2,7 +2,7 @@
 //!
 //! A key without a value (`server:`, `port: ~`, `port: ""`) means the default. Such keys often remain when the fields
 //! of a section are commented out. The defaults are inserted into the text before it is parsed into a `Config`. An
-//! insertion changes only the positions of values that follow on the same line.
+//! insertion adds no lines, so errors keep their positions, except for values that follow on the same line.
 
 use std::{collections::BTreeMap, fmt, ops::Range};
 

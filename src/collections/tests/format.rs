@@ -1,4 +1,5 @@
-//! Tests of values that are damaged, forged or contain bytes that look like an index, and of the conversion to JSON.
+//! Tests of damaged values, of values with a deliberately wrong index of offsets or with bytes that look like one, and
+//! of the conversion to JSON.
 
 use super::*;
 
