@@ -38,7 +38,7 @@ pub(super) const GROUPS: &[Group] = &[Group {
 /// Bits of the longest string in Redis, which has 512 MiB.
 const BITS_MAX: i64 = 1 << 32;
 
-/// Parses the offset of a bit. `unit` is the number of bits that the argument counts.
+/// Parses the offset of a bit. The argument counts in units of `unit` bits.
 fn offset(given: &[u8], unit: i64) -> Result<usize, Fault> {
     let offset = integer(given).ok().and_then(|it| it.checked_mul(unit));
     let offset = offset.filter(|offset| *offset < BITS_MAX);
@@ -104,7 +104,8 @@ impl Places {
             Some(unit) if unit.eq_ignore_ascii_case(b"bit") => Ok(1),
             Some(_) => Err(Fault::Syntax),
         };
-        // If both are invalid, Redis reports the end for BITCOUNT, and the unit for BITPOS.
+        // If both `end` and the unit are invalid, Redis reports the error of `end` for BITCOUNT, and that of the unit
+        // for BITPOS.
         if command.get(0).eq_ignore_ascii_case(b"bitpos") {
             unit.clone()?;
         }
@@ -184,7 +185,7 @@ fn find(value: &[u8], bit: bool, bits: &Range<usize>) -> Option<usize> {
     let first = bits.start / 8;
     let bytes = value.get(first..bits.end.div_ceil(8))?;
     let mut candidates = bytes.iter().zip(first..).filter_map(|(byte, place)| {
-        // Bits that differ from the skipped ones, without those before the range.
+        // `found` has a 1 for each bit of the byte that equals `bit`, except for bits before the range.
         let mut found = byte ^ skipped;
         if place == first {
             found &= 0xff >> (bits.start % 8);
@@ -222,7 +223,7 @@ fn combine(command: &Arguments) -> ParseResult {
     let mut sources = command.bytes_from(3);
     sources.sort_unstable();
     // AND and OR ignore repeated operands, and XOR cancels pairs of them. A repeated key is therefore kept once if its
-    // count is odd, and twice if it is even. This bounds the run time.
+    // count is odd, and twice if it is even. A command that repeats a large key many times thus stays cheap.
     let sources = sources.chunk_by(|one, other| one == other);
     let sources = sources.flat_map(|same| &same[..2 - same.len() % 2]);
     let keys = std::iter::once(command.bytes(2)).chain(sources.cloned());
@@ -259,7 +260,7 @@ impl Operation {
                     rest.fill(0);
                 }
                 Self::Or => bytes.for_each(|(byte, other)| *byte |= other),
-                // NOT has a single value.
+                // NOT has a single operand, so it never reaches this loop.
                 Self::Xor | Self::Not => bytes.for_each(|(byte, other)| *byte ^= other),
             }
         }

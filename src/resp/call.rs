@@ -167,7 +167,7 @@ impl Call {
 
 impl fmt::Debug for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Values never reach a log.
+        // Shows only the size, because the arguments may be personal data and must not appear in logs.
         write!(f, "Call({} bytes)", self.size())
     }
 }
@@ -187,7 +187,8 @@ impl WatchedState {
     }
 }
 
-/// How the commands of a function belong together.
+/// Why the commands of a `KeyFunction` are executed together. Determines what happens if their replies exceed the
+/// `ReplyLimit`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Replies {
     /// There is only one command.
@@ -198,7 +199,8 @@ pub(super) enum Replies {
     Pipeline,
 }
 
-/// Limits the total size of the replies of commands that are executed together, because all of them are in memory at once.
+/// Limits the total size of the replies of commands that are executed together, because all of them are in memory at
+/// once.
 #[derive(Default)]
 pub(super) struct ReplyLimit {
     bytes: usize,
@@ -372,8 +374,8 @@ mod tests {
         *,
     };
 
-    /// Changes a value of 1 MiB, reads it nine times, and changes it again. Returns how many replies are not errors, and
-    /// whether the value has changed.
+    /// Changes a value of 1 MiB, reads it nine times, and changes it again. Returns how many replies are not errors,
+    /// and whether the value has changed.
     fn execute_large(replies: Replies) -> (usize, bool) {
         let (write, read) = ("SETRANGE k 0 x", "GETRANGE k 0 -1");
         let commands = [&[write][..], &[read; 9], &[write]].concat();

@@ -24,7 +24,8 @@ use crate::{
 
 /// Timeout of a command on the whole cluster, unless `server.limits.request_timeout` is longer.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Minimum number of keys that a page covers, even if COUNT is lower. Each page takes a round trip to other nodes.
+/// Minimum number of keys that SCAN requests for a page, even if COUNT is lower, because each page takes a round trip
+/// to other nodes.
 const PAGE_KEYS_MIN: usize = 100;
 /// Maximum number of values that SCAN reads concurrently to check their types.
 const READS_MAX: usize = 64;

@@ -41,8 +41,10 @@ impl From<Call> for ParsedCommand {
 }
 
 impl ParsedCommand {
-    /// Whether this is a command without keys that Redis refuses while the server loads its data. In Redis, such
-    /// commands lack the flag `loading`. Commands on keys are refused where they are executed.
+    /// Whether this is a command without keys that Redis refuses while the server loads its data.
+    ///
+    /// In Redis, such commands lack the flag `loading`. This node refuses them while it cannot serve requests. Commands
+    /// on keys are checked later, by the coordinator.
     pub(super) const fn is_refused_while_loading(&self) -> bool {
         matches!(
             self,
@@ -164,8 +166,9 @@ pub(super) struct Credentials {
     pub(super) token: TokenHash,
 }
 
-/// Recognises the most frequent commands without the table of commands. `None` for all other commands, for a SET whose
-/// options depend on the stored value, and for invalid commands.
+/// Recognises the most frequent commands without a lookup in the command table (module `table`).
+///
+/// `None` for all other commands, for a SET whose options depend on the stored value, and for invalid commands.
 pub(super) fn plain(command: &Arguments) -> Option<ParsedCommand> {
     let (name, count) = (command.get(0), command.len());
     let is = |other: &[u8]| name.eq_ignore_ascii_case(other);

@@ -3,6 +3,10 @@
 //! [`super::window`] limits the number of commands in flight. [`super::unread`] limits the memory for a client that
 //! sends commands without reading the replies. The node first executes such commands and buffers the replies. At a
 //! limit, it buffers the commands instead, and executes them when the client reads.
+//!
+//! A large argument or reply needs a *reservation* in the node's memory budget for data in transit (`api::transit`). If
+//! a read gets no reservation for its value, it drops the value. The connection reads the key again when that reply is
+//! the next one to send.
 
 mod inline;
 mod transfer;
@@ -44,11 +48,11 @@ use crate::{
 
 /// Maximum number of commands that are parsed before the first of them starts. Their keys are prefetched as one batch.
 const PARSED_MAX: usize = 32;
-/// After this many consecutive timeouts or rejections, all commands that have already arrived share one deadline. A
-/// cluster without a quorum thus rejects a long pipeline quickly.
+/// After this many consecutive timeouts or rejections, commands that have already arrived no longer get a new deadline
+/// when they start. A cluster without a quorum thus rejects a long pipeline quickly.
 const FAILURES_MAX: u32 = 16;
-/// Maximum size of a command in bytes, unless `server.limits.max_batch_bytes` or a single value may be larger. MSET can have
-/// many values.
+/// Maximum size of a command in bytes, unless `server.limits.max_batch_bytes` or a single value may be larger. MSET can
+/// have many values.
 const COMMAND_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum size of the keys, options and encoding of a command, in addition to its values, in bytes.
 const COMMAND_OVERHEAD_BYTES: usize = 64 * 1024;
@@ -97,7 +101,7 @@ struct PendingCommand {
 }
 
 /// The consecutive commands at the front of `pending` that may change one and the same key, with that key and their
-/// caller. `None` if the first command is of another kind, or is sampled for tracing.
+/// `Caller`. `None` if the first command is of another kind, or is sampled for tracing.
 fn changes_of_one_key(
     pending: &VecDeque<PendingCommand>,
 ) -> Option<(&Key, Caller, impl Iterator<Item = &Call> + Clone)> {
@@ -235,8 +239,8 @@ impl Connection {
                 return Poll::Ready(Ok(Event::Answered));
             }
             if !self.out.is_empty() {
-                // A full reply buffer may have stopped commands that have already arrived. They must start before more
-                // input is read.
+                // If the reply buffer was full, commands that have already arrived may not have started. They must
+                // start before more input is read.
                 let was_full = self.out.is_full();
                 if self.poll_write(context)?.is_ready() {
                     continue;
@@ -287,8 +291,8 @@ impl Connection {
         self.is_ended || self.session.is_over
     }
 
-    /// Restarts the deadline for the next commands. Commands at the end of a long pipeline may have arrived long before
-    /// they start.
+    /// Restarts the deadline for the next commands. Otherwise commands at the end of a long pipeline could time out
+    /// before they start.
     fn restart_deadline(&mut self) {
         if !std::mem::take(&mut self.has_just_arrived) && self.failures < FAILURES_MAX {
             self.arrived = self.port.guard.clock.monotonic();
@@ -296,7 +300,7 @@ impl Connection {
     }
 
     /// Starts commands that have arrived, until one must wait for a command in flight or the reply buffer is full.
-    /// Returns an event if the next reply must be read again.
+    /// Returns an event if values for the next reply must still be read.
     fn start_commands(&mut self, context: &mut Context<'_>) -> Option<Event> {
         let mut is_new_batch = !self.pending.is_empty();
         while !self.out.is_full() {
@@ -435,8 +439,8 @@ impl Connection {
         }
     }
 
-    /// Parses the next command that has arrived. `None` if it is incomplete, if a transaction must finish first, or
-    /// after QUIT.
+    /// Parses the next command that has arrived. `None` if it is incomplete, if a transaction that changes the protocol
+    /// or the database must finish first, or after QUIT.
     fn next_step(&mut self) -> Option<Step> {
         if let Some(queued) = self.session.next_queued() {
             return Some(queued);
@@ -476,7 +480,8 @@ impl Connection {
     /// Buffers a reply. If its value must be read again, returns an event instead.
     fn push_reply(&mut self, protocol: Protocol, reply: Reply) -> Option<Event> {
         if self.session.is_undecided() && self.pending.is_empty() && self.window.is_empty() {
-            // This reply belongs to the transaction, because no later command has been parsed.
+            // A transaction that changes the protocol or the database is in progress. This is its reply, because no
+            // later command has been parsed. An array means that it was executed.
             self.session.decide(matches!(reply, Reply::Array(_)));
         }
         if let Reply::Deferred(deferred) = reply {
@@ -517,13 +522,13 @@ impl Connection {
         self.arrived = self.port.guard.clock.monotonic();
         let requests = self.requests();
         let mut read = pin!(requests.read_deferred(key, bytes));
-        // Commands in flight may hold reservations that this read needs.
+        // Also polls the commands in flight, so that they finish and release memory that this read may wait for.
         let reply = std::future::poll_fn(|context| {
             self.window.poll(context);
             read.as_mut().poll(context)
         });
         let reply = reply.await;
-        // `read_deferred` never returns `Reply::Deferred`.
+        // There is no event to handle, because `read_deferred` never returns `Reply::Deferred`.
         let _none = self.push_reply(protocol, reply);
         self.write_out().await
     }
@@ -536,7 +541,7 @@ impl Connection {
             self.arrived = self.port.guard.clock.monotonic();
             let requests = self.requests();
             let mut read = pin!(requests.get_some(rest));
-            // Commands in flight may hold reservations that this read needs.
+            // Also polls the commands in flight, so that they finish and release memory that this read may wait for.
             let read = std::future::poll_fn(|context| {
                 self.window.poll(context);
                 read.as_mut().poll(context)
@@ -549,7 +554,7 @@ impl Connection {
         self.write_out().await
     }
 
-    /// Waits for a reservation for the rest of an argument. Rejects the command if there is none in time.
+    /// Waits for a reservation for the rest of an argument. Rejects the command if no memory becomes available in time.
     async fn await_reservation(&mut self, bytes: usize) -> io::Result<()> {
         self.write_out().await?;
         // While the command waits, only the part of it that is already in `input` uses memory.

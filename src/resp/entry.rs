@@ -22,9 +22,9 @@ pub(super) struct Caller {
     /// System time minus hybrid time at the node of the client, in milliseconds. *Hybrid time* is the time of the
     /// hybrid logical clock, in which expiries are stored.
     pub(super) system_offset: i64,
-    /// Whether all members of the cluster know lists, sets and sorted sets.
+    /// Whether all members of the cluster run a release that supports lists, sets and sorted sets.
     pub(super) has_collections: bool,
-    /// For commands that choose random members.
+    /// Seed for commands that choose random elements of a collection, such as HRANDFIELD.
     pub(super) seed: u64,
     /// `server.resp.script_timeout` at the node of the client, in milliseconds.
     pub(super) script_timeout_millis: u32,
@@ -55,7 +55,7 @@ pub(super) struct Context {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Life {
     Forever,
-    /// As long as the present value.
+    /// The new value keeps the expiry of the present value.
     Kept,
     /// For this many milliseconds from now on.
     For(i64),
@@ -111,7 +111,7 @@ impl Entry {
         }
     }
 
-    /// The entry on which a function works.
+    /// Creates the entry from the stored value and expiry that an atomic update or a read passes in `input`.
     pub(super) fn of_input(input: &Input<'_>, caller: Caller) -> Self {
         let context = Context {
             now_millis: input.now_millis,
@@ -132,7 +132,7 @@ impl Entry {
         Self::new(value, expires_at, context)
     }
 
-    /// Sets the present time, so that all entries of a transaction have the same.
+    /// Sets the present time, so that all entries of a transaction use the same time.
     pub(super) const fn at(mut self, now_millis: u64) -> Self {
         self.context.now_millis = now_millis;
         self
@@ -208,8 +208,8 @@ impl Entry {
         self.put_collection(hash.is_empty(), || hash.into_value())
     }
 
-    /// As [`Entry::put_hash`]. Fails while a member of the cluster does not know lists, as the following methods do for
-    /// sets and sorted sets.
+    /// As [`Entry::put_hash`]. Fails while a member of the cluster runs a release without lists, as the following
+    /// methods do for sets and sorted sets.
     pub(super) fn put_list(&mut self, list: List) -> Result<(), Fault> {
         self.check_collections()?;
         self.put_collection(list.is_empty(), || list.into_value())
@@ -278,7 +278,7 @@ impl Entry {
         had_value
     }
 
-    /// The present system time of the client's node, in milliseconds since the Unix epoch.
+    /// The present system time of the node that the client is connected to, in milliseconds since the Unix epoch.
     pub(super) const fn now_millis(&self) -> i64 {
         self.context
             .now_millis

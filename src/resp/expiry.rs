@@ -52,7 +52,7 @@ pub(super) fn life_of(option: &[u8], given: &[u8], command: &'static str) -> Res
     positive(given, unit, command, life)
 }
 
-/// A time that must be positive.
+/// Parses a time to live or an expiry time. Fails unless it is positive.
 pub(super) fn positive(
     given: &[u8],
     unit: Unit,

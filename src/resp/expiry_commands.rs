@@ -55,8 +55,10 @@ pub(super) const GROUPS: &[Group] = &[Group {
     differences: "Expiries are accurate to a few milliseconds. A time to live of more than about 4400 years is reduced to this limit.",
 }];
 
-/// How much two equal absolute times may seem to differ, in milliseconds: expiries are stored in the time of the hybrid
-/// logical clock, whose offset from the system time varies.
+/// Absolute expiry times that differ by at most this many milliseconds count as equal.
+///
+/// Expiries are stored in hybrid time, whose offset from the system time varies. An expiry that is converted back to
+/// system time can therefore differ from the one that the client set.
 const MARGIN_MILLIS: i64 = 100;
 
 /// The condition that the key's current expiry must meet for EXPIRE to replace it. A value without an expiry counts as
@@ -139,7 +141,8 @@ fn expire(
     .into())
 }
 
-/// Returns the expiry of a key, counted from `start` in milliseconds since the Unix epoch.
+/// Replies with the time from `start` to the key's expiry, in `unit`. `start` returns a Unix time in milliseconds: the
+/// present time for TTL, and 0 for EXPIRETIME.
 fn show(command: &Arguments, unit: Unit, start: fn(&Entry) -> i64) -> ParseResult {
     Ok(Call::on_key(command, move |entry| {
         Ok(Reply::Integer(match entry.expires_at() {

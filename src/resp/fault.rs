@@ -18,7 +18,8 @@ pub(super) enum Fault {
     UnknownSubcommand { command: String, name: String },
     #[error("ERR wrong number of arguments for '{0}' command")]
     Count(String),
-    /// Wrong number of arguments that the parser of the command detects. As in Redis, it does not abort a transaction.
+    /// Wrong number of arguments that passes the arity check, but that the command's own parser rejects. As in Redis,
+    /// it does not abort a transaction.
     #[error("ERR wrong number of arguments for '{0}' command")]
     LateCount(&'static str),
     #[error(

@@ -42,7 +42,8 @@ impl InProcessClient {
     pub async fn execute(&mut self, command: &[Bytes]) -> Bytes {
         let step = self.session.take(&Arguments::of_parts(command));
         let reply = match self.run(step).await {
-            // EXEC of a transaction that is executed like a pipeline.
+            // EXEC of a transaction whose commands share no key. They are executed one by one, and their replies follow
+            // the array header.
             Reply::ArrayHeader(count) => {
                 let mut replies = Vec::with_capacity(count);
                 while let Some(step) = self.session.next_queued() {
@@ -77,7 +78,8 @@ impl InProcessClient {
         }
     }
 
-    /// Executes a function at once if this node is the only owner of the key, as a connection does.
+    /// Executes a write command synchronously on the local store if this node is the only owner of the key, as a
+    /// connection does.
     fn change_inline(&self, key: &Key, call: &Call, caller: Caller) -> Option<Reply> {
         let guard = &self.route.guard;
         guard.coordinator.check_admitting().ok()?;

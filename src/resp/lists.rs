@@ -355,7 +355,7 @@ fn find(command: &Arguments) -> ParseResult {
     } else {
         End::Left
     };
-    // Redis 7.0 treats the lowest 64-bit number like -1.
+    // As in Redis 7.0, the rank `i64::MIN` skips no matches, like the rank -1.
     let skipped = usize::try_from(options.rank.wrapping_abs()).map_or(0, |rank| rank - 1);
     on_key(command, move |entry| {
         let list = entry.list()?;

@@ -12,7 +12,8 @@ use super::{
     offset,
 };
 
-/// Bits of the word with which a field is read and written. A field of 64 bits can begin inside a byte.
+/// Bits of the word with which a field is read and written. A field of 64 bits can begin inside a byte, and then spans
+/// 9 bytes.
 const WORD_BITS: usize = u128::BITS as usize;
 
 /// An integer inside a string, with its highest bit first.
@@ -21,7 +22,7 @@ struct Field {
     is_signed: bool,
     /// Number of bits.
     width: usize,
-    /// The place of the first bit.
+    /// Position of the field's first bit in the string, in bits.
     offset: usize,
 }
 

@@ -40,7 +40,7 @@ impl Connection {
                 }
                 for reply in replies.drain(..) {
                     let protocol = self.pending.pop_front()?.protocol;
-                    // Only the replies of reads cause events.
+                    // There is no event to handle: only plain reads of large values cause one.
                     let _none = self.push_reply(protocol, reply);
                 }
                 continue;
@@ -63,7 +63,7 @@ impl Connection {
     }
 }
 
-/// Executes a Get, a Set, a function that only reads, or a script.
+/// Executes a plain command such as GET or SET, another command that only reads one key, or a script.
 fn execute(
     inline: &mut InlineRequests<'_>,
     route: &Route,
@@ -96,8 +96,8 @@ fn execute(
     }
 }
 
-/// Executes commands on one key as one update, and stores their replies in `replies`. If the replies become too large, the last
-/// commands are not executed.
+/// Executes commands on one key as one update, and stores their replies in `replies`. If the replies become too large,
+/// the last commands are not executed.
 fn change<'a>(
     inline: &mut InlineRequests<'_>,
     key: &Key,

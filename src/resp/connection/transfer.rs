@@ -2,6 +2,9 @@
 //!
 //! The node reads commands even while the client does not read replies. Many clients read the replies to a pipeline
 //! only after they have sent all of it. If the node stopped reading, both sides would wait for each other.
+//!
+//! Two memory budgets apply. One limits unread replies and waiting commands, per connection and per node
+//! (`resp::unread`). In the other, large values in transit need a *reservation* (`api::transit`).
 
 use std::{
     collections::VecDeque,
@@ -31,7 +34,9 @@ const BACKLOG_CHUNK_BYTES: usize = 64 * 1024;
 /// Interval between checks for progress, while the client does not read replies or has not sent all of a large command.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// If a connection has reached its memory limit for unread replies and waiting commands, it is closed when the client
-/// has read nothing for this many consecutive checks. The client may be blocked on sending the rest of its pipeline.
+/// has read nothing for this many consecutive checks.
+///
+/// Otherwise a client that is blocked on sending the rest of its pipeline would wait forever.
 const UNREAD_CHECKS_MAX: u32 = 10;
 
 /// Buffers and progress of the transfers between a client and the node.
@@ -46,7 +51,7 @@ pub(super) struct Transfer {
     has_sent: bool,
     /// Number of consecutive checks at which the client had read nothing.
     unread_checks: u32,
-    /// Set while the limit per connection prevents further reads.
+    /// Set while the node does not read from the socket because the connection has reached its memory limit.
     limit_reached: Option<LimitReached>,
 }
 
@@ -63,7 +68,8 @@ impl Transfer {
         }
     }
 
-    /// Queues replies, so that more can be added. Returns `false` if a limit is reached.
+    /// Queues the buffered replies for a later write, so that the buffer accepts more. Returns `false` if a memory
+    /// limit is reached.
     pub(super) fn queue_replies(&mut self, out: &mut Outbox) -> bool {
         out.enqueue(&mut self.budget)
     }
@@ -197,7 +203,8 @@ impl Connection {
     /// are unwritten. If the client has read nothing since the last check, the connection closes in each of these
     /// cases:
     ///
-    /// - It has reached its own limit, and the client has read nothing for [`UNREAD_CHECKS_MAX`] checks.
+    /// - It has reached the memory limit per connection, and the client has read nothing for [`UNREAD_CHECKS_MAX`]
+    ///   checks.
     /// - It holds a reservation for a large value, and another transfer waits for one.
     /// - It uses memory for unread replies, another connection waits for such memory, and the client has not sent
     ///   anything since the last check either.

@@ -88,7 +88,7 @@ impl Call<'_> {
     }
 }
 
-/// The keys of a table that is an array.
+/// The number of keys of a table that is an array, and its highest key.
 pub(super) struct Indexes {
     pub(super) count: i64,
     pub(super) last: i64,
@@ -109,7 +109,7 @@ impl Indexes {
                 }
                 _ => {
                     is_array = false;
-                    // Ends the iteration.
+                    // This error only ends the iteration. It is not reported.
                     Err(Error::StackError)
                 }
             }

@@ -18,7 +18,8 @@ pub(super) struct Explanation {
     place: Option<String>,
 }
 
-/// Explains an error. The place is known if this is called before the stack is unwound.
+/// Builds the message for an error. It includes the failing line only if this is called before the Lua stack is
+/// unwound.
 pub(super) fn explain(lua: &Lua, error: &Value) -> Explanation {
     let message = match error {
         Value::Error(error) => match LuaError::of(error) {

@@ -35,7 +35,7 @@ const COMPILED_MAX: usize = 500;
 const COMPILED_BYTES_MAX: usize = 1 << 20;
 /// Garbage is collected when the memory has grown to this percentage of what was in use after the last collection.
 const GROWTH: i32 = 200;
-/// A smaller percentage for scripts that use more than [`FRUGAL_BYTES`], because garbage counts towards the memory limit.
+/// Replaces `GROWTH` for scripts that use more than [`FRUGAL_BYTES`], because garbage counts towards the memory limit.
 const FRUGAL_GROWTH: i32 = 120;
 const FRUGAL_BYTES: usize = MEMORY_BYTES_MAX / 8;
 
@@ -55,7 +55,8 @@ pub(super) struct Interpreter {
 }
 
 struct Compiled {
-    /// Identifies the function. The number of `Function` references is limited to about 8000 per interpreter.
+    /// The function's key in the Lua registry. The cache holds no `Function` handles, because an interpreter allows
+    /// only about 8000 of them.
     key: RegistryKey,
     text_bytes: usize,
 }
@@ -218,8 +219,8 @@ fn libraries(lua: &Lua, state: &Rc<State>, json: &SharedSettings) -> mlua::Resul
     Ok(libraries)
 }
 
-/// Sets when garbage is collected. Each collection is complete, because large strings fill the memory faster than an
-/// incremental collection frees it.
+/// Sets when garbage is collected. Each collection runs a whole cycle without interruption, because large strings fill
+/// the memory faster than an incremental collection frees it.
 fn set_growth(lua: &Lua, percent: i32) {
     let parameters = GcIncParams::default().pause(percent).step_multiplier(0);
     lua.gc_set_mode(GcMode::Incremental(parameters));

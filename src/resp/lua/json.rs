@@ -14,7 +14,8 @@ use super::{
     state::State,
 };
 
-/// What scripts can set. The settings of the library itself are reset before each script.
+/// Settings that scripts can change. Those of the global `cjson` are reset before each script. `cjson.new` creates a
+/// library with separate settings.
 #[derive(Clone, Copy)]
 pub(super) struct Settings {
     /// Whether sparse arrays are encoded as objects. Otherwise, they are errors.
