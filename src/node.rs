@@ -297,7 +297,7 @@ impl Node {
             .spawn("memory watch", Box::pin(watch.run()));
     }
 
-    /// Reloads the configuration, and applies the changes that need no restart. If any part is invalid, nothing
+    /// Reloads the node's settings, and applies the changes that need no restart. If any part is invalid, nothing
     /// changes.
     ///
     /// # Errors
@@ -320,8 +320,8 @@ impl Node {
         BootId(self.context.boot.load(Ordering::Acquire))
     }
 
-    /// Completes when another process has this node's name or address and takes precedence over this process. This
-    /// process should then exit at once, because other nodes ignore it. Cancel-safe.
+    /// Completes when another process has this node's name and started later, or answers at this node's advertised
+    /// address. This process should then exit at once, because other nodes ignore it. Cancel-safe.
     pub async fn superseded(&self) -> DuplicateNode {
         let mut duplicate = self.duplicate.clone();
         if let Ok(found) = duplicate.wait_for(Option::is_some).await
@@ -537,7 +537,7 @@ fn parameters(config: &Config) -> String {
     )
 }
 
-/// Converts a number of owners to `u8`. It always fits, because the configuration allows at most 7.
+/// Converts a number of owners to `u8`. It always fits, because `cluster.replication_factor` is at most 7.
 fn owners(count: usize) -> u8 {
     u8::try_from(count).unwrap_or(u8::MAX)
 }

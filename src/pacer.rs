@@ -3,8 +3,8 @@
 //!
 //! Without a limit, one client could use all the CPU time that other requests need.
 //!
-//! A pacer limits operations per second, at a rate that the caller sets. In contrast, `background::RateLimiter` limits
-//! the bytes per second of slot copies and hint delivery, and adapts its rate to the load.
+//! A pacer limits operations per second, at a rate that the caller sets. In contrast, `background::RateLimiter` and
+//! `background::Ramp` limit the bytes per second of slot copies and hint delivery, and adapt their rates to the load.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},

@@ -2,10 +2,10 @@
 //!
 //! The port supports HTTP/1.1, and HTTP/2 with prior knowledge. A client may close its sending side after a request.
 //!
-//! While the node drains, every HTTP/1.1 response has `Connection: close`, so that the client reconnects to another
-//! node. After the notice period (`node.drain_notice`), the node closes idle connections, except those on which the
-//! client has not sent a request yet. The node accepts new connections until the process ends, for example for health
-//! probes.
+//! While the node drains (shuts down gracefully), every HTTP/1.1 response has `Connection: close`, so that the client
+//! reconnects to another node. After the notice period (`node.drain_notice`), the node closes idle connections, except
+//! those on which the client has not sent a request yet. The node accepts new connections until the process ends, for
+//! example for health probes.
 
 use std::{
     convert::Infallible, future::poll_fn, net::SocketAddr, pin::pin, sync::Arc, time::Duration,
@@ -98,9 +98,10 @@ struct Connection {
 }
 
 impl Port {
-    /// Creates the shared state of the port. Requests are executed through `guard`, and `debugging` serves the
-    /// profiles. `leaving` is cancelled when the node starts to drain, and `notice_over` when the notice period has
-    /// ended.
+    /// Creates the shared state of the port.
+    ///
+    /// `guard` admits and executes the requests, and `debugging` serves the profiles. `leaving` is cancelled when the
+    /// node starts to drain, and `notice_over` when the notice period has ended.
     #[must_use]
     pub fn new(
         guard: &Arc<RequestGuard>,

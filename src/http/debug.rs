@@ -189,7 +189,8 @@ async fn render(
     make: impl FnOnce() -> Result<Vec<u8>, ProfileError> + Send + 'static,
 ) -> Result<Response, ProfileRefusal> {
     let work = move || {
-        // Released when the work is done, even if the client has disconnected.
+        // Holds the permit until the work is done, even if the client has disconnected, so that no other profile starts
+        // meanwhile.
         let _permit = permit;
         make()
     };

@@ -30,7 +30,8 @@ struct HeaderSleep {
     clock: Arc<dyn Clock>,
     /// [`Socket::reads`] when the timer was created.
     reads: u64,
-    /// Whether the last check found incomplete headers.
+    /// Whether the last check found incomplete headers: the client has sent bytes, but hyper has not cancelled the
+    /// timer.
     has_begun: bool,
     // hyper requires that timers are `Sync`.
     end: Mutex<BoxFuture<()>>,

@@ -185,7 +185,7 @@ fn checked(
     })
 }
 
-/// The change that a request makes, and the room that is reserved for its body.
+/// The change that a request makes, and the memory reservation for its body.
 async fn change(
     guard: &RequestGuard,
     post_operation: Option<PostOperation>,

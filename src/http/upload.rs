@@ -85,8 +85,8 @@ pub(super) async fn receive(
             return Err(Invalid::EndlessValue { read, max }.into());
         }
         if size > SMALL_BYTES && !upload.has_room {
-            // The client has not announced the size of the body. Reserving the largest size guarantees that the upload
-            // can finish.
+            // The client has not announced the size of the body. Reserving the largest allowed size guarantees that the
+            // upload can finish.
             drop(room);
             room = guard.transit.admit(read_max, received_max).await?;
             upload.has_room = !room.is_empty();

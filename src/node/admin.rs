@@ -22,7 +22,7 @@ use crate::{
     ring::RingMember,
 };
 
-/// Longest wait for other members to confirm a command.
+/// Longest wait for a push-pull that passes an operator command on to another member.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl AdminActions for NodeStatus {
@@ -201,7 +201,9 @@ impl NodeStatus {
         Ok((member, member_message))
     }
 
-    /// Exchanges states with all members that are alive or suspect, so that they receive this node's operator commands.
+    /// Runs a push-pull with each member that is alive or suspect, so that the members receive this node's operator
+    /// commands.
+    ///
     /// Returns two lists of names: this node and the members whose exchange succeeded, and the members whose exchange
     /// failed.
     fn sync_members(&self, view: &View) -> BoxFuture<(Vec<String>, Vec<String>)> {

@@ -340,7 +340,7 @@ async fn expire(context: NodeContext) {
     loop {
         let now_millis = hybrid.now(clock.wall_millis()).millis();
         let removed = store.expire(now_millis, EXPIRY_BATCH);
-        // After a full batch there may be more expired entries.
+        // If the batch limit was reached, more entries may have expired, so the pause is short.
         let pause = if removed < EXPIRY_BATCH {
             EXPIRY_INTERVAL
         } else {
@@ -456,7 +456,8 @@ fn roster_config(config: &Config) -> RosterConfig {
         },
         min_members,
         // A node that may form a ring alone waits longer, so that the members of an existing ring have time to appear.
-        // If the first ring needs several nodes, they wait only until their views agree.
+        // If the first ring needs several nodes, the set of present members only has to stay unchanged briefly (see
+        // `FORMATION_WAIT`).
         formation_wait: if min_members == 1 {
             config.cluster.bootstrap_wait
         } else {

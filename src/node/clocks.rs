@@ -17,11 +17,12 @@ use crate::{
     telemetry::LogLimiter,
 };
 
-/// Interval of the comparisons.
+/// Interval at which the node compares its clock with the clocks of its peers.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// If the system clock differs from the time of the cluster by more than this many milliseconds, the node corrects the
-/// start time that it announces. Other nodes ignore a node whose start time is more than [`BUMP_AHEAD_MILLIS_MAX`] in
-/// the future.
+/// start time that it announces in gossip.
+///
+/// Other nodes ignore a node whose start time is more than [`BUMP_AHEAD_MILLIS_MAX`] in the future.
 const START_DIFFERENCE_MILLIS_MAX: u64 = BUMP_AHEAD_MILLIS_MAX / 7;
 
 /// Returns the milliseconds to add to the start time that this node announces, or 0 if the difference is small. `off`

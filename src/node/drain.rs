@@ -165,7 +165,8 @@ impl Node {
     /// Waits until all requests are finished, no hints are left for reachable members, and the next owners of this
     /// node's slots have copied all acknowledged writes. Returns the remaining work at the deadline.
     async fn settle(&self, deadline: Monotonic) -> RemainingWork {
-        // Two consecutive checks must find no work, because a write that becomes a hint is briefly in neither count.
+        // Two consecutive checks must find no work, because a write that becomes a hint briefly counts neither in
+        // `writes` nor in `hints`.
         let mut clear = false;
         let mut warned = false;
         loop {
@@ -183,7 +184,7 @@ impl Node {
     fn remaining(&self) -> RemainingWork {
         RemainingWork {
             requests: self.status.admission.in_flight(),
-            // A write that an owner has not answered may still become a hint.
+            // The shutdown waits for writes that an owner has not answered, because they may still become hints.
             writes: self.in_flight.count(),
             hints: self.hints_for_present(),
             slots: if self.has_staying_members() {
@@ -212,7 +213,8 @@ impl Node {
         self.staying_members(&self.view()).next().is_some()
     }
 
-    /// Logs a warning if this node reaches no other member that stays. Returns whether it logged the warning.
+    /// Logs a warning if there are other members that are not leaving, but all of them are down. Returns whether it
+    /// logged the warning.
     fn warn_if_cut_off(&self) -> bool {
         let view = self.view();
         let staying_members: Vec<_> = self.staying_members(&view).collect();

@@ -9,7 +9,7 @@
 //! advertise the same address, the node that answers at this address keeps it.
 //!
 //! The answers of the seeds also contain the time of the cluster, which this node needs before it announces its start
-//! time.
+//! time in gossip. Other nodes ignore a node whose start time is far in the future.
 //!
 //! A process counts as a duplicate only if it answers itself. Reports of other members are not enough, because after a
 //! restart they may still list this node's previous process.
@@ -138,7 +138,7 @@ pub(super) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Asks all nodes that may have the name or the address. This takes up to three times [`RESPONSE_TIMEOUT`].
+    /// Asks all nodes that may have this node's name or address. This takes up to three times [`RESPONSE_TIMEOUT`].
     /// Cancel-safe.
     ///
     /// Returns the median difference between this node's clock and those of the seeds. `None` if no seed has answered.
@@ -219,7 +219,7 @@ pub(super) struct DuplicateWatch {
 }
 
 impl DuplicateWatch {
-    /// Ends when it has found a duplicate that takes precedence over this process, or when the membership protocol has
+    /// Ends when it has found a duplicate because of which this process must exit, or when the membership protocol has
     /// stopped.
     pub(super) async fn run(mut self) {
         while self.suspicions.changed().await.is_ok() {

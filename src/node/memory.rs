@@ -16,8 +16,8 @@ use crate::{
 
 /// Number of values to evict before the task yields to other tasks.
 const STEP_VALUES: usize = 2048;
-/// Maximum number of eviction steps between two readings of resident memory. This many steps take about as long as the
-/// normal interval between two readings.
+/// Maximum number of eviction steps, of `STEP_VALUES` values each, between two readings of resident memory. This many
+/// steps take about as long as the normal interval between two readings.
 const STEPS_MAX: usize = 8;
 const STEP_PAUSE: Duration = Duration::from_millis(1);
 

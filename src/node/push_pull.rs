@@ -1,4 +1,5 @@
-//! Push-pull: two nodes exchange their states, which consist of the members, the ring and the operator commands.
+//! Push-pull: two nodes exchange their states, which consist of the members, the ring and the operator commands
+//! (`cluster forget` and `cluster accept-losses`).
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -21,7 +22,7 @@ use crate::{
 /// Maximum number of concurrent push-pulls. At the limit, the node skips further push-pulls. The membership protocol
 /// selects those peers again later.
 const PUSH_PULLS_MAX: usize = 8;
-/// Size of the queues of received rings and commands.
+/// Capacity of the queues that pass received rings and operator commands to the ring controller.
 const QUEUE_MAX: usize = 16;
 
 /// Phase of this node, for health and readiness.

@@ -42,8 +42,8 @@ use crate::{
     version::Stamp,
 };
 
-/// Maximum interval between two updates of the roster. Each update publishes how long members have been absent, for
-/// nodes that adopt the ring.
+/// Maximum interval between two updates of the roster. Each update publishes how long members have been absent, so that
+/// a node that adopts the ring gets current values.
 const TICK: Duration = Duration::from_millis(500);
 /// Interval of push-pulls (exchanges of the full member state) with all present (alive or suspect) members. They run
 /// only while some members that are down are in the ring and others are not, because nodes may then disagree about
@@ -74,9 +74,9 @@ pub(super) struct RingControllerParts {
     pub(super) zone: Option<ZoneId>,
     /// Generates boot ids.
     pub(super) new_boot: Box<dyn FnMut() -> BootId + Send + Sync>,
-    /// Random generator for the copies of a joining node.
+    /// Random generator for the bulk pull, in which a joining node copies its future slots.
     pub(super) pull_rng: StdRng,
-    /// Limit on the copies of a joining node, in bytes of keys and values per second.
+    /// Rate limit of the bulk pull, in bytes of keys and values per second.
     pub(super) bytes_per_second_max: u64,
     /// Cancelled when this node shuts down.
     pub(super) leaving: CancellationToken,
@@ -115,7 +115,7 @@ enum PullState {
         attempt: u64,
         ring_hash: u64,
     },
-    /// Complete for this ring.
+    /// The pull that was planned from the ring with `ring_hash` is complete.
     Done {
         ring_hash: u64,
     },
@@ -171,7 +171,7 @@ impl RingController {
         (ring_controller, handle)
     }
 
-    /// Runs as long as the node. `targets` are the nodes with which the membership wants to exchange states.
+    /// Runs as long as the node. `targets` yields the peers that the membership protocol selects for push-pulls.
     pub(super) async fn run(mut self, mut targets: mpsc::Receiver<SocketAddr>) {
         let mut attempt = 0;
         loop {
@@ -217,7 +217,8 @@ impl RingController {
         self.connect(&view);
         let clock = &self.context.clock;
         // If two clusters meet, the cluster whose ring was formed later discards its data. The formation time comes
-        // from the system clock, because node time follows corrections of the system clock only slowly.
+        // from the system clock. Node time could still be wrong after the system clock was corrected, because it
+        // follows such corrections only slowly.
         let formed_millis = clock.system_millis();
         match self.roster.update(&view, clock.monotonic(), formed_millis) {
             Some(RosterEffect::Adopt { from }) => {
@@ -241,8 +242,9 @@ impl RingController {
         self.enter(&view, attempt).await;
     }
 
-    /// Exchanges states with all members while nodes may disagree about which members to drop from the ring. They can
-    /// disagree because each node notices at a different time that a member has been down for longer than
+    /// Runs push-pulls with all members while nodes may disagree about which members to drop from the ring.
+    ///
+    /// They can disagree because each node notices at a different time that a member has been down for longer than
     /// `cluster.ring_down_grace`.
     fn sync_choice(&mut self, view: &View) {
         let now = self.context.clock.monotonic();
@@ -252,8 +254,10 @@ impl RingController {
         }
     }
 
-    /// Abandons the ring if all of its members have lost their memory and this node does not know the configuration of
-    /// any slot. No data is left to copy, so the node looks for another ring, or forms a new one.
+    /// Abandons the ring if all of its members have lost their data and this node does not know the configuration of
+    /// any slot.
+    ///
+    /// No data is left to copy, so the node looks for another ring, or forms a new one.
     fn abandon_if_void(&mut self, view: &View) {
         let has_nothing =
             |ring: Arc<Ring>| self.parts.slots.counts().unknown == usize::from(ring.shape().slots);
@@ -287,7 +291,7 @@ impl RingController {
             .set_present_members(is_gradual.then(|| lives.collect()));
     }
 
-    /// Exchanges states with all present members.
+    /// Starts a push-pull with each member that is alive or suspect.
     fn sync_all_members(&self, view: &View) {
         for member in view.present().filter(|member| member.node_id != view.own) {
             self.push_pulls.start(member.peer_addr);
@@ -450,7 +454,8 @@ impl RingController {
         match self.roster.adopt(state, &view, now) {
             Ok(()) => {
                 tracing::info!(bootstrap = ?state.bootstrap(), "adopted a ring");
-                // Removes all data of the previous ring, including writes that were just applied.
+                // Removes any data of a previous ring, including writes that were still in progress when this node
+                // discarded that ring.
                 self.context.store.clear();
                 self.adopt_time();
             }
@@ -463,7 +468,8 @@ impl RingController {
         }
     }
 
-    /// Adopts the time of the cluster. The node has no data yet, so its clock may go back.
+    /// Adopts the time of the cluster. The clock may safely go back, because the node has no records with later
+    /// versions yet.
     fn adopt_time(&self) {
         let NodeContext {
             node_clock,

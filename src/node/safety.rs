@@ -54,7 +54,7 @@ pub(super) fn reasons_against(own: &OwnSafety, nodes: &[pb::NodeStatus]) -> Vec<
 fn reason_in_report(ring_hash: &str, node: &str, report: &pb::NodeReport) -> Option<String> {
     let (status, slots) = (&report.status, report.slots_unsettled);
     if status == "joining" || status == "draining" {
-        // Owners are about to change.
+        // Slots are about to change their owners, even if they are all settled now.
         Some(format!("{node} is {status}"))
     } else if report.ring_hash != ring_hash {
         Some(format!("{node} uses another ring"))

@@ -135,9 +135,9 @@ impl SeedWatch {
                     ))
                 }
                 Err(CallError::Overloaded { .. }) => return (lookup, Ok(())),
-                // The seed is a host name with this node's port, and no process listens at its address. This case
-                // counts as a name of this machine: the seed is this node, which listens at another of the machine's
-                // addresses.
+                // The seed is a host name with this node's port, and no process listens at its address. The node
+                // assumes that the name is that of its own machine, and that it listens at another of the machine's
+                // addresses. It therefore reports no failure.
                 Err(CallError::Ended) if is_name && own_port == Some(address.port()) => {
                     return (lookup, Ok(()));
                 }
@@ -197,7 +197,8 @@ fn gossip_failure(bound: IpAddr, seed: SocketAddr, starts: &Starts) -> String {
         .to_owned()
 }
 
-/// Announced start times of two nodes, and the clocks with which they check them, as Unix time in milliseconds.
+/// The start times that two nodes announce in gossip, and their clocks, as Unix time in milliseconds. A node ignores a
+/// peer whose start time is more than 7 days ahead of its clock.
 struct Starts {
     own_millis: u64,
     peer_millis: u64,
@@ -217,8 +218,8 @@ impl Starts {
                  started: correct the clock, and restart this node",
             );
         }
-        // If the system clock was set back after the start, node time has not followed it. The node's start time is
-        // therefore a lower bound for its current time.
+        // If the system clock was set back after the start, node time has not followed it. Node time is then later than
+        // the system clock, and at least the node's start time.
         let now = self.system_millis.max(self.own_millis);
         is_future(self.peer_millis, now).then_some(
             "this node ignores it, because the clock of this machine is more than 7 days behind: correct the clock",

@@ -56,7 +56,7 @@ const HOT_KEYS_MAX: usize = 10;
 pub(super) struct NodeStatus {
     /// Name of the node.
     pub(super) name: String,
-    /// The configuration at the start of the node.
+    /// The settings with which the node started. A reload does not change them.
     pub(super) config: Config,
     pub(super) memory_limit_bytes: u64,
     /// Configured seeds at which no node of the cluster answers.
@@ -71,7 +71,7 @@ pub(super) struct NodeStatus {
     pub(super) coordinator: Arc<Coordinator>,
     /// Whether the node has been ready before.
     pub(super) has_served: AtomicBool,
-    /// Whether the node has at least once had a full copy of every slot that it owned.
+    /// Whether the node has at least once been a full owner of all slots that the ring assigned to it.
     pub(super) has_copied: AtomicBool,
     pub(super) admission: Arc<Admission>,
     pub(super) reloader: Reloader,

@@ -12,9 +12,9 @@
 //!   reading. With the values of [`SPEED`] and [`FULL_SPEED_DISTANCE`], a step corrects at most nine tenths of the
 //!   distance to the threshold. The controller therefore does not overshoot, and does not oscillate even if each step
 //!   takes effect one reading late.
-//! - **Two measures of utilisation.** The last reading determines the direction, because a mean over the window lags by
-//!   half a window, and lag causes oscillation. The mean over the window decides whether shedding starts at all, so
-//!   that bursts shorter than the window shed nothing.
+//! - **Two measures of utilisation.** The last reading determines whether the pressure rises or falls, because a mean
+//!   over the window lags by half a window, and lag causes oscillation. The mean over the window decides whether
+//!   shedding starts at all, so that bursts shorter than the window shed nothing.
 //! - **Slow start, fast recovery**, because unnecessary shedding is worse than late shedding. Shedding starts only when
 //!   the window's mean exceeds the threshold. Suppose that the threads then stay fully busy. At a threshold of 0.9, the
 //!   node sheds nearly two thirds of the writes after one window, and starts to shed reads after three windows. At a

@@ -1,9 +1,9 @@
 //! Adjusts the *allowance*, which is the memory that entries may use, so that the resident memory of the process stays
 //! near the *limit*, `server.cache.max_memory`. This module has no I/O and no clock.
 //!
-//! The store counts the average memory cost of its entries. Resident memory also includes hints, buffers and the
-//! fragmentation of the allocator. When resident memory exceeds a watermark above the limit, the allowance falls, and
-//! entries are evicted.
+//! The store only estimates the memory of its entries, from their average cost. Resident memory also includes hints,
+//! buffers and the fragmentation of the allocator. When resident memory exceeds a watermark above the limit, the
+//! allowance falls, and entries are evicted.
 //!
 //! An allocator can return a page only when all values on it are gone. In the worst case, it returns nothing until all
 //! old entries are evicted, while new entries still need memory. The allowance therefore falls in proportion to the
@@ -34,8 +34,8 @@ const FALL_MIN: u64 = 256;
 /// The allowance falls by at least this multiple of the excess. Evicting only the excess is not enough, because the
 /// allocator cannot return pages that still hold other entries.
 const FALL_FACTOR: u64 = 2;
-/// Increase of the allowance in one step: the available room divided by `RISE`, but at most the limit divided by
-/// `RISE_MAX`.
+/// Increase of the allowance in one step: the memory that is left below `watermark - limit / RISE_GAP`, divided by
+/// `RISE`, but at most `limit / RISE_MAX`.
 const RISE: u64 = 128;
 const RISE_MAX: u64 = 1024;
 /// The allowance rises only if resident memory is more than `limit / RISE_GAP` below the watermark.
@@ -93,7 +93,7 @@ impl MemoryGuard {
         self.allowed
     }
 
-    /// Lowers the allowance. Returns how much of the excess the evictions should free.
+    /// Lowers the allowance. Returns how many bytes of `excess` the resulting evictions are expected to free.
     fn fall(&mut self, excess: u64, used: u64) -> u64 {
         let factor = (self.limit / (self.above_watermark() * 2 / 3).max(1)).max(FALL_FACTOR);
         let min = (self.limit / FALL_MIN).max(1);

@@ -39,9 +39,11 @@ pub const RETRY_PUSHBACK: Duration = Duration::from_millis(100);
 pub const SHED_PUSHBACK_MIN: Duration = Duration::from_millis(50);
 /// Longest time that clients should wait after a request was shed.
 pub const SHED_PUSHBACK_MAX: Duration = Duration::from_millis(150);
-/// Number of distinct pushback values. A *pushback* is the time that a client should wait before a retry. Each distinct
-/// rejection takes about 450 of the 4096 bytes in the header table of an HTTP/2 connection. If all distinct rejections
-/// fit in the table, header compression reduces each of them to a few bytes.
+/// Number of distinct pushback values. A *pushback* is the time that a client should wait before a retry.
+///
+/// gRPC sends a rejection in headers. Each distinct rejection takes about 450 of the 4096 bytes in the header table of
+/// an HTTP/2 connection. If all distinct rejections fit in the table, header compression reduces each of them to a few
+/// bytes.
 const PUSHBACKS: u32 = 6;
 /// The fractional part of the golden ratio, multiplied by 2^32. Any number of consecutive multiples is spread evenly
 /// over the range of `u32` (Knuth, The Art of Computer Programming, volume 3, section 6.4).
@@ -71,7 +73,7 @@ pub struct Admission {
     // Settings. They can change at run time, independently of each other.
     requests_max: AtomicUsize,
     cpu_threshold: AtomicU32,
-    /// Current limit on requests in flight. May be lower than `requests_max`.
+    /// Current limit on requests in flight. Lower than `requests_max` while a CPU quota slows the node down.
     in_flight_max: AtomicUsize,
     reads: Shedder,
     writes: Shedder,
@@ -104,7 +106,7 @@ pub enum Overloaded {
          {threshold_percent} %: the node sheds some requests until it falls"
     )]
     Cpu {
-        /// Mean utilisation over the window when the request was shed.
+        /// Mean utilisation over `server.limits.cpu_window` when the request was shed.
         utilization_percent: u32,
         threshold_percent: u32,
         pushback: Duration,
@@ -199,8 +201,8 @@ impl Admission {
         let requests_max = self.in_flight_max.load(Ordering::Relaxed);
         let with_more = |in_flight| Some(in_flight + more).filter(|all| *all <= requests_max);
         self.in_flight
-            // Sequentially consistent with the check whether the node is draining. A draining node therefore either
-            // waits for the request, or the request sees that the node is draining.
+            // Sequentially consistent, like the request's later check of whether the node is draining (shutting down).
+            // A draining node therefore either waits for the request, or the request sees that the node is draining.
             .fetch_update(Ordering::SeqCst, Ordering::Relaxed, with_more)
             .map(|_| Permit {
                 admission: self,
@@ -243,7 +245,8 @@ impl Admission {
         f64::from(self.cpu_threshold.load(Ordering::Relaxed)) / RATIO_SCALE
     }
 
-    /// Sets the pressure. `utilization` appears in errors and metrics.
+    /// Sets the pressure, which determines the share of requests that is shed. `utilization` appears in errors and
+    /// metrics.
     pub fn publish(&self, utilization: f64, pressure: Pressure) {
         self.cpu_utilization
             .store(scaled(utilization, RATIO_SCALE), Ordering::Relaxed);
@@ -258,7 +261,7 @@ impl Admission {
         self.in_flight.load(Ordering::SeqCst)
     }
 
-    /// Mean utilisation of the node's threads over the window, from 0 to 1.
+    /// Mean utilisation of the node's threads over `server.limits.cpu_window`, from 0 to 1.
     pub fn cpu_utilization(&self) -> f64 {
         f64::from(self.cpu_utilization.load(Ordering::Relaxed)) / RATIO_SCALE
     }

@@ -21,7 +21,7 @@ const DURATION_MIN: Duration = Duration::from_secs(10);
 pub struct PurgePolicy {
     /// Resident memory minus the size of all entries, at its lowest since the last purge.
     baseline: u64,
-    /// Start of the current growth.
+    /// Since when the overhead has been more than `FREE_BYTES_MIN` above `baseline`.
     since: Option<Duration>,
 }
 

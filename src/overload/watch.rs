@@ -14,9 +14,10 @@ use crate::clock::{Clock, Monotonic};
 /// by the quota, in CPUs, and by this factor. The kernel repeatedly pauses a node that exceeds its quota. Requests then
 /// stay in flight longer, and fewer of them suffice to keep the node busy.
 const PAUSED_LIMIT: f64 = 0.5;
-/// Longest time between readings with a quota of less than one CPU: two of the kernel's quota periods. Readings must be
-/// frequent: until the node notices that the quota is used up, it admits requests that then wait through several
-/// pauses.
+/// Longest time between readings with a quota of less than one CPU: two of the kernel's quota periods.
+///
+/// Readings must be frequent: until the node notices that the quota is used up, it admits requests that then wait while
+/// the kernel pauses the process several times.
 const QUOTA_INTERVAL_MAX: Duration = Duration::from_millis(200);
 /// How long the limit on requests in flight stays reduced after the last reading that found the quota used up. A single
 /// lower reading does not restore the limit, because readings over short intervals vary a lot.

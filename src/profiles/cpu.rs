@@ -49,7 +49,7 @@ fn refused(error: pprof::Error) -> ProfileError {
     ProfileError::Cpu(error.to_string())
 }
 
-/// Converts the samples. `lasted` does not include the time to start and stop the profiler.
+/// Converts the samples to a pprof profile. `lasted` is its duration, without the time to start and stop the profiler.
 fn written(report: &Report, lasted: Duration) -> Profile {
     let nanos = |duration: Duration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
     let mut builder = ProfileBuilder::new();

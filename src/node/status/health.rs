@@ -67,7 +67,7 @@ impl NodeStatus {
             .members()
             .iter()
             .partition(|member| is_present(view, **member));
-        // Peer links can fail although gossip works.
+        // Members that are alive or suspect in gossip (UDP), but to which this node has no working TCP link.
         let unlinked = present
             .into_iter()
             .filter(|member| self.context.transport.reach(member.node_id) == LinkState::Down);
@@ -119,8 +119,10 @@ impl NodeStatus {
         is_ready
     }
 
-    /// Whether this node has at least once had a full copy of every slot that it owned. A rolling restart waits for
-    /// this before it stops the next node, so that the next node has little data to hand over.
+    /// Whether this node has at least once been a full owner of all slots that the ring assigned to it.
+    ///
+    /// A rolling restart waits for this before it stops the next node, so that the next node has little data to hand
+    /// over.
     pub(super) fn has_copied(&self) -> bool {
         if self.has_copied.load(Ordering::Relaxed) {
             return true;

@@ -1,4 +1,4 @@
-//! Reloads the configuration of a running node. If any part is invalid, nothing changes.
+//! Reloads the configuration (the settings) of a running node. If any part is invalid, nothing changes.
 
 use std::{
     collections::BTreeMap,
