@@ -1,6 +1,10 @@
-//! The operations that a coordinator sends to the owners of a slot, and their answers. Plain values, shared by the
-//! coordinator, the transport and the replica. The glossary in `docs/internals/architecture.md` defines the project's
-//! terms, such as configuration, full owner, ballot and promise.
+//! The operations that a coordinator sends to the owners of a slot, and their answers.
+//!
+//! Plain values, shared by the coordinator, the transport and the replica. The glossary in
+//! `docs/internals/architecture.md` defines the project's terms, such as configuration, full owner, ballot and promise.
+//!
+//! An atomic update has two rounds, as in Paxos. In the *prepare round*, owners return their records and make promises.
+//! In the *accept round*, they store the new record.
 
 use std::sync::Arc;
 
@@ -42,8 +46,8 @@ pub enum Kind {
         key: Key,
         record: Record,
         origin: Origin,
-        /// If set, the link to the owner sends this patch, and the record without its value. If the owner cannot apply
-        /// the patch, the link sends the operation again with the value.
+        /// If set, the transport sends the owner this patch, and the record without its value. If the owner cannot
+        /// apply the patch, the transport sends the operation again with the value.
         patch: Option<Arc<Patch>>,
     },
     Read {
@@ -83,7 +87,7 @@ pub struct Lease {
 pub enum Origin {
     /// A client's Set or Delete.
     Client,
-    /// Write-back of the newest version that a read found.
+    /// Write-back (read repair) of the newest version that a read found.
     Read,
     /// The accept round of an atomic update. If the owner is in a different configuration than the coordinator, it does
     /// not store this record. In the same situation, it does store client writes and write-backs, although its answer
@@ -147,7 +151,8 @@ impl Kind {
         }
     }
 
-    /// Total size of the keys and values in this operation, in bytes. Counts towards the limit of a link's queue.
+    /// Total size of the keys and values in this operation, in bytes. Counts towards `server.peer.queue_bytes_max`, the
+    /// limit of the send queue for a peer.
     #[must_use]
     pub fn payload_bytes(&self) -> usize {
         match self {
@@ -204,7 +209,7 @@ impl Projection {
 pub enum OperationReply {
     Write(WriteReply),
     Read(ReadReply),
-    /// The updates are queued. Their results follow later.
+    /// The node has queued the forwarded updates. It sends their results later, as `Kind::UpdateResults`.
     Accepted,
     UpdateResults(Vec<Result<UpdateOutcome, UpdateError>>),
     Failed(Failure),
@@ -225,7 +230,7 @@ pub enum WriteReply {
         version: Version,
         vote: Vote,
     },
-    /// Not stored. The owner has promised an atomic update to store nothing below a higher version for this key.
+    /// Not stored. The owner has promised a ballot for this key that is higher than the version of the write.
     ///
     /// A write-back also gets this answer if the owner holds a newer record that an atomic update may have computed
     /// without seeing the record of the write-back.

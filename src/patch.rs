@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The search for differences assumes that values change in a few places and keep their order, as packed collections
-//! and appended strings do. It then takes about as long as a comparison of the two values.
+//! and appended strings do. For such values, the search takes about as long as a comparison of the two values.
 
 use std::ops::Range;
 

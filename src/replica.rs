@@ -1,5 +1,7 @@
 //! The owner's part of a request: checks the slot's configuration, the deadline and the sender's clock, then applies
-//! the operation to the store. Synchronous, so that a link can answer a whole batch at once.
+//! the operation to the store.
+//!
+//! Synchronous, so that the task of a peer connection can answer a batch of operations without waiting.
 //!
 //! A slot's *root* identifies the origin of its data. It changes when the slot is declared lost. Nodes reject records
 //! of another root than their own. The glossary in `docs/internals/architecture.md` defines the other terms, such as
@@ -30,9 +32,11 @@ use crate::{
     version::{DRIFT_MAX_MILLIS, HybridClock, Version},
 };
 
-/// Maximum size in bytes of a function's reply that an owner returns. A *function* is a computation on the value, such
-/// as a Redis command, that a read asks the owner to execute. If the reply is larger, the coordinator fetches the value
-/// instead, subject to its limit on large reads.
+/// Maximum size in bytes of a function's reply that an owner returns.
+///
+/// A *function* is a computation on the value, such as a Redis command, that a read asks the owner to execute. If the
+/// reply is larger, the owner returns only the version, and the coordinator fetches the value within its limit on large
+/// reads.
 const FUNCTION_REPLY_BYTES_MAX: usize = 64 * 1024;
 
 /// Applies operations to a node's store.
@@ -131,7 +135,8 @@ impl Replica {
             return OperationReply::Failed(Failure::Expired);
         }
         // Blocks changes of the slot's configuration during a round of an atomic update. Otherwise another node could
-        // copy the slot between the check of the configuration (`vote`) and the access to the store.
+        // copy the slot between the check of the configuration (`vote`) and the access to the store, and would miss the
+        // promise or the record.
         let _changes_blocked = operation
             .kind
             .is_round()
@@ -158,9 +163,10 @@ impl Replica {
                     Some(None) => return OperationReply::Failed(Failure::NoBase),
                 };
                 let Some(vote) = vote else {
-                    // This node's answer cannot count towards a quorum. It still stores a plain write that has the same
-                    // root. It does not store the result of an atomic update, because in the present configuration
-                    // another coordinator may have settled the key without this result.
+                    // This node is not in the coordinator's configuration, so its answer cannot count towards a quorum.
+                    // It still stores a client's write or a write-back that has the same root. It does not store the
+                    // result of an atomic update, because in the present configuration another coordinator may have
+                    // settled the key without this result.
                     if *origin != Origin::Update
                         && self.snapshot.root(operation.slot) == Some(configuration.root)
                     {
@@ -266,9 +272,10 @@ impl Replica {
         read_reply(found, projection, vote)
     }
 
-    /// Updates a key directly in the store, with a function of its value. Returns `false` and changes nothing if
-    /// another request changes the key at the same time, if the key is leased, or if the update needs the owners'
-    /// promises.
+    /// Updates a key directly in the store, with a function of its value.
+    ///
+    /// Returns `false` and changes nothing if another request changes the key at the same time, if the key is leased or
+    /// in doubt, or if the store rejects the new record. The update must then use a ballot and promises.
     ///
     /// Call this only if this node is both the coordinator and the only owner of the key. The caller must block changes
     /// of slot configurations during the call.
@@ -390,7 +397,7 @@ impl Replica {
             let root = root_of(slot);
             root.is_some() && snapshot.root(slot) == root && !is_ahead(version)
         };
-        // This node adopts another owner's promises only for slots in which it is not full yet.
+        // This node adopts another owner's promises only for slots of which this node is not a full owner yet.
         let is_bound = |slot: Slot| !snapshot.is_full(slot);
         self.store.take_remnants(remnants, is_taken, is_bound);
         // The clock must advance to all acknowledged versions, even if only a ghost is left of the value.

@@ -3,8 +3,8 @@
 //! keys.
 //!
 //! A batch is one unary gRPC call. Hints do not use the coordinator's stream of operations, so delivery continues while
-//! the coordinator's table of pending requests is full or the node drains. A batch can be sent again after a lost
-//! answer, because merging a record twice has no effect.
+//! the coordinator is at its limit of pending requests, or the node shuts down gracefully. A batch can be sent again
+//! after a lost answer, because merging a record twice has no effect.
 //!
 //! Each target has its own rate limit. The limit starts low when the target becomes reachable again. It rises while the
 //! target responds quickly, and falls otherwise (see `background`).
@@ -13,8 +13,9 @@
 //! its target. A target refuses a record if it has no configuration of the slot yet, if its clock is behind, or if an
 //! update of the key is in progress. Refused records do not delay the other hints of the target.
 //!
-//! In this module, the *marks* of a target are the slots for which this node has dropped hints. After this node has
-//! delivered all hints that the target accepts, it asks the target to repair these slots.
+//! In this module, the *marks* of a target are the slots for which this node has dropped hints. They are unrelated to
+//! the glossary's *mark*. After this node has delivered all hints that the target accepts, it asks the target to repair
+//! these slots.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,8 +56,10 @@ const BATCH_PAUSE: Duration = Duration::from_millis(5);
 /// clock, it therefore receives them within this time after its clock is corrected.
 pub const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Placeholder root for a delivery without records. A root identifies the origin of a slot's data. A target refuses
-/// records whose root differs from the one that it has for the slot.
+/// Placeholder root for a delivery without records, which only asks the target to repair slots.
+///
+/// A root identifies the origin of a slot's data. A target refuses records whose root differs from the one that it has
+/// for the slot.
 const NO_ROOT: u64 = 0;
 
 pub struct HintDelivery {

@@ -35,8 +35,9 @@ use crate::{
 /// The pending hints of one node, shared by coordinators and hint delivery. Locks are held for one map operation or one
 /// batch of limited size.
 ///
-/// If a hint is dropped before delivery, its slot is marked, and the target is later asked to repair the slot. The
-/// marks of a target take a fixed amount of memory, however many hints were dropped.
+/// If a hint is dropped before delivery, its slot is marked, and the target is later asked to repair the slot. These
+/// *marks* (unrelated to the glossary's *mark*) take a fixed amount of memory per target, however many hints were
+/// dropped.
 pub struct PendingHints {
     store: Mutex<HintStore>,
     /// The marked slots of each target. Contains only targets with marked slots. To hold both locks, lock `store`
@@ -212,7 +213,8 @@ impl PendingHints {
     }
 }
 
-/// Copies key and value. Otherwise the hint would keep the whole network buffer allocated, possibly for hours.
+/// Copies key and value. They may be slices of a larger network buffer, which the hint would otherwise keep allocated,
+/// possibly for hours.
 fn unshared(key: &Key, record: &Record) -> (Key, Record) {
     let body = match &record.body {
         Body::Value(Value { bytes, form }) => Body::Value(Value {

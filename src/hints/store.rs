@@ -12,8 +12,8 @@
 //! Invariants:
 //! - The size limits are never exceeded.
 //! - A target has at most one hint per key.
-//! - A hint is removed only if the target confirms its version or a newer one, or if the caller learns that it was
-//!   dropped or moved.
+//! - A hint is removed only if the target confirms its version or a newer one, or if the caller is informed that it was
+//!   dropped or moved to other targets.
 //! - The age of a hint counts from the first undelivered write of its key. A hint is dropped when it is older than the
 //!   window, [`HintLimits::window_millis`]. The window is shorter than the time for which owners keep tombstones
 //!   (records of deletes), so a hint cannot restore a value that was deleted later.
@@ -135,8 +135,8 @@ impl HintStore {
     /// Returns hints of one queue for a target, with at most `bytes_max` bytes of keys and values, but at least one
     /// hint if there are any. Hints older than the window are skipped, and expired values are returned as ghosts.
     ///
-    /// Fresh hints are returned oldest first. Refused hints are returned in rotation: a batch starts after the hint
-    /// that the target has most recently refused again.
+    /// Fresh hints, which the target has not refused, are returned oldest first. Refused hints are returned in
+    /// rotation: a batch starts after the hint that the target has most recently refused again.
     ///
     /// The hints remain pending, and later calls return them again, until [`delivered`](Self::delivered) confirms them.
     #[must_use]

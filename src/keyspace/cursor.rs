@@ -1,4 +1,5 @@
-//! Cursors of scans, as clients see them: the position where the next page starts, as a number below 2^53.
+//! Cursors of scans, as clients see them: the position where the next page starts, as a number below 2^53. A *position*
+//! consists of a key's slot and a part of its hash.
 //!
 //! JavaScript represents numbers as floats, which are exact up to 2^53. Positions have up to 64 bits, so a cursor
 //! contains only the highest [`POSITION_BITS`] bits of its position. The next page therefore starts up to
@@ -33,7 +34,7 @@ pub(super) const fn encode_legacy(position: u64) -> u64 {
     }
 }
 
-/// The position of a cursor, including cursors from nodes of protocol 4 and below.
+/// Converts an encoded or a legacy cursor to its position.
 pub(super) const fn decode(cursor: u64) -> u64 {
     if is_marked(cursor) {
         (cursor >> MARK_BITS) << DROPPED_BITS

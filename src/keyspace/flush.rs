@@ -1,9 +1,9 @@
 //! Flushes: every write that was acknowledged before a flush is removed, even on owners that are offline.
 //!
-//! First, the coordinator reads the clocks of a read quorum of each slot's owners. The highest of these clocks is above
-//! every acknowledged write. The coordinator then chooses a higher version, the *flush version*. Owners ignore every
-//! record up to the flush version. They pass it on whenever they copy data from each other, so hints and returning
-//! nodes cannot restore flushed keys.
+//! First, the coordinator reads the clocks of a read quorum of each slot's owners. No acknowledged write has a
+//! timestamp above the highest of these clocks. The coordinator then chooses a higher version, the *flush version*.
+//! Owners ignore every record up to the flush version. They pass it on whenever they copy data from each other, so
+//! hints and returning nodes cannot restore flushed keys.
 //!
 //! An atomic update can read a value before the flush and write its result after it, which would restore flushed data.
 //! Each update runs under a version, its *ballot*, and owners promise to store nothing older for its key. When owners
@@ -67,8 +67,8 @@ impl Keyspace {
             let queried = self
                 .query_all_slots(&subject, Quorum::Flush, deadline)
                 .await;
-            // The first query has shown that all slots have a configuration. An error here therefore means that the
-            // flush was sent and may have reached some owners.
+            // A query fails before it is sent only if a slot has no configuration, and the query of the clocks has
+            // ruled that out. After an error here, the flush may therefore have reached some owners.
             let coverage = queried.map_err(|unavailable| {
                 let (stored, needed) = match unavailable {
                     Unavailable::NoQuorum {
@@ -94,8 +94,8 @@ impl Keyspace {
                     .hybrid
                     .observe(promised.stamp, clock.wall_millis());
                 if observed.is_err() {
-                    // The promised ballot is too far ahead for this node's hybrid clock to advance to it. Until the
-                    // wall clock has caught up, the version of another flush would be too low again.
+                    // The promised ballot is too far ahead for this node's hybrid clock to advance to it. Waits for the
+                    // wall clock to catch up, because until then another flush version would be below the ballot again.
                     clock.sleep(Duration::from_millis(AHEAD_MILLIS)).await;
                 }
             }

@@ -32,11 +32,11 @@ use crate::{
     telemetry::Op,
 };
 
-/// Time after which a page is returned even if it contains few keys.
+/// After searching for this long, the node returns a page even if it has less than half of the requested keys.
 const SEARCH_TIME: Duration = Duration::from_millis(50);
 /// If the last queried slots contained few keys, the next query covers this many times as many slots.
 const SLOTS_GROWTH: usize = 4;
-/// Maximum number of keys that are read at the same time.
+/// Maximum number of concurrent reads that check whether listed keys exist.
 const CONCURRENT_LOOKUPS: usize = 64;
 
 /// Position of a key, and the key as it is stored.
@@ -277,7 +277,8 @@ struct KeyList {
 struct ListedKey {
     position: u64,
     key: Bytes,
-    /// Whether all answering owners have listed the key. Otherwise it must be read.
+    /// Whether all answering owners have listed the key. Otherwise the coordinator must read it to learn whether it
+    /// exists.
     is_certain: bool,
 }
 

@@ -64,7 +64,7 @@ pub(super) struct OwnerReply {
 }
 
 impl OwnerReply {
-    /// Whether the reply counts for the slot with this index.
+    /// Whether the reply counts towards the quorum of the slot with this index in `Tally::slots`.
     pub(super) fn counts_for(&self, index: usize) -> bool {
         let found = self.indices.binary_search(&index);
         found.is_ok_and(|at| self.result.votes.get(at).copied().flatten().is_some())

@@ -1,7 +1,8 @@
 //! Anti-entropy: the owners of a slot compare digests of it, and copy the records that they lack.
 //!
 //! A node compares the slots that it shares with a peer once per `repair.interval`. It also compares them soon after
-//! the peer has become reachable or the ring has changed. Slots whose hints were dropped are compared at once.
+//! the peer has become reachable or the ring has changed. If hints for this node were dropped, it compares their slots
+//! without delay.
 //!
 //! A slot is copied only if its digests differ in two consecutive comparisons, because a single difference may be a
 //! write in progress. The peer does not send records that this node has, or has had and removed. [`RateLimiter`] limits
@@ -11,7 +12,7 @@
 //! again until its data changes on one of the nodes.
 //!
 //! A node compares a slot only if it is a *full* owner, which means that it has every write that was acknowledged under
-//! earlier owners. Until then, slot handoff copies the slot.
+//! earlier owners. Until then, *slot handoff* (module `slot_copy`) pulls the slot from other nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,7 +50,8 @@ const TICK: Duration = Duration::from_millis(500);
 /// Delay of a comparison after a peer has become reachable or the ring has changed, so that hints and slot handoff run
 /// first.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
-/// Delay after a failed comparison, and after records were refused because of their timestamps.
+/// Delay after a failed comparison, and after this node has refused records because their timestamps are too far ahead
+/// of its clock.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Delay between a comparison that finds a difference and the one that confirms it.
 const CONFIRM_DELAY: Duration = Duration::from_millis(500);
@@ -76,9 +78,11 @@ pub struct Repair {
     /// Hash of the ring at the last check.
     ring: u64,
     /// Slots whose digests differ although there is nothing to copy, because one node has evicted values that the other
-    /// still has. The value is the slot's fingerprint on this node and on the peer. The slot is copied again when
-    /// either node has a new record or ghost (version of a removed value) in it. The size is bounded by the number of
-    /// slots times the number of peers.
+    /// still has.
+    ///
+    /// The map holds the slot's fingerprints (digests of its records and of its ghosts) on this node and on the peer.
+    /// The slot is copied again when either node has a new record or ghost (version of a removed value) in it. The size
+    /// is bounded by the number of slots times the number of peers.
     known_differences: BTreeMap<(RingMember, Slot), (Fingerprint, Fingerprint)>,
 }
 

@@ -16,7 +16,8 @@ impl Replica {
         let slots = survey.slots.iter();
         let before = slots.map(|(slot, configuration)| {
             let vote = self.snapshot.vote(*slot, *configuration);
-            // An owner that is still copying the slot has too few keys for a count.
+            // An owner that neither is full nor carries an earlier configuration may lack many keys, so its key count
+            // is not used.
             let is_complete = |vote: &Vote| vote.is_full || vote.carry.is_some();
             let is_count = matches!(survey.subject, SurveyKind::Count(_));
             vote.filter(|vote| !is_count || is_complete(vote))

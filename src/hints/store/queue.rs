@@ -35,8 +35,10 @@ pub(super) struct TargetQueues {
 pub(super) struct Hint {
     pub(super) key: Key,
     pub(super) record: Record,
-    /// The queue position for the time when `record` was added. A hint keeps its old position when a newer record
-    /// replaces its record. If the target then confirms the replaced record, the hint moves to this position.
+    /// The sort key that corresponds to the time when `record` was added.
+    ///
+    /// A hint keeps its old sort key when a newer record replaces its record. If the target then confirms the replaced
+    /// record, the hint is sorted by `renewed` from then on.
     renewed: AgeKey,
 }
 
