@@ -1,5 +1,5 @@
-//! The checker of recorded histories. The simulator and the chaos tool both use it. It does not depend on the node, so
-//! that it compiles in seconds.
+//! The checker of recorded histories. The simulator uses it, and so does `chaos/check`, which tests real clusters. It
+//! does not depend on the crate `shard-cache`, so that it compiles in seconds.
 //!
 //! - [`history`]: what clients and nodes did, as JSON lines.
 //! - [`check`](mod@check): which promises a history violates.

@@ -16,7 +16,7 @@ pub struct Header {
     /// Seed of a simulated run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
-    /// Command that repeats the run. `chaos/check` writes the name of the run instead.
+    /// Command that repeats the run. `chaos/check`, which tests real clusters, writes the name of the run instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replay: Option<String>,
     pub cluster: Cluster,
@@ -31,7 +31,8 @@ pub struct Header {
     /// miss.
     #[serde(default)]
     pub evictions_recorded: bool,
-    /// Invariants to check, tolerances, and minimum counts for a verdict. `None` for the defaults of [`Promises`].
+    /// Invariants to check, tolerances, and how many operations and faults a verdict needs. `None` for the defaults of
+    /// [`Promises`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promises: Option<Promises>,
 }

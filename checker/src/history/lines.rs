@@ -85,8 +85,8 @@ pub struct OperationLine<'a> {
     /// Required for a set: time to live of the value. `"never"`, `"unrecorded"` or `{"after_ns":N}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     life: Option<TimeToLive>,
-    /// Condition of an update. `"absent"`, `{"version":W}` or `{"unchanged_since_ns":N}`. Omit it for an unconditional
-    /// update.
+    /// Condition of an update. `"absent"`, `{"version":W}` or `{"unchanged_since_ns":N}`, where W is a version and N a
+    /// time. Omit it for an unconditional update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     condition: Option<Condition>,
     /// Required for an update: `"delete"`, `{"set":V}`, `{"append":V}` or `{"add":V}`, where V is a value id.
@@ -94,7 +94,8 @@ pub struct OperationLine<'a> {
     change: Option<Change>,
     /// `one`, `quorum` or `all`.
     consistency: Consistency,
-    /// `accept` if the request or the configuration accepts degraded service.
+    /// `accept` if the request or the node's setting `degrade` allows success with fewer owners than the consistency
+    /// level requires.
     #[serde(default, skip_serializing_if = "is_refuse")]
     degrade: Degrade,
     /// Start of the operation.
@@ -140,7 +141,8 @@ pub struct OperationLine<'a> {
     /// For the outcomes `failed` and `unknown`: the error, as text.
     #[serde(default, borrow, skip_serializing_if = "str::is_empty")]
     reason: Cow<'a, str>,
-    /// Why `chaos/check` sent the request: `load`, `audit` or `probe`. The checker ignores this field.
+    /// Why `chaos/check`, which tests real clusters, sent the request: `load`, `audit` or `probe` (see `Purpose`). The
+    /// checker ignores this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     purpose: Option<Purpose>,
     /// In histories of `chaos/check`: 1 for the first attempt of a request, 2 for the first retry. The checker ignores

@@ -8,7 +8,7 @@ use super::{
     version::{ValueId, Version},
 };
 
-/// An event with its time.
+/// An event with its time. Unrelated to the *mark* of a slot in a node's store.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mark {

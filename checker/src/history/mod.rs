@@ -2,7 +2,8 @@
 //!
 //! A [`History`] consists of a [`Header`] (the cluster and its promises), [`Operation`]s (every request with its
 //! interval and outcome), [`Mark`]s (faults, starts and losses of nodes, samples) and [`OwnerCopy`]s (what each owner
-//! held of each key at the end). The recorder does not judge anything. [`crate::check`] uses only the history.
+//! held of each key at the end). The recorder (the simulator, or `chaos/check` for real clusters) only writes down what
+//! happened. [`crate::check`] uses only the history.
 //!
 //! Verdicts depend on these rules for recorders:
 //! - One attempt is one operation. A retry is another operation.
@@ -72,7 +73,7 @@ pub struct History {
     pub marks: Vec<Mark>,
     /// What each owner held at the end.
     pub copies: Vec<OwnerCopy>,
-    /// Counters and a lock, if the chaos tool updated any.
+    /// Results of the atomic updates to counters and to a lock. Only `chaos/check` records them.
     pub updates: Option<Updates>,
     /// Data for the recorder's own use.
     pub notes: Vec<Value>,

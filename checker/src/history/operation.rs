@@ -18,7 +18,8 @@ pub struct Operation {
     pub request: Request,
     /// The effective consistency level. If the request named no level, this is the cluster's default level.
     pub consistency: Consistency,
-    /// Whether the request or the cluster's configuration accepts degraded service.
+    /// Whether the request or the node's setting `degrade` allows success with fewer owners than `consistency`
+    /// requires.
     pub degrade: Degrade,
     pub invoked_ns: u64,
     /// Time of the reply, or of the client's timeout. If the request was still pending when the history ended, the time
@@ -32,7 +33,7 @@ pub struct Operation {
     pub attempt: Option<u32>,
 }
 
-/// Why the chaos tool sent a request.
+/// Why the chaos tool (`chaos/check`, which injects faults into real clusters) sent a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Purpose {

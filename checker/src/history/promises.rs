@@ -21,16 +21,16 @@ pub enum Guarantee {
     G6,
     /// Each reply says whether the request was applied, certainly not applied, or possibly applied.
     G7,
-    /// A quorum is never silently reduced.
+    /// If fewer owners take part than the consistency level requires, the reply says so.
     G8,
     /// Atomic updates are linearizable.
     G9,
-    /// After an acknowledged flush, older data is gone.
+    /// After an acknowledged flush, reads return no data from before the flush.
     G10,
     /// A scan includes every key that existed throughout.
     G11,
     /// Requirements without a number: reads return only written values, resources are bounded, members agree, and
-    /// owners change by the rules.
+    /// owners change by the rules of `docs/internals/slots.md`.
     Basic,
 }
 
@@ -141,8 +141,9 @@ impl fmt::Display for Guarantee {
     }
 }
 
-/// Minimum counts for a verdict. If a history is below one of them, it is *vacuous*: too little happened for a verdict.
-/// Zero turns a minimum off.
+/// Minimum counts of operations and faults in a history. Unrelated to the *floor* of a slot.
+///
+/// If a history is below one of them, it is *vacuous*: too little happened for a verdict. Zero turns a minimum off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Floors {
@@ -158,7 +159,7 @@ pub struct Floors {
     pub faults_min: u64,
     /// Requests that started while a fault was active.
     pub during_faults_min: u64,
-    /// Keys whose copies on all owners were compared at the end.
+    /// Keys for which the checker compared the final records of all owners.
     pub compared_min: u64,
 }
 

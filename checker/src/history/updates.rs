@@ -1,4 +1,5 @@
-//! What the chaos tool recorded of atomic updates: additions to counters, and a lock that protects a resource.
+//! What `chaos/check` recorded of atomic updates on a real cluster: additions to counters, and a lock that protects a
+//! resource.
 
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +54,7 @@ pub struct Acquisition {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GuardedWrite {
     pub token: u64,
-    /// Whether the client, by its own check, still held the lock after the write.
+    /// Whether the client still considered itself the holder of the lock after the write.
     pub held: bool,
     /// Whether the resource accepted the write. It rejects tokens lower than the highest that it has seen.
     pub taken: bool,
