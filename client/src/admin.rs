@@ -97,8 +97,10 @@ impl Client {
         self.with_endpoint(bounded(self.timeout, call).await)
     }
 
-    /// Lets slots (partitions of the keys) that have lost all copies of their data restart empty. Has an effect only if
-    /// `cluster.on_loss` is `manual`. This is an [operator command](Self#operator-commands).
+    /// Makes slots (partitions of the keys) available again that have lost acknowledged writes, because too many of
+    /// their owners have lost their data.
+    ///
+    /// Has an effect only if `cluster.on_loss` is `manual`. This is an [operator command](Self#operator-commands).
     ///
     /// # Errors
     /// See [`ClientError`].

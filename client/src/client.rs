@@ -458,7 +458,7 @@ impl Client {
         self.with_endpoint(bounded(self.timeout, call).await)
     }
 
-    /// Returns the owners of a key, as the connected node sees them, in order of preference.
+    /// Returns the owners of a key, as the connected node sees them, highest rendezvous score first.
     ///
     /// # Errors
     /// See [`ClientError`].

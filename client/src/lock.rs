@@ -21,7 +21,8 @@ use crate::{
 
 /// Shortest time to live of a lock, so that the clock difference between nodes stays small compared to it.
 const TTL_MIN: Duration = Duration::from_secs(2);
-/// Longest pause after the first failed attempt to take a lock. Doubles with each further attempt, up to [`PAUSE_MAX`].
+/// Upper limit of the random pause after the first failed attempt to take a lock. Doubles with each further attempt, up
+/// to [`PAUSE_MAX`].
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 

@@ -123,7 +123,8 @@ impl Node {
         self.name.get().map(String::as_str)
     }
 
-    /// Whether the node was ready for clients at its last response.
+    /// Whether the node counts as ready for calls. A new connection or a passed health check sets this. A failed health
+    /// check, or a call without a response, clears it.
     pub(crate) fn is_ready(&self) -> bool {
         self.is_ready.load(Ordering::Relaxed)
     }

@@ -59,8 +59,8 @@ impl Owners {
         }
     }
 
-    /// Chooses the node for a call. Never chooses `tried`. Prefers the first ready owner of the key, then `connected`
-    /// if it is ready, and then any other ready node.
+    /// Chooses the node for a call. Never chooses `tried`, at which the call has already failed. Prefers the first
+    /// ready owner of the key, then `connected` if it is ready, and then any other ready node.
     ///
     /// If no node is ready, the health checks may have timed out only because the client's own process was paused. This
     /// method then chooses in the same order among the nodes that have ever been ready. Returns `None` if there is no

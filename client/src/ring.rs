@@ -42,7 +42,7 @@ impl Ring {
         })
     }
 
-    /// Returns the owners of a key, in order of preference.
+    /// Returns the owners of a key, highest rendezvous score first.
     pub fn owners<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a Member> + use<'a> {
         self.owner_indices(key).map(|index| &self.members[index])
     }

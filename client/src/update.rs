@@ -90,8 +90,8 @@ impl Update {
 
     /// Applies the change only if the value has this version, for example from [`Read::version`](crate::Read::version).
     ///
-    /// The version can change while the value stays the same. If the update is not applied, compare the returned value,
-    /// and retry with its version.
+    /// A node may store an unchanged value under a new version when it completes an interrupted update. If your update
+    /// is not applied, but `Updated::value` is still the value that you expect, retry with `Updated::version`.
     #[must_use]
     pub fn if_version(self, version: Version) -> Self {
         self.on(update_request::Condition::IfVersion(version.into()))

@@ -117,8 +117,8 @@ async fn after_goaway_only_calls_above_the_last_stream_were_not_applied() {
 
 #[tokio::test]
 async fn a_call_that_is_still_queued_at_its_timeout_was_not_applied() {
-    // The server allows one stream. The second call therefore waits in the connection, and the third one in the
-    // channel.
+    // The server allows one stream. The second call therefore waits in the HTTP/2 connection. The third one stays in
+    // the queue of tonic's `Channel`, so it is certainly not sent.
     let mut settings = STREAMS_MAX.to_be_bytes().to_vec();
     settings.extend(1_u32.to_be_bytes());
     let (mut stream, client) = connected(&settings).await;

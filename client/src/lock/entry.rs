@@ -39,7 +39,7 @@ impl Entry {
         }
     }
 
-    /// Renews the time to live. Returns `None` if the entry no longer exists.
+    /// Renews the time to live. Returns `None` if the key no longer contains this holder's id.
     pub(super) async fn renew(&self) -> Result<Option<Updated>, ClientError> {
         self.update(Update::touch().if_value(self.value())).await
     }

@@ -23,8 +23,8 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Starts the lease at `sent`, the time at which the client sent the request. This is safe, because the entry's
-    /// time to live cannot have started earlier.
+    /// Starts the lease at `sent`, the time at which the client sent the request. The entry's time to live cannot have
+    /// started earlier, so the lease does not outlast the entry.
     pub(super) fn new(sent: Monotonic, placed: &Updated, ttl: Duration) -> Self {
         let left = placed.ttl.map_or(ttl, |left| left.min(ttl));
         Self {
