@@ -1,14 +1,15 @@
 //! The membership agent: a state machine around the SWIM library foca, without I/O. It takes inputs with their time,
-//! and returns datagrams, views and push-pull targets, which are nodes to exchange the full member state with.
+//! and returns datagrams, views and push-pull targets, which are nodes to exchange the complete member state with.
 //!
-//! The driver and the simulator run the same code, because the agent has no clock, socket, task or global randomness.
+//! Real nodes and the simulator run the same code, because the agent has no clock, socket, task or global randomness.
 //! After every [`Agent::handle`], the caller drains four outputs: [`Agent::next_datagram`], [`Agent::view`],
 //! [`Agent::push_pull_due`] and [`Agent::duplicate_due`]. The last of them reports another process that may be using
 //! this node's name or address. The caller must call `handle` again no later than [`Agent::next_deadline`].
 //!
 //! Invariants:
 //! - No input causes a panic.
-//! - Timers of foca are delivered in order. Only the timer of a suspicion that was refuted is skipped.
+//! - The agent fires foca's timers in the order of their deadlines. It skips only the timeout of a suspicion that the
+//!   member has already refuted.
 //! - The agent contacts seeds and last-known peers until it has left the cluster.
 //! - Equal inputs and random seeds give equal outputs.
 
@@ -54,10 +55,11 @@ use crate::{
 
 /// Maximum number of datagrams that wait for the caller. Beyond it, datagrams are dropped.
 pub const OUTBOX_DATAGRAMS_MAX: usize = 4096;
-/// Maximum number of members in the table. Beyond it, datagrams from new addresses are rejected.
+/// Maximum number of members in foca's member table. Beyond it, datagrams from new addresses are rejected.
 pub const MEMBERS_MAX: usize = 4096;
 
-/// Interval of periodic work: polling liveness, maintaining records, lowering the health score.
+/// Interval of periodic work: checking for suspect members, maintaining node records, lowering this node's health score
+/// (see `health`).
 const TICK: Duration = Duration::from_millis(500);
 /// How often outdated records and peers are removed.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(5);
@@ -318,7 +320,9 @@ impl Agent {
         self.publication.current()
     }
 
-    /// The peer address of the next node to exchange states with. For a seed, the gossip port is used as its peer port.
+    /// The TCP address of the next node to do a push-pull with. The TCP port of a seed is unknown, so the agent assumes
+    /// that it equals the gossip port.
+    ///
     /// The caller need not retry or report a failed exchange.
     pub fn push_pull_due(&mut self) -> Option<SocketAddr> {
         self.push_pull.take_due()
@@ -342,7 +346,7 @@ impl Agent {
         shared.into_iter().chain(own).flatten().min()
     }
 
-    /// Encodes the full member state for a push-pull, in at most [`crate::state::STATE_BYTES_MAX`] bytes.
+    /// Encodes the complete member state for a push-pull, in at most [`crate::state::STATE_BYTES_MAX`] bytes.
     #[must_use]
     pub fn export_state(&self) -> Vec<u8> {
         let own = *self.swim.identity();
@@ -354,7 +358,8 @@ impl Agent {
                 .filter(|member| member.id().addr != own.addr)
                 .map(member_state),
         );
-        // Without this filter, nodes would send each other the records of forgotten members forever.
+        // Export only the records of members that foca still lists. Otherwise nodes would send each other the records
+        // of forgotten members forever.
         let known: BTreeSet<_> = members.iter().map(|it| it.identity.node_id).collect();
         let table = self.context.records();
         let records = table

@@ -43,7 +43,8 @@ pub(crate) struct WireContext {
     protocol: (u8, u8),
     wall_millis: AtomicU64,
     monotonic_micros: AtomicU64,
-    /// This node's incarnation in the last datagram that foca encoded.
+    /// This node's SWIM incarnation number in the last datagram that foca encoded. It rises when the node refutes a
+    /// suspicion, which is how the agent detects refutations.
     incarnation: AtomicU64,
     /// Locked for one table operation at a time, by the thread that runs the agent.
     records: Mutex<RecordTable>,
@@ -138,7 +139,7 @@ pub(crate) fn check_sender(
     Ok(header.src)
 }
 
-/// Encodes a record for a custom broadcast.
+/// Encodes a node's description of itself for a custom broadcast: data that foca appends to gossip datagrams.
 pub(crate) fn encode_record(record: &NodeRecord) -> Vec<u8> {
     bincode::serde::encode_to_vec(record, WIRE).expect("a vector takes any plain value")
 }

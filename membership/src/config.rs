@@ -1,8 +1,8 @@
 //! Timings and limits of the gossip protocol, as profiles.
 //!
 //! Invariant: the SWIM library foca accepts a configuration that passed `validate`. The only value that changes at run
-//! time is the suspicion timeout, which grows while this node is slow (see `health`). foca never resizes its send
-//! buffer, so the payload limit must not change.
+//! time is the suspicion timeout, which grows while this node is slow (see `health`). `PAYLOAD_BYTES_MAX` must not
+//! change at run time, because foca never resizes its send buffer.
 
 use std::time::Duration;
 
@@ -24,23 +24,24 @@ pub struct AgentConfig {
     /// Time for which a member stays suspect before it is declared down. The agent multiplies it by (1 + the health
     /// score). This score is 0 on a healthy node, and rises while the node is slow.
     pub suspect_timeout: Duration,
-    /// Number of times that each update is sent. It does not depend on the size of the cluster, because deriving it
-    /// from the size would give only 2 transmissions for three nodes.
+    /// Number of times that each update is sent. It does not depend on the size of the cluster, because the usual
+    /// formula, which grows with the logarithm of the size, would give only 2 transmissions for three nodes.
     pub max_transmissions: u8,
     /// Gossip of pending updates.
     pub gossip: PeriodicFanout,
     /// Requests for the member lists of random members.
     pub announce: PeriodicFanout,
-    /// Announcements to members that are down. They determine how soon a healed partition is detected.
+    /// Announcements (requests to join) to members that are down. They determine how soon a healed partition is
+    /// detected.
     pub announce_down: PeriodicFanout,
     /// How long members that are down are remembered.
     pub down_memory: Duration,
-    /// Interval of announcements (requests to join) to seeds and last-known peers that are not active members. The
-    /// announcements never stop.
+    /// Interval of announcements (requests to join) to seeds and last-known peers that are neither alive nor suspect.
+    /// The announcements never stop.
     pub seed_interval: Duration,
-    /// Shortest time between two periodic push-pulls (exchanges of the full member state).
+    /// Shortest time between two periodic push-pulls (exchanges of the complete member state).
     pub push_pull_min: Duration,
-    /// Longest time between two periodic push-pulls (exchanges of the full member state).
+    /// Longest time between two periodic push-pulls (exchanges of the complete member state).
     pub push_pull_max: Duration,
 }
 

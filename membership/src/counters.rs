@@ -103,9 +103,9 @@ counters! {
     bytes_sent,
     /// Datagrams that are not gossip of shard-cache, or are damaged.
     rejected_junk,
-    /// Datagrams or states with another cluster id.
+    /// Datagrams or push-pulls with another cluster id.
     rejected_foreign_cluster,
-    /// Datagrams, states or members with an unsupported protocol version.
+    /// Datagrams, and members listed in a push-pull, with an unsupported protocol version.
     rejected_protocol,
     /// Datagrams above the maximum size.
     rejected_oversize,
@@ -115,14 +115,14 @@ counters! {
     rejected_seal,
     /// Encrypted datagrams that were received before, or are too old to check.
     rejected_replay,
-    /// Encrypted datagrams from an unknown sender that were dropped, because this node could not learn which of the
-    /// sender's sequence numbers are valid.
+    /// Encrypted datagrams from an unknown sender that were dropped, because this node could not ask the sender for its
+    /// current sequence number. Without that number, it cannot detect replays.
     strangers_dropped,
     /// Identities or records whose bump (start time of the process) is too far in the future.
     rejected_bump,
-    /// Invalid members that were skipped in a valid datagram or state.
+    /// Invalid members that were skipped in a valid datagram or push-pull.
     members_rejected,
-    /// Records that exceed a limit, or for which the table had no room.
+    /// Node records (a member's description of itself) that are invalid, or for which this node's table had no room.
     records_rejected,
     /// Datagrams whose sender has this node's address.
     data_from_ourselves,
@@ -147,11 +147,12 @@ counters! {
     late_turns,
     /// Number of stalls of more than one second, after which pending timers were postponed.
     stalls,
-    /// Local health score: 0 is best, 8 is worst. A gauge.
+    /// A gauge from 0 (healthy) to 8 that rises while this node is slow. The suspicion timeout is multiplied by one
+    /// plus this score.
     health_score,
-    /// Merged states of peers.
+    /// Member lists that this node has received in a push-pull and merged.
     states_merged,
-    /// Rejected states of peers.
+    /// Member lists that this node has received in a push-pull and rejected.
     states_rejected,
     /// Datagrams that the socket failed to send.
     send_errors,

@@ -47,10 +47,11 @@ pub enum DriverError {
     Agent(#[from] AgentError),
 }
 
-/// Starts the thread. The returned receiver yields the peer addresses of nodes to exchange states with. While the
-/// receiver's queue is full, further addresses are dropped.
+/// Starts the thread. The returned receiver yields the peer addresses of nodes with which the caller should do a
+/// push-pull. While the receiver's queue is full, further addresses are dropped.
 ///
 /// If the system clock is behind the identity's bump (start time of the process), the bump is used as the current time.
+/// Otherwise this node could reject peers because their start times seem to be in the future.
 ///
 /// # Errors
 /// If the setup is invalid, or the thread cannot be started.
@@ -89,7 +90,7 @@ fn drive(runtime: Runtime, pump: Pump<UdpSocket, MachineTime>) {
         }
         pump.run().await;
     });
-    // A lookup in progress must not delay the shutdown.
+    // A DNS lookup in progress must not delay the shutdown.
     runtime.shutdown_background();
 }
 

@@ -100,7 +100,7 @@ impl Handle {
         self.counters.snapshot()
     }
 
-    /// Changes this node's record and spreads it.
+    /// Changes this node's record, its description of itself, and gossips it to the other members.
     pub async fn update_record(
         &self,
         phase: Phase,
@@ -120,13 +120,15 @@ impl Handle {
             .await
     }
 
-    /// Encodes the full member state for a peer.
+    /// Encodes the complete member state for a peer.
     pub async fn export_state(&self) -> Result<Vec<u8>, CommandError> {
         self.ask(|reply| Command::ExportState { reply }).await
     }
 
-    /// Registers another node as a sender of encrypted datagrams. Returns this node's own introduction, which the other
-    /// node needs to accept this node's datagrams.
+    /// Registers another node as a sender of encrypted datagrams.
+    ///
+    /// An *introduction* names the sequence number above which a sender's datagrams are recent, so that the receiver
+    /// can reject replays. Returns this node's own introduction.
     pub async fn introduce(&self, theirs: Introduction) -> Result<Introduction, CommandError> {
         self.ask(|reply| Command::Introduce { theirs, reply }).await
     }
@@ -142,9 +144,9 @@ impl Handle {
     }
 
     /// Leaves the cluster gracefully. The node announces that it is leaving. It leaves when its peers have confirmed
-    /// the announcement, or when `within` has passed. It then keeps gossiping its departure for `leave_linger`, after
-    /// which the call returns. If this method is called several times, only the `within` of the first call applies. The
-    /// thread keeps running.
+    /// the announcement, or when `within` has passed. It then keeps gossiping its departure for `Setup::leave_linger`,
+    /// after which the call returns. If this method is called several times, only the `within` of the first call
+    /// applies. The thread keeps running.
     pub async fn leave(&self, within: Duration) -> Result<LeaveOutcome, CommandError> {
         self.ask(|reply| Command::Leave { within, reply }).await
     }

@@ -1,9 +1,9 @@
 //! Local health, as in Lifeguard: a slow node waits longer before it declares others down.
 //!
-//! The score rises when a timer is late, when a probe cycle is incomplete, and when this node has to refute a
-//! suspicion. It falls with time. Unanswered probes do not raise it. The protocol has no negative acknowledgements, so
-//! the node cannot tell whether it receives nothing or its peers have failed. Raising the score would then delay the
-//! detection of failed peers.
+//! The suspicion timeout is multiplied by one plus a *score*. The score rises when a timer is late, when a probe starts
+//! before the previous one has completed, and when this node has to refute a suspicion. It falls with time. Unanswered
+//! probes do not raise it. The protocol has no negative acknowledgements, so the node cannot tell whether its own
+//! network or its peers have failed. If the peers have failed, a higher score would only delay the detection.
 
 use std::time::Duration;
 

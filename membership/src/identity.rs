@@ -54,13 +54,16 @@ pub struct NodeIdentity {
     pub protocol_max: u8,
 }
 
-/// How far in the future a bump may be, in milliseconds. Identities with a later bump are rejected. Otherwise a forged
-/// identity could permanently outrank the identity of the real node at the same address.
+/// How far in the future a bump may be, in milliseconds. Identities with a later bump are rejected.
+///
+/// Otherwise an attacker could gossip an identity with the highest possible bump, which the real node at that address
+/// could never outrank.
 pub const BUMP_AHEAD_MILLIS_MAX: u64 = 7 * 24 * 3600 * 1000;
 
 /// Limits the step of a renewal: the bump rises by at most 2 to the power of this number, in milliseconds.
 const RENEW_SHIFT_MAX: u8 = 40;
-/// Prefix of IPv4-mapped IPv6 addresses (RFC 4291, section 2.5.5.2). Canonical IPv6 addresses never have it.
+/// Prefix of IPv4-mapped IPv6 addresses (RFC 4291, section 2.5.5.2). `AddrKey` adds it to IPv4 addresses, so that they
+/// cannot collide with other IPv6 addresses.
 const IPV4_MAPPED: u128 = 0xffff_0000_0000;
 
 impl NodeIdentity {

@@ -1,6 +1,6 @@
 //! Asks a node for its identity and its members, without joining the cluster. The request is a push-pull (exchange of
-//! the full member state) without any members. A starting node sends this request before it joins, to find out whether
-//! its name or address is already in use.
+//! the complete member state) without any members. A starting node sends this request before it joins, to find out
+//! whether its name or address is already in use.
 
 use crate::{
     envelope::ClusterHash,

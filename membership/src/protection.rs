@@ -1,7 +1,8 @@
 //! Encrypts datagrams on their way out of the agent, and decrypts received ones.
 //!
-//! Datagrams of an unknown sender wait while this node asks the sender, over its peer port, which sequence numbers are
-//! valid. That prevents replays of recorded datagrams.
+//! Senders number their encrypted datagrams. Datagrams of an unknown sender wait while this node asks the sender, over
+//! TCP, for its *introduction*: its boot id, and the sequence number above which its datagrams are recent. This node
+//! rejects lower numbers, so an attacker cannot replay recorded datagrams.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +28,7 @@ const INTRODUCTIONS_MAX: usize = 64;
 /// Maximum number of datagrams that wait for one sender.
 const WAITING_MAX: usize = 8;
 /// How far back a new receiver accepts this node's datagrams. When a receiver asks which sequence numbers are valid,
-/// the answer covers the datagrams that this node has sent during the last one to two of these periods.
+/// this node names a limit that admits the datagrams that it has sent during the last one to two of these periods.
 const FRESH: Duration = Duration::from_secs(2);
 
 /// How datagrams are encrypted.
@@ -171,7 +172,7 @@ impl DatagramGuard {
         }
     }
 
-    /// What other nodes need to accept this node's datagrams.
+    /// This node's boot id, and the sequence number above which other nodes may accept its datagrams.
     pub(crate) fn introduction(&mut self, now: Duration) -> Introduction {
         self.sample_sent(now);
         Introduction {

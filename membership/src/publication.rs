@@ -1,7 +1,7 @@
 //! Holds the current view, and decides when to publish the next one.
 //!
 //! Invariants:
-//! - Versions rise by one.
+//! - `View::version` rises by one with each published view.
 //! - A view is published only if it differs from the previous one.
 //! - Changes within [`GATHER_MILLIS`] are published together. If many nodes join at once, consumers therefore get a few
 //!   views instead of thousands.

@@ -1,9 +1,9 @@
 //! The event loop around one [`Agent`]. It executes commands, fires timers, and sends datagrams and views.
 //!
 //! The production driver and the simulator run the same code, because the loop accesses socket and clock through
-//! [`Datagrams`] and [`Time`], and needs no runtime. Received datagrams are processed before timers, so that an
-//! acknowledgement in the socket's buffer is seen before its timeout fires. Datagrams are processed in limited batches,
-//! so that a flood does not block the timers.
+//! [`Datagrams`] and [`Time`], and does not depend on the timers or sockets of tokio. Received datagrams are processed
+//! before timers, so that an acknowledgement in the socket's buffer is seen before its timeout fires. Datagrams are
+//! processed in limited batches, so that a flood does not block the timers.
 
 use std::{
     future::Future,
@@ -82,7 +82,7 @@ pub struct Setup {
     pub seeds: Vec<String>,
     /// Seed of the agent's random number generator. In production, it comes from the operating system.
     pub rng_seed: u64,
-    /// How long the node keeps repeating its departure before [`Handle::leave`] returns.
+    /// How long the node keeps gossiping that it has left before [`Handle::leave`] returns.
     pub leave_linger: Duration,
 }
 
@@ -111,8 +111,8 @@ struct Leaving {
 }
 
 impl<D: Datagrams, T: Time> Pump<D, T> {
-    /// Creates the event loop, its handle, and a receiver that yields the peer addresses of nodes to exchange states
-    /// with. While the receiver's queue is full, further addresses are dropped.
+    /// Creates the event loop, its handle, and a receiver that yields the peer addresses of nodes with which the caller
+    /// should do a push-pull. While the receiver's queue is full, further addresses are dropped.
     ///
     /// # Errors
     /// If the setup is invalid.
@@ -351,7 +351,7 @@ impl<D: Datagrams, T: Time> Pump<D, T> {
         }
     }
 
-    /// Sends the datagrams, views and targets that the agent has produced.
+    /// Sends the datagrams, views and push-pull targets that the agent has produced.
     fn flush(&mut self) {
         while let Some(datagram) = self.agent.next_datagram() {
             let bytes = self.guard.seal(datagram.bytes, self.now());
@@ -359,7 +359,7 @@ impl<D: Datagrams, T: Time> Pump<D, T> {
             self.counters.bytes_sent.add(bytes.len() as u64);
             match self.datagrams.try_send(&bytes, datagram.to) {
                 Ok(()) => {}
-                // There is no room, so the datagram is lost.
+                // The socket's send buffer is full, so the datagram is lost.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(_) => self.counters.send_errors.add(1),
             }
@@ -371,7 +371,7 @@ impl<D: Datagrams, T: Time> Pump<D, T> {
             self.duplicates.send_replace(Some(address));
         }
         while let Some(target) = self.agent.push_pull_due() {
-            // If the queue is full, the agent selects the node again later.
+            // If the queue is full, this push-pull is skipped. The agent requests further ones periodically.
             let _ = self.push_pulls.try_send(target);
         }
     }

@@ -1,4 +1,4 @@
-//! Schedules exchanges of the full member state (push-pulls).
+//! Schedules exchanges of the complete member state (push-pulls).
 //!
 //! If many nodes join at once, gossip alone can take minutes until all nodes know all members. A node therefore
 //! exchanges states when it joins, when it meets its first other member, and again a few seconds later. After that, it

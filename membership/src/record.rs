@@ -1,5 +1,8 @@
-//! The record that a node announces in addition to its identity. It spreads by custom broadcasts and push-pulls,
-//! because identities have to stay small.
+//! The record that a node announces in addition to its identity. Every gossip message contains identities, so they have
+//! to stay small.
+//!
+//! Records spread separately: by push-pulls, and as custom broadcasts, which the SWIM library foca appends to its
+//! datagrams.
 //!
 //! Invariant: merging records in any order, also repeatedly, gives the same result.
 
@@ -21,7 +24,8 @@ pub const ATTACHMENT_BYTES_MAX: usize = 64;
 ///
 /// Do not add or remove fields. Bincode encodes the fields by position, without names or lengths, and a push-pull
 /// contains many records in one vector. Nodes of other releases could therefore not decode the records. To add data,
-/// define a new format of the state or a new kind of record, and send it only if all members can read it.
+/// define a new format of the push-pull message (`state`) or a new kind of record, and send it only if all members can
+/// read it.
 ///
 /// Do not put new data into `attachment` either. Nodes decode the attachment as a `Bootstrap`: 16 bytes that identify
 /// the cluster's first ring. If the attachment has another length, they treat the member as a node without a ring.

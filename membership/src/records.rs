@@ -38,7 +38,7 @@ struct Entry {
 /// The result of merging a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum MergeOutcome {
-    /// The record is new, and should be passed on.
+    /// The record is new, and this node should gossip it to other members.
     Newer,
     /// The table already has it, or a newer one.
     Known,

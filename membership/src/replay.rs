@@ -17,12 +17,12 @@ const WORDS: usize = 16;
 /// Datagrams whose sequence numbers are this far behind the newest one are rejected.
 const SPAN: u64 = (WORDS as u64 - 1) * WORD_BITS;
 
-/// What a node reports about its encrypted datagrams.
+/// What a sender reports to a new receiver, so that the receiver can detect replays of the sender's datagrams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Introduction {
     /// Identifies the sender: the boot id at the start of its process.
     pub boot: u64,
-    /// Datagrams up to this sequence number are rejected as too old.
+    /// Datagrams up to this sequence number are rejected as too old. Unrelated to the *floor* of a slot.
     pub floor: u64,
 }
 

@@ -1,9 +1,9 @@
 //! Encrypted (sealed) datagrams. Only nodes with the cluster secret can read or create them.
 //!
 //! A sealed datagram consists of a header and a body. The body is the plain datagram that `envelope` produces,
-//! encrypted with XChaCha20-Poly1305. The header is authenticated. It contains a version, the id of the key, and the
-//! sender's boot id and sequence number. Boot id and sequence number form the nonce, so that no nonce is used twice.
-//! `replay` uses them to reject repeated datagrams.
+//! encrypted with XChaCha20-Poly1305. The header is authenticated. It contains the version of the format, the id of the
+//! key, and the sender's boot id and sequence number. Boot id and sequence number form the nonce, so that no nonce is
+//! used twice. `replay` uses them to reject repeated datagrams.
 
 use std::fmt;
 

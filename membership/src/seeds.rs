@@ -1,5 +1,7 @@
-//! Selects the targets of periodic announcements (requests to join): seeds and last-known peers that are not active
-//! members at present.
+//! Selects the targets of periodic announcements (requests to join): seeds and last-known peers that are neither alive
+//! nor suspect at present.
+//!
+//! This file calls alive and suspect members *active*, regardless of their phase.
 //!
 //! The announcements reconnect a cluster after a partition, which the SWIM library foca cannot always do. foca stops
 //! all timers when a node is alone, so two isolated nodes would never meet again. And if a partition lasts longer than

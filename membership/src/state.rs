@@ -1,7 +1,7 @@
-//! The full member state that two nodes exchange in a push-pull.
+//! The complete member state that two nodes exchange in a push-pull.
 //!
-//! Invariant: a decoded state is within its size limits and belongs to this cluster. Its members and records have not
-//! been checked.
+//! Invariant: a decoded state is within its size limits and belongs to this cluster. The caller must still validate
+//! each member and record in it.
 
 use serde::{Deserialize, Serialize};
 

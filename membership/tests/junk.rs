@@ -165,7 +165,6 @@ fn mutated_datagrams_never_panic() {
         let view = target.current_view();
         assert!(view.members.is_sorted_by(|a, b| a.node_id < b.node_id));
         assert!(view.member(view.own).is_some());
-        // The test never takes push-pull targets. Their queue must stay limited.
     }
     let counters = target.counters().snapshot();
     assert!(refused(&counters) > 1_000, "{counters:?}");

@@ -1,14 +1,14 @@
 //! Graceful departure: announces it, collects confirmations, and leaves.
 //!
-//! If a member does not learn of a departure, it treats the node as down, and keeps the node as an owner for
-//! `cluster.ring_down_grace`. The leaving node must therefore know that its announcement has arrived, but gossip has no
-//! acknowledgements.
+//! If a member does not learn of a departure, it treats the node as down, and keeps the node as an owner until
+//! `cluster.ring_down_grace` has passed. The leaving node must therefore know that its announcement has arrived, but
+//! gossip has no acknowledgements.
 //!
 //! The announcement is the node's *leaving record*: its gossiped description with the phase `Leaving`. The node
-//! requests push-pulls (exchanges of the full member state). If the state of a peer includes the leaving record, that
-//! peer has *confirmed*. The node waits for confirmations from all members that are *present* (alive or suspect) and
-//! not leaving themselves. After `CONFIRMATION_WAIT`, one confirmation is enough. At the deadline, the node leaves even
-//! without any.
+//! requests push-pulls (exchanges of the complete member state). If the state of a peer includes the leaving record,
+//! that peer has *confirmed*. The node waits for confirmations from all members that are *present* (alive or suspect)
+//! and not leaving themselves. After `CONFIRMATION_WAIT`, one confirmation is enough. At the deadline, the node leaves
+//! even without any.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::{
 
 /// Minimum number of gossip rounds between the leaving record and the departure.
 const LEAVE_ROUNDS: u32 = 2;
-/// Number of gossip rounds that repeat the departure.
+/// Number of gossip rounds in which a node that has left repeats that it is down.
 const REPEATS_MAX: u32 = 10;
 /// How long to wait for confirmations from all members. After this time, one confirmation is enough, because a member
 /// that has confirmed informs the members that this node cannot reach.
@@ -170,8 +170,8 @@ impl Agent {
                 && record.boot_id == own.boot_id
                 && record.phase == Phase::Leaving
         });
-        // Only confirmations from members of the view are stored, which bounds the size of `confirmed`. Any other peer
-        // is asked again once it is in the view.
+        // Only confirmations from members of the view are stored, which bounds the size of `confirmed`.
+        // `request_confirmations` asks any other peer again once that peer is in the view.
         let is_known = self.publication.current().member(peer.node_id).is_some();
         if let Some(announcement) = &mut self.announcement
             && is_confirmed
@@ -255,7 +255,8 @@ impl Agent {
         self.publication.touch(now.monotonic);
     }
 
-    /// Repeats the departure. Otherwise a lost datagram would leave other members waiting for the suspicion timeout.
+    /// Gossips again that this node is down. Otherwise a lost datagram would leave other members waiting for the
+    /// suspicion timeout.
     pub(super) fn repeat_departure(&mut self, now: Now, repeats_left: u32) {
         let next = now.monotonic + self.config.gossip.every;
         if let Departure::Gone { outcome, .. } = self.departure {

@@ -23,8 +23,8 @@ pub(super) struct DuplicateCheck {
 
 impl Agent {
     /// A peer address at which another process may be using the name or the address of this node. The caller asks the
-    /// process there for its identity. While the evidence persists, this method returns an address at most once every
-    /// five seconds.
+    /// process there for its identity. As long as gossip suggests such a duplicate, this method returns an address at
+    /// most once every five seconds.
     pub const fn duplicate_due(&mut self) -> Option<SocketAddr> {
         self.duplicate_check.due.take()
     }

@@ -97,8 +97,8 @@ impl Agent {
     }
 
     /// Restarts foca's timers after a change of the identity. By itself, foca restarts them only when a datagram for
-    /// the new identity arrives, which may never happen. Applying an empty update makes foca check its active members
-    /// at once, and restart the timers.
+    /// the new identity arrives, which may never happen. Applying an empty update makes foca notice at once that it has
+    /// active members, and restart the timers.
     pub(super) fn reconnect(&mut self, now: Now) {
         let nothing = std::iter::empty::<Member<NodeIdentity>>();
         let outcome = self.swim.apply_many(nothing, false, &mut self.effects);
@@ -148,7 +148,8 @@ impl Agent {
             // An indirect probe named this node both as the relay and as its origin or target. foca ignores it, so it
             // is not counted.
             Error::IndirectForOurselves => return,
-            // A timer was late.
+            // foca started a probe before the previous one had completed. This node's timers were late, so it counts as
+            // slow.
             Error::IncompleteProbeCycle => return self.raise_health(at),
             Error::NotUndead
             | Error::SameIdentity

@@ -189,7 +189,8 @@ impl Agent {
 
     /// Raises the bump above that of `former`, if `former` outranks this node's current identity. `former` is an
     /// earlier identity of this node that peers still know. It can rank higher if the clock was set back before a
-    /// restart. Without this jump, the node would have to rejoin many times, with a slightly higher bump each time.
+    /// restart. Peers ignore the lower identity. Without this jump, the node would have to renew its identity many
+    /// times, with a slightly higher bump each time.
     pub(super) fn outbid_former_identity(&mut self, now: Now, former: &NodeIdentity) {
         let own = *self.swim.identity();
         let bump = former.bump.saturating_add(1);

@@ -1,5 +1,5 @@
-//! Periodic work: the timers of the SWIM library foca, announcements to seeds, push-pulls (exchanges of the full member
-//! state) and maintenance.
+//! Periodic work: the timers of the SWIM library foca, announcements to seeds, push-pulls (exchanges of the complete
+//! member state) and maintenance.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -13,9 +13,11 @@ use super::{
 use crate::{identity::NodeIdentity, view::View};
 
 impl Agent {
-    /// Measures how late this call is. After a stall, all pending timers are postponed by the delay. During the stall,
-    /// this node could not process answers or refutations, so firing the timers at once would declare healthy members
-    /// down.
+    /// Measures how long after `next_deadline` the caller has called `handle`. A delay above `STALL` is a stall, and
+    /// postpones all pending timers by that delay.
+    ///
+    /// During the stall, this node could not process answers or refutations, so firing the timers at once would declare
+    /// healthy members down.
     pub(super) fn note_lateness(&mut self, at: Duration) {
         let Some(late) = self
             .next_deadline()

@@ -1,5 +1,7 @@
 //! Maintains this node's record (the description of itself that it gossips), its health score and the view.
-//! The health score is 0 on a healthy node, and rises while the node is slow.
+//!
+//! The health score is 0 on a healthy node, and rises while the node is slow. A higher score makes the node wait longer
+//! before it declares other members down.
 //!
 //! The *bump* is a generation number of a node's record and of its identity in foca. It begins as the start time of the
 //! process, and rises when the node must supersede an earlier identity or record.
