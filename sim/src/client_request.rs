@@ -1,4 +1,7 @@
-//! Client requests, and the names of keys, values and versions in a history.
+//! Client requests, and the names of keys, values and versions in a history (the record of a run that the checker
+//! reads).
+//!
+//! A value contains a number, its *id*, by which the checker finds the write that stored it.
 
 use std::time::Duration;
 
@@ -67,7 +70,7 @@ pub(crate) enum Content {
     Padded,
     /// A list of ids, to which updates append.
     Ids,
-    /// A decimal number, to which updates add. The number is its own id.
+    /// A decimal number, to which updates add. The history uses this number as the id of the value.
     Number,
 }
 
@@ -93,7 +96,8 @@ impl Content {
         }
     }
 
-    /// Identifies a value by its first id, for checks that ignore updates.
+    /// Identifies a value by its first id. Appends do not change that id, so checks of plain reads and writes can use
+    /// it.
     pub(crate) fn first_id(self, value: &Value) -> ValueId {
         let ids = self.ids(&value.bytes).unwrap_or_default();
         ids.first().copied().unwrap_or_else(|| id_of(&value.bytes))

@@ -178,7 +178,7 @@ impl Cluster {
             let slot = &mut self.nodes()[usize::from(index)];
             (slot.node.take(), slot.api.take(), slot.redis.take())
         };
-        // Dropped without holding the lock.
+        // The node is dropped only after the lock on `nodes` has been released.
         drop(former);
     }
 
@@ -223,9 +223,11 @@ impl Cluster {
         });
     }
 
-    /// Gives a node a wrong wall clock, which stays wrong when the node restarts. `None` corrects the clock. If the
-    /// node is running, the history does not record the step to the wrong time. A running node ignores a step this
-    /// large, so the checker must not accept it as an excuse for a violation.
+    /// Gives a node a wrong wall clock, which stays wrong when the node restarts. `None` corrects the clock.
+    ///
+    /// The checker tolerates some violations while the history says that a clock is wrong. A running node ignores a
+    /// step this large, so it must keep all guarantees. If the node is running, the history therefore does not record
+    /// the step to the wrong time.
     pub fn set_wrong_clock(&self, index: u16, offset_millis: Option<i64>) {
         match offset_millis {
             Some(offset) => lock(&self.shared.astray).insert(index, offset),

@@ -1,5 +1,7 @@
-//! Tracks whether the cluster has had time to recover from the last fault or change of its members. `availability` runs
-//! its check only when it has. This module causes no faults: `fault` defines them, and `faults` injects them.
+//! Tracks whether the cluster has had time to recover from the last fault or change of its members. Only a cluster that
+//! has had this time must serve every key, which `availability` checks.
+//!
+//! This module causes no faults: `fault` defines them, and `faults` injects them.
 
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ const CLOCKS_AGREE: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Disturbance {
     /// Time at which a node last started, stopped, began to leave or finished leaving, or at which the last fault
-    /// ended. After a clock fault, this time is in the future.
+    /// ended. After a clock fault, it is `CLOCKS_AGREE` later than the end of the fault.
     changed: Nanos,
     /// Number of active faults.
     faults: u32,

@@ -168,7 +168,7 @@ impl Fault {
         }
     }
 
-    /// Duration including all further losses.
+    /// Duration of the fault, including its repetitions (`again`).
     pub fn takes(&self) -> Duration {
         let again = self.again.iter().map(|it| it.after.0 + it.lasts.0);
         self.lasts.0 + again.sum::<Duration>()

@@ -22,8 +22,8 @@ use crate::{
     },
 };
 
-/// Maximum time to wait until a started node is in the ring and all slots are settled. Only other faults can cause so
-/// long a delay.
+/// Maximum time to wait until a started node is in the ring and all slots are settled. Faults of other injectors can
+/// delay this for a long time.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// How long the injector waits for the other nodes to remove a departed node from the ring. After this time, it checks
@@ -99,8 +99,8 @@ impl FaultInjector {
             (FaultKind::ClockStep | FaultKind::ClockJump, nodes) => {
                 self.move_clocks(name, fault, nodes).await;
             }
-            // The remaining kinds are network faults. The scenario check ensures that each fault has as many nodes as
-            // its kind requires.
+            // The remaining kinds are network faults. The validation of scenario files ensures that each fault has as
+            // many nodes as its kind requires.
             _ => self.break_network(name, fault).await,
         }
     }
@@ -145,7 +145,8 @@ impl FaultInjector {
             self.cluster.set_wrong_clock(node, None);
         }
         self.end(name);
-        // The next loss may only begin when this node is back in every ring.
+        // The cluster tolerates only one loss of memory at a time. This injector's next fault therefore waits until
+        // this node is back in every ring and has copied its data.
         self.settle(SETTLE_TIMEOUT).await;
     }
 
@@ -274,7 +275,8 @@ impl FaultInjector {
         self.end(name);
     }
 
-    /// Changes the set of active network faults, and updates all paths. Overlapping faults add up.
+    /// Changes the set of active network faults, and recomputes delay and loss for each pair of nodes. Overlapping
+    /// faults add up.
     fn change_paths(&self, change: impl FnOnce(&mut BTreeMap<String, Fault>) -> Option<Fault>) {
         let mut breaking = self.breaking.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut breaking);

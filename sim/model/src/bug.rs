@@ -5,7 +5,8 @@ use std::fmt;
 
 use clap::ValueEnum;
 
-/// A planted bug. `tests/scenarios` has a schedule that reveals it. Random schedules reveal most bugs.
+/// A bug that is added on purpose, to test the model. `tests/scenarios` has a schedule (a sequence of steps) that
+/// reveals it. Random schedules reveal most bugs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, ValueEnum)]
 pub enum Bug {
     /// A node answers pulls from nodes that are in another configuration than itself.
@@ -30,11 +31,11 @@ pub enum Bug {
     NewerAcknowledged,
     /// Answers to pulls contain no tombstones.
     NoTombstones,
-    /// A node that was full only in an earlier configuration answers pulls without its data.
+    /// A node that was full only in an earlier configuration sends no data with its answers to pulls.
     BlindDischarge,
     /// Former owners delete their copies as soon as one new owner is full, instead of all.
     DroppedEarly,
-    /// When the slot is declared lost, nodes keep data that may lack a delete.
+    /// When the slot is declared lost, nodes keep their data although they may have missed a delete.
     RootKeepsData,
     /// A node stores a write that belongs to another root.
     ForeignWriteStored,
@@ -51,12 +52,12 @@ pub enum Bug {
     UnseenStaysCount,
     /// A node adopts configurations that list it with an earlier boot id.
     OlderBootAdopted,
-    /// A node that declares the slot lost decides from its own predecessors whether it keeps its data, and ignores
-    /// those that the other nodes reported.
+    /// A node that declares the slot lost decides from its own predecessors whether it keeps its data, and ignores the
+    /// predecessors that the other nodes reported.
     OwnPredsSalvage,
     /// A node becomes full only if one of the answers names a configuration in which a node was full.
     NoBaseInNewRoot,
-    /// Full owners do not tell joining nodes which configurations they covered when they became full.
+    /// A full owner does not pass its former predecessors to a joining node (rule 13).
     CoveredForgotten,
 }
 

@@ -1,6 +1,7 @@
-//! Runs every schedule of a few small clusters up to a number of steps, breadth first. At the start, a write quorum has
-//! acknowledged a write to the only key. In each step a node adopts a configuration or pulls from another node, an
-//! owner executes the current operation, or a read starts. States that were reached before are skipped.
+//! Runs every schedule (sequence of steps) of a few small clusters up to a number of steps, breadth first. At the
+//! start, a write quorum has acknowledged a write to the only key. In each step a node adopts a configuration or pulls
+//! from another node, an owner executes the current operation, or a read starts. States that were reached before are
+//! skipped.
 
 use std::{
     collections::{HashSet, hash_map::DefaultHasher},

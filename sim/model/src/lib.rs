@@ -16,8 +16,8 @@
 //!   declared lost
 //! - G5: an acknowledged write has a higher version than all writes that were acknowledged before it started
 //!
-//! Not modelled: eviction, expiry, copies of a slot that are split into pages, two clusters that meet, and malicious
-//! nodes.
+//! Not modelled: eviction, expiry, pulls that take several responses (pages), the merge of two clusters that formed
+//! separately, and malicious nodes.
 
 #![allow(
     missing_docs,

@@ -57,7 +57,8 @@ pub enum Output {
 pub enum Exit {
     /// No invariant was violated.
     Kept = 0,
-    /// An invariant was violated, a trace differs from the expected one, or a planted bug was not found.
+    /// An invariant was violated, the hash of a run's events differs from the expected one, or a planted bug was not
+    /// found.
     Violated = 1,
     /// A report cannot be written.
     Failed = 3,

@@ -140,9 +140,9 @@ pub struct RunReport {
     /// The verdict on the history. Also `violated` if only a liveness check failed.
     #[serde(flatten)]
     pub report: Report,
-    /// Liveness checks that failed after all faults had ended.
+    /// Failed liveness checks: the cluster did not form, recover from faults, or serve requests in time.
     pub liveness: Vec<String>,
-    /// How often nodes took each of the [`crate::paths`].
+    /// How often nodes took each of the rare code paths that [`crate::paths`] lists.
     pub rare_paths: BTreeMap<&'static str, u64>,
     /// Hash of all events, in hexadecimal.
     pub trace: String,

@@ -28,7 +28,7 @@ pub struct ShrinkArguments {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Symptom {
     Promise(Invariant),
-    /// A liveness check failed after all faults had ended.
+    /// A liveness check failed: the cluster did not form, recover from faults, or serve requests in time.
     Liveness,
 }
 

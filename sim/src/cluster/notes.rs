@@ -19,7 +19,8 @@ use crate::{
 };
 
 impl Cluster {
-    /// Records resource usage, the most frequent repeated messages, and evictions of every node.
+    /// Records for every node its resource usage, its evictions, and how often it has resent the same hint or page
+    /// request.
     pub fn note_usage(&self) {
         let note = |node: u16, resource, used, limit| {
             self.recorder().mark(Event::Usage {
@@ -64,7 +65,8 @@ impl Cluster {
         }
     }
 
-    /// Records evictions and rare paths of a node. Call it before the node's process ends.
+    /// Records a node's evictions, and how often it took the rare code paths that `paths` lists. Call it before the
+    /// node's process ends.
     pub fn note_end(&self, index: u16) {
         let Some(node) = self.node(index) else {
             return;
@@ -121,7 +123,7 @@ impl Cluster {
         *lock(&self.shared.rare_paths).entry(name).or_default() += count;
     }
 
-    /// Records a failed liveness check.
+    /// Records a failed liveness check: the cluster did not form, recover from faults, or serve requests in time.
     pub(crate) fn fail(&self, failure: String) {
         lock(&self.shared.failures).push(failure);
     }

@@ -14,8 +14,8 @@ const DRAINED_MAX: usize = 5001;
 const CALM_ROUNDS: usize = 8;
 
 impl Explorer {
-    /// Runs the last phase: all nodes adopt a configuration with the same owners, and no further message is lost. Every
-    /// owner must become full, and then reads must succeed.
+    /// Runs the last phase: all nodes adopt the same configuration, and no further message is lost. Every owner must
+    /// become full, and then reads must succeed.
     pub(super) fn calm(&mut self) {
         if self.world.violation.is_some() {
             return;

@@ -1,7 +1,7 @@
-//! Random schedules. Nodes adopt configurations at any time, including configurations that name outdated boot ids. The
-//! nodes also pull, coordinate operations, restart, and declare the slot lost. Messages are lost, duplicated and
-//! reordered. After these faults have ended, all owners must become full, and reads must succeed. One seed determines
-//! all choices.
+//! Random schedules (sequences of steps). Nodes adopt configurations at any time, including configurations that name
+//! outdated boot ids. The nodes also pull, coordinate operations, restart, and declare the slot lost. Messages are
+//! lost, duplicated and reordered. After these faults have ended, all owners must become full, and reads must succeed.
+//! One seed determines all choices.
 
 mod calm;
 
@@ -25,7 +25,8 @@ pub struct Mode {
     pub name: &'static str,
     /// Maximum number of restarts. Each one empties the memory of a node.
     pub crashes: u32,
-    /// Whether a node restarts only when the newest configuration is settled and all nodes know of earlier restarts.
+    /// Whether a node restarts only when the newest configuration is settled, and no node is in a configuration with an
+    /// outdated boot id.
     pub spaced: bool,
     /// Whether nodes may declare the slot lost (rule 16 in `docs/internals/slots.md`).
     pub declare: bool,

@@ -216,9 +216,9 @@ impl World {
         true
     }
 
-    /// Rule 16: the first owner of a configuration declares the slot lost and starts a new root. `present` is the
-    /// number of nodes, including this owner, that must have answered its pulls. In addition, the nodes whose data the
-    /// owner still needs must have lost their memory.
+    /// Rule 16: the owner that a configuration lists first declares the slot lost and starts a new root. `present` is
+    /// the number of nodes, including this owner, that must have answered its pulls. In addition, the nodes whose data
+    /// the owner still needs must have lost their memory.
     pub fn declare(&mut self, id: NodeId, present: usize) -> bool {
         let (own, bug) = (self.member(id), self.bug);
         let Some(mut state) = self.node(id).state.clone() else {
@@ -250,13 +250,15 @@ impl World {
         true
     }
 
-    /// Rule 17: a node enters a higher root as a joining node does, and deletes its old data.
+    /// Rule 17: if `from` is in a higher root, the node deletes its data and takes the configuration of `from`, as in
+    /// `join`.
     pub fn follow(&mut self, id: NodeId, from: NodeId) -> bool {
         let own = self.member(id);
         let (Some(held), Some(higher)) = (self.configuration(id), self.configuration(from)) else {
             return false;
         };
-        // The roots are compared first, because creating a grant copies the whole state.
+        // The roots are compared first, because `Self::grant` copies the configuration and its predecessors, which is
+        // slow.
         let grant = (higher.root() > held.root()).then(|| self.grant(from));
         let drops = self.bug != Some(Bug::RootKeepsData);
         let node = self.node_mut(id);

@@ -88,7 +88,7 @@ pub enum Message {
         answered: PullReply,
         data: Data,
     },
-    /// Gives a configuration to a node without one.
+    /// Gives a configuration and its predecessors (`grant`) to a node that has no configuration.
     Joined {
         joiner: RingMember,
         grant: JoinState,

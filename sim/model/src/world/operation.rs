@@ -46,7 +46,7 @@ pub enum Phase {
     WriteBack(Entry),
     /// The operation was successful.
     Done,
-    /// The operation can no longer complete.
+    /// The operation can no longer complete, because its coordinator has restarted or entered another root.
     Dead,
 }
 

@@ -86,7 +86,7 @@ fn mentions(report: &PullReply) -> impl Iterator<Item = &Configuration> {
     report.predecessors.iter().chain(&report.top)
 }
 
-/// The answer of a source to a pull. Some bugs change the answer, and some the data that is sent with it.
+/// The answer of the node `source` to a pull. Some bugs change the answer, and some the data that is sent with it.
 pub(super) fn answer_pull(
     bug: Option<Bug>,
     state: &mut SlotState,
@@ -171,7 +171,8 @@ fn is_enough(bug: Option<Bug>, reports: &[PullReply]) -> bool {
     })
 }
 
-/// Whether a planted bug makes the node that declares the slot lost keep its data, although the data may lack a delete.
+/// Whether a planted bug makes the node that declares the slot lost keep its data, although it may have missed a
+/// delete.
 pub(super) fn keeps_lost(bug: Option<Bug>, node: &Node, own: RingMember) -> bool {
     let Some(state) = &node.state else {
         return false;
@@ -202,7 +203,8 @@ pub(super) fn vote(
 ) -> Option<Vote> {
     let vote = state.vote(understood(bug, state, asked), own, QUORUMS)?;
     // Rule 2 in `docs/internals/slots.md`: a node records that it has answered while it carried an earlier
-    // configuration.
+    // configuration. Its answer may help to acknowledge a write, so the current configuration must later become a
+    // predecessor.
     if vote.carry.is_some() && bug != Some(Bug::TraceForgotten) {
         state.saw();
     }

@@ -158,7 +158,7 @@ impl Cluster {
         is_answered
     }
 
-    /// The answer of a source to a pull. It is lost unless the test delivers it.
+    /// The answer of `source` to a pull of `node`. It is lost unless the test delivers it.
     pub(crate) fn pull_answer(&mut self, node: NodeId, source: NodeId) -> Option<Message> {
         if !self.world.pull(node, source) {
             return None;

@@ -7,7 +7,8 @@ use crate::cluster::{
 };
 use slot_model::names::node_ids;
 
-/// All nodes, including C, adopt the ring without C. C answers pulls, and exits when its slots are settled.
+/// All nodes, including C, adopt a configuration without C. C answers pulls, and exits when that configuration is
+/// settled.
 #[test]
 fn a_leaving_owner_serves_as_a_source() {
     let cluster = &mut Cluster::new(4, "ABC");
@@ -40,8 +41,8 @@ fn a_ring_grows_from_one_node_to_three() {
     let cluster = &mut Cluster::new(3, "A");
     cluster.write(A, K1, "A", Acknowledged);
 
-    // A alone is a cover of 1 A, and therefore full at once. B is empty, but its answer counts together with that of
-    // the full A.
+    // A alone is a cover of 1 A, and therefore full at once. B is empty, but a quorum needs only one full owner, so A
+    // and B can acknowledge a write.
     cluster.adopt("A", "2 AB");
     assert!(cluster.is_full(A));
     cluster.adopt("B", "2 AB");

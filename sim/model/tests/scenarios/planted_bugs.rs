@@ -111,7 +111,8 @@ fn a_former_owner_keeps_its_copy_until_all_owners_are_full() {
 }
 
 /// B and C have restarted, one after the other, and all owners are full again. D has not learned of the restarts, and
-/// proposes a configuration with the former boot ids of B and C. That configuration can never have a cover.
+/// proposes a configuration with the former boot ids of B and C. Two of its three owners no longer exist under these
+/// boot ids, so that configuration can never have a cover.
 #[test]
 fn a_stale_proposal_that_cannot_be_covered_blocks_no_owner() {
     expect_caught(&[Bug::EveryMentionCovered], 5, "ABC", |cluster| {
@@ -296,7 +297,7 @@ fn a_declared_loss_drops_data_that_may_lack_a_delete() {
 }
 
 /// E's only predecessor is 1 ABC, of which A and C are a cover. But A was also in 2 ABD, where B and D have
-/// acknowledged a write.
+/// acknowledged a write. E must therefore also copy from a cover of 2 ABD.
 #[test]
 fn predecessors_of_sources_have_to_be_covered() {
     expect_caught(&[Bug::PredsOfAnswerersIgnored], 5, "ABC", |cluster| {
@@ -312,7 +313,8 @@ fn predecessors_of_sources_have_to_be_covered() {
     });
 }
 
-/// C has missed the delete. A and B have it, and restart empty. In the new root, no node can know what was deleted.
+/// C has missed the delete. A and B have it, and restart empty. No node can know what was deleted, so C must drop its
+/// data when it starts the new root.
 #[test]
 fn a_deleted_value_does_not_return_in_a_new_root() {
     expect_caught(&[Bug::RootKeepsData], 3, "ABC", |cluster| {
