@@ -6,7 +6,8 @@ use serde::Deserialize;
 
 use crate::http;
 
-/// The fields of `/health` that are used here. If users are configured, a node returns only the status.
+/// The fields of `/health` that are used here. If the cluster has users, a node returns only the status, because this
+/// module sends no token.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 pub struct Health {
     /// `ok`, `degraded`, `joining` or `draining`.

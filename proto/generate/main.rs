@@ -36,7 +36,8 @@ fn main() -> Result<(), Box<dyn Error>> {
             .out_dir(&out)
             .bytes(".")
             .generate_default_stubs(has_stubs)
-            // Few responses have an explanation. Boxing it keeps the response structs small.
+            // Few responses have the field `explain`, which describes how the node executed the request. Boxing it
+            // keeps the response structs small.
             .boxed(".cache.SetResponse.explain")
             .boxed(".cache.GetResponse.explain")
             .boxed(".cache.DeleteResponse.explain")

@@ -83,7 +83,7 @@ struct Server {
 
 impl Dns {
     /// Parses /etc/resolv.conf, and ignores invalid lines. If the file has no name server, lookups use the one on this
-    /// machine. Without a search list, `own_domain` is used.
+    /// machine. Without a search list, lookups search `own_domain`, the domain in this machine's host name.
     pub(crate) fn new(resolv_conf: &[u8], port: u16, own_domain: Option<&str>) -> Self {
         // Comments can have any encoding.
         let text = String::from_utf8_lossy(resolv_conf);
@@ -113,7 +113,7 @@ impl Dns {
         }
     }
 
-    /// Returns the addresses of the first candidate name that has any.
+    /// Tries the name itself and the name with each search domain, and returns the first addresses that it finds.
     pub(crate) async fn lookup(&self, host: &Name) -> Result<Vec<IpAddr>, Failure> {
         let mut failure = Failure::Unknown;
         for name in self.candidates(host) {
@@ -128,7 +128,8 @@ impl Dns {
         Err(failure)
     }
 
-    /// Absolute names to look up, in order. The unchanged name is first if it has enough dots, and last otherwise.
+    /// Absolute names to look up, in order. The unchanged name is first if it has at least `ndots` dots, and last
+    /// otherwise.
     fn candidates(&self, host: &Name) -> Vec<Name> {
         let mut absolute = host.clone();
         absolute.set_fqdn(true);
