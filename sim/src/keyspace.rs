@@ -38,7 +38,7 @@ use crate::{
     world::{HostId, Nanos, nanos},
 };
 
-/// Number of the database.
+/// Number of the Redis database that these clients use.
 const DATABASE: u8 = 9;
 const KEYS: u32 = 30;
 const CLIENTS: u64 = 4;
@@ -66,7 +66,7 @@ enum Outcome {
     Unknown,
 }
 
-/// A change and its interval.
+/// A change, the start and end of its request, and its outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct LogEntry {
     change: Change,
@@ -130,7 +130,7 @@ impl ChangeLog {
         flushes.find(|flush| !may_be_later(flush))
     }
 
-    /// Whether a flush may have removed the value from some owners only, or may still remove it.
+    /// Whether a flush may have removed the value of `set` from some owners only, or may still remove it.
     fn may_be_flushed(&self, set: &LogEntry) -> bool {
         self.changes.iter().any(|entry| {
             entry.change == Change::Flush

@@ -17,7 +17,7 @@
 //! - [`options`]: the parameters of a run, which `seed_options` and `turnover` derive from a seed; [`run`](mod@run):
 //!   its phases; [`paths`]: rare paths that it took
 //! - `invariants`: invariants of slot reconfiguration, checked inside the nodes; `availability`, `disturbance`: checks
-//!   that an undisturbed cluster serves all keys
+//!   that the cluster serves all keys while no fault affects it
 //! - [`history`], [`check`]: recorded histories and their verdict, from `shard-cache-checker`; [`report`], [`shrink`]:
 //!   reports, and the reduction of failures
 //! - [`scale`]: membership alone, with a thousand nodes

@@ -45,7 +45,7 @@ pub fn name(index: u16) -> String {
     format!("node-{index}")
 }
 
-/// Seeds of simulated nodes are IP addresses, so no name is ever resolved.
+/// A resolver that finds no names. Simulated nodes know their seed nodes by IP address, so they never need one.
 struct NoNames;
 
 impl Resolver for NoNames {
@@ -54,7 +54,7 @@ impl Resolver for NoNames {
     }
 }
 
-/// The encryption of gossip for a secret.
+/// The keys and mode with which a node that has this secret encrypts gossip.
 fn sealing(secret: u8) -> Sealing {
     if secret == NO_SECRET {
         return Sealing::default();
@@ -69,10 +69,10 @@ fn sealing(secret: u8) -> Sealing {
 /// Options that only simulated nodes have.
 #[derive(Default)]
 pub struct NodeOptions {
-    /// The cluster secret, below 16: [`SECRET`], [`NO_SECRET`] or another one.
+    /// A number below 16 that stands for the cluster secret: [`SECRET`], [`NO_SECRET`] or another one.
     pub secret: u8,
     pub plant: Option<PlantedBug>,
-    /// Counts repeated messages.
+    /// Counts how often the node sends the same hint or page request again.
     pub repeats: Repeats,
 }
 

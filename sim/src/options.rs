@@ -17,7 +17,7 @@ use crate::{
     world::network::{Path, ppm},
 };
 
-/// Number of keys that have atomic updates at the same time. Small, so that updates conflict.
+/// Number of keys that clients change with atomic updates at the same time. Small, so that updates conflict.
 pub(crate) const UPDATED_AT_ONCE: u32 = 6;
 
 /// All options of a run.
@@ -30,7 +30,8 @@ pub struct Options {
     pub topology: Topology,
     pub network: Network,
     pub load: Load,
-    /// Maximum number of nodes that recover from a loss of memory at the same time.
+    /// Maximum number of faults that make a node lose its data, such as kills, that may be in progress at the same
+    /// time.
     pub losses: u32,
     /// Interval at which a new node joins and an old one leaves, even if earlier changes are not complete. `None` if
     /// nodes are not replaced in this way.
@@ -56,19 +57,21 @@ pub struct ScenarioOptions {
     pub plan: Vec<Fault>,
     /// Invariants to check. `None` for all.
     pub invariants: Option<BTreeSet<Invariant>>,
-    /// Minimum counts for a verdict. `None` for the defaults.
+    /// Minimum counts, such as of operations, below which a run has tested too little for a verdict. `None` for the
+    /// defaults.
     pub floors: Option<Floors>,
     /// Command that repeats the run.
     pub replay: String,
 }
 
-/// The cluster: its nodes, and their configuration. All limits are for each node.
+/// The cluster: its nodes, and their settings. Each limit applies to a single node.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Topology {
     /// Number of nodes, 2 to 64.
     pub nodes: u16,
-    /// Number of nodes that form the first ring. All if absent. The others join through `join` faults.
+    /// Number of nodes that form the first ring. All if absent. The others start only when a fault of the kind `join`
+    /// names them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_nodes: Option<u16>,
     /// N: number of nodes that own (store) a key.
@@ -118,8 +121,8 @@ pub struct Topology {
     pub queue_bytes: usize,
     /// Maximum number of concurrent client requests on a node.
     pub requests_max: usize,
-    /// `server.peer.stall_timeout`: if another node has not answered an operation for this long, its link counts as
-    /// stalled.
+    /// `server.peer.stall_timeout`: if another node has not answered an operation for this long, the link to it counts
+    /// as stalled, and the coordinator prefers other owners.
     pub stall_timeout: Span,
     /// `server.peer.reconnect_max`: maximum pause between two attempts to connect to another node.
     pub reconnect_max: Span,
@@ -242,8 +245,8 @@ pub struct Load {
     pub set: u32,
     /// Share of deletes. The remaining requests are reads.
     pub delete: u32,
-    /// Share of sets with a random time to live. Applies only to the sets that do not use `default_ttl`. The other sets
-    /// in that group store values that never expire.
+    /// Among the sets that do not use `default_ttl`, the share with a random time to live. The rest of them store
+    /// values that never expire.
     pub ttl: u32,
     /// Share of the requests at ONE.
     pub one: u32,
@@ -383,7 +386,8 @@ impl Options {
         cluster.replication_factor = usize::from(topology.replication_factor);
         cluster.min_members = Some(usize::from(self.min_members()));
         cluster.ring_down_grace = topology.ring_down_grace.0;
-        // With a threshold of 0, updates are sent as patches (only the changed bytes), although their values are short.
+        // Nodes send patches (only the changed bytes) only for values above this size. With 0, the short values of the
+        // simulator test patches too.
         config.updates.large_value_size = 0;
         config.client.quorum.read_quorum = usize::from(topology.read_quorum());
         config.client.quorum.write_quorum = usize::from(topology.write_quorum());

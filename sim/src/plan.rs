@@ -23,7 +23,8 @@ use crate::{
 const LONG_RUN: Duration = Duration::from_secs(120);
 const LONG: u32 = 4;
 const LONG_SHARE: f64 = 0.2;
-/// Approximate time until a ring is complete again after a change.
+/// Approximate time for the ring to recover after a node has restarted empty, joined or left. The next fault of the
+/// same hand starts at least this much later.
 const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 
 /// The kinds of faults of each hand.
@@ -134,7 +135,7 @@ impl PlanBuilder<'_> {
         let calm = u64::try_from(self.options.calm.as_nanos()).unwrap_or(u64::MAX / 2) * 2;
         loop {
             let pause = Duration::from_nanos(self.rng.random_range(0..calm.max(1)));
-            // Scenario files have a resolution of one millisecond.
+            // Uses whole milliseconds, so that a scenario file can express the time exactly.
             at += Duration::from_millis(u64::try_from(pause.as_millis()).unwrap_or(0) + 1);
             let Some(kind) = self.kinds.choose(&mut self.rng).copied() else {
                 return drawn;
@@ -180,7 +181,8 @@ impl PlanBuilder<'_> {
         let mut fault = Fault::new(at, kind, nodes, lasts);
         fault.hand = Some(self.hand);
         if kind.loses_memory() && self.rng.random_bool(0.3) {
-            // If the same node is lost again before it is back in the ring, this counts as one loss.
+            // The node is lost twice more, soon after each restart. Losses before it is back in the ring count as one,
+            // so they are part of the same fault.
             let again = (0..2).map(|_| RepeatedLoss {
                 after: Span(millis(&mut self.rng, 1, 2_000)),
                 lasts: Span(millis(&mut self.rng, 1, 30_000)),
@@ -270,8 +272,8 @@ impl PlanBuilder<'_> {
         }
         let members: Vec<u16> = self.members.iter().copied().collect();
         let node = members.choose(&mut self.rng).copied()?;
-        // The last seed node never leaves, because new nodes need it to find the cluster. No guarantee covers a cluster
-        // without seed nodes.
+        // The last seed node never leaves, because new nodes need it to find the cluster. The guarantees do not apply
+        // to a cluster without seed nodes.
         let seeds = topology.seeds();
         let mut present = self.members.intersection(&seeds);
         if present.next() == Some(&node) && present.next().is_none() {

@@ -1,4 +1,4 @@
-//! Counts how often nodes send the same message again: a hint to its owner, or a request for a page of a bulk copy.
+//! Counts how often nodes send the same message again: a hint to its owner, or a request for a page of a slot copy.
 //! Nodes must retry rejected messages with a growing backoff.
 
 use std::{
@@ -51,7 +51,7 @@ pub struct MostSent {
 
 impl Repeats {
     pub(crate) fn deliver(&self, from: HostId, request: &peer::DeliverRequest) {
-        // The receiver rejects malformed hints.
+        // Malformed hints are not counted. The receiver rejects them.
         let Ok(hints) = records::decode(&request.records) else {
             return;
         };

@@ -30,7 +30,7 @@ const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit after the last fault for all nodes to be healthy and in one ring.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit after the last fault for every node to serve every consistency level. If the clock of a node was ahead,
-/// the other nodes reject it until their own clocks have caught up.
+/// the other nodes reject that node's timestamps until their own clocks have caught up.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for the completion of all pending requests and hints, once every node serves every consistency level.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ const TASKS_PER_PEER_MAX: usize = 4;
 /// Times after the last fault at which the nodes' views are recorded. All nodes must agree on the members within 6 s,
 /// and on the ring within 10 s. Each time is just after one of these limits.
 const AGREE_TIMES: [Duration; 2] = [Duration::from_millis(6_050), Duration::from_millis(10_050)];
-/// Client id of the first client that reads after the faults have ended.
+/// Id of the client that checks, after the faults have ended, that all nodes serve reads. `read_back` uses the next id.
 const OBSERVER: u32 = 1 << 30;
 /// Interval at which resource usage is recorded.
 const USAGE_INTERVAL: Duration = Duration::from_secs(10);
@@ -60,9 +60,9 @@ pub struct Outcome {
     /// Virtual time that passed.
     pub simulated: Duration,
     pub history: History,
-    /// How often nodes took each rare path.
+    /// How often nodes took each code path that is rare in production. See the module `paths`.
     pub paths: BTreeMap<&'static str, u64>,
-    /// Liveness checks that failed after all faults had ended.
+    /// Descriptions of the failed liveness checks, such as a cluster that formed no ring or did not recover in time.
     pub failures: Vec<String>,
 }
 
@@ -147,7 +147,8 @@ async fn disturb(cluster: &Cluster) {
     if cluster.options().has_turnover {
         working.push(begin(cluster, turnover::run(cluster.clone(), until)));
     }
-    // Runs without flushes do not start this task, because even an idle task would change their trace hashes.
+    // Runs without flushes do not start this task, because even an idle task would change the hash of their events
+    // (`Outcome::trace`).
     if cluster.options().load.flushed > 0 {
         working.push(begin(cluster, keyspace::run(cluster.clone(), until)));
     }
@@ -297,14 +298,16 @@ fn header(options: &Options) -> Header {
     }
 }
 
-/// The invariants to check in a run, and the minimum counts for a verdict.
+/// The invariants to check in a run, and the minimum counts, such as of operations, below which the run has tested too
+/// little for a verdict.
 fn promises(options: &Options) -> Promises {
     let seconds = options.duration.as_secs();
     let operations = seconds * u64::from(options.load.rate);
     let with_faults = u64::from(!options.faults.is_empty() && seconds >= 60);
     let given = options.given.as_ref();
     let mut promises = Promises {
-        // If nodes forget ghosts, they may accept older values as the newest.
+        // If nodes forget ghosts, they may accept older values as the newest. The checker then does not apply G3, G4
+        // and G5 to a key after a possible eviction or expiry.
         gone_leaves_a_trace: options.topology.ghosts >= GHOSTS_MIN,
         versions_are_final: false,
         ..Promises::full()

@@ -15,9 +15,10 @@ use crate::{
     turnover, updates,
 };
 
-/// Maximum number of operations per second. A higher rate takes longer and reveals little more.
+/// Maximum number of operations per second. A higher rate takes longer to simulate, and finds few additional bugs.
 const RATE_MAX: u32 = 200;
-/// Usual number of seed nodes. The nodes with the lowest numbers are then the seed nodes.
+/// Number of seed nodes (which a starting node contacts to find the cluster) in the runs that use the nodes with the
+/// lowest numbers as seed nodes.
 const SEED_NODES: u16 = 3;
 /// Rate limit of background copies, in bytes per second, in runs in which copies should take long. It is the minimum
 /// that the configuration accepts.
@@ -50,8 +51,8 @@ impl Options {
         if nodes == 3 && rng.random_bool(0.5) {
             topology.min_members = Some(2);
         }
-        // If there are no more nodes than owners per slot, the ring never drops a failed member, so `ring_down_grace`
-        // has no effect.
+        // If the number of nodes does not exceed the replication factor, the ring never drops a failed member, so
+        // `ring_down_grace` has no effect.
         topology.ring_down_grace = seconds([0, 1, 20][rng.random_range(0..3)]);
         let losses = if rng.random_bool(0.15) { 2 } else { 1 };
         topology.slots = slots(rng.random_range(0..4), nodes);
@@ -192,7 +193,8 @@ fn limits(rng: &mut SmallRng, topology: &mut Topology, entry_bytes_max: usize) {
     topology.hedge_share = [0.0, 0.1, 0.1, 1.0][rng.random_range(0..4)];
 }
 
-/// Number of slots. It is high only with few nodes, because nodes exchange the state of every slot.
+/// Number of slots. It is high only with few nodes, because nodes exchange the state of every slot, which is slow to
+/// simulate for many nodes.
 const fn slots(drawn: usize, nodes: u16) -> u16 {
     if nodes <= 4 {
         [16, 64, 256, 1024][drawn]

@@ -67,7 +67,8 @@ pub(crate) fn options(seed: u64, duration: Duration) -> Options {
             slots: 16,
             ring_down_grace: Span(Duration::ZERO),
             profile: GossipProfile::Local,
-            // Links must not count as stalled while replies are delayed.
+            // Links must not count as stalled while replies are delayed, because coordinators would then prefer other
+            // owners.
             stall_timeout: Span(Duration::from_secs(10)),
             ..Topology::default()
         },
@@ -83,7 +84,7 @@ pub(crate) fn options(seed: u64, duration: Duration) -> Options {
         losses: 0,
         succession: None,
         has_turnover: true,
-        // This run pauses nodes itself, so the simulator plans no random faults.
+        // This module pauses the nodes itself. `plan::of` plans no random faults for a turnover run.
         faults: BTreeSet::from([FaultKind::Pause]),
         calm: Duration::ZERO,
         plant: None,

@@ -40,7 +40,7 @@ struct Updater {
     rng: SmallRng,
     /// The newest version of each key that any client has seen.
     seen: BTreeMap<String, Version>,
-    /// Number of operations in the history that have been evaluated for `seen`.
+    /// Number of operations in the history whose versions `look` has already added to `seen`.
     taken: usize,
 }
 

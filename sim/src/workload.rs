@@ -31,7 +31,7 @@ const PATIENCE_NANOS: Nanos = 100_000_000;
 const CLIENT_DELAY_NANOS: Range<Nanos> = 30_000..400_000;
 /// One in this many requests has a very short deadline.
 const HASTY: u32 = 12;
-/// One in this many requests is abandoned by its client at once.
+/// One in this many requests is abandoned by its client within 20 ms, before its deadline.
 const FICKLE: u32 = 30;
 
 pub struct Client {

@@ -7,7 +7,8 @@ use shard_cache_sim::{
     check::Invariant, cli::judged::JudgedRun, history::Event, scenario::read_file,
 };
 
-/// The duration of a graceful shutdown in seconds, and whether it was clean.
+/// The duration of a graceful shutdown in seconds, and whether it was *clean*: the node handed over all its data, and
+/// another node confirmed its departure.
 type ShutdownResult = (f64, bool);
 
 /// Runs five nodes, each of which owns all keys, with the given `load` and `faults`. Asserts that no invariant is

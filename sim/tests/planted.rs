@@ -22,10 +22,10 @@ struct Case {
     /// Kinds of faults to inject. If empty, the seed selects them.
     faults: &'static [FaultKind],
     /// Requests per second on the database that clients scan and flush. 0 for most bugs, because these requests would
-    /// change the rest of the run.
+    /// change the rest of the run, which might then no longer reveal the bug.
     flushed: u32,
     /// Percentage of the atomic updates that are sent as Redis commands. 0 for most bugs, because these commands would
-    /// change the rest of the run.
+    /// change the rest of the run, which might then no longer reveal the bug.
     redis: u32,
 }
 

@@ -1,4 +1,5 @@
-//! Membership at scale, with few nodes: results are deterministic and plausible, and their table matches the document.
+//! Membership at scale, with few nodes: results are deterministic and plausible, and their table has the same rows and
+//! columns as the one in `sim/scale.md`.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::time::Duration;

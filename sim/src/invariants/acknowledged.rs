@@ -13,8 +13,8 @@ use crate::{
     world::{Nanos, clock::EPOCH_MILLIS},
 };
 
-/// A value with a longer time to live than this, in nanoseconds, cannot expire during a check. All clock errors are
-/// much smaller.
+/// The check treats a value with a longer time to live than this, in nanoseconds, as one that never expires. All clock
+/// errors are much smaller.
 const LASTING_NANOS: u64 = 30 * 60 * 1_000_000_000;
 /// For a write with an unknown outcome: how long after the end of the request the coordinator may still assign the
 /// write a version, in milliseconds. All pauses and clock errors are shorter.
@@ -26,7 +26,7 @@ pub(super) struct Acknowledged {
     pub(super) invoked_ns: Nanos,
     pub(super) completed_ns: Nanos,
     pub(super) version: Version,
-    /// Whether the record stays during a check, because it neither expires nor is purged.
+    /// Whether the record neither expires nor is purged within `LASTING_NANOS`, so that owners must still hold it.
     is_lasting: bool,
 }
 
@@ -34,7 +34,8 @@ pub(super) struct Acknowledged {
 pub(super) struct KeyWrites {
     pub(super) key: Key,
     pub(super) name: String,
-    /// Writes with a higher version than all earlier ones, sorted by time.
+    /// The covered writes (acknowledged at QUORUM or ALL) that have a higher version than all earlier ones, sorted by
+    /// time.
     acknowledged: Vec<Acknowledged>,
     /// Highest version of a write whose record may expire or be purged.
     fleeting: Version,
@@ -64,9 +65,9 @@ pub(super) struct AllWritten {
     keys: Vec<KeyWrites>,
     by_name: BTreeMap<String, usize>,
     by_slot: BTreeMap<Slot, Vec<usize>>,
-    /// Number of operations in the history that have been evaluated.
+    /// Number of operations in the history that `take` has already processed.
     taken: usize,
-    /// Whether tombstones stay during a check.
+    /// Whether nodes keep tombstones for longer than `LASTING_NANOS`.
     tombstones_last: bool,
 }
 

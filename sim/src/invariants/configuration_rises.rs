@@ -1,7 +1,8 @@
 //! A node that keeps its memory never returns to a lower configuration of a slot. A configuration is a numbered list of
 //! the slot's owners (see `docs/internals/slots.md`).
 //!
-//! **Violation**: a node is in a lower configuration than in its previous sample, and has the same boot id.
+//! **Violation**: a node is in a lower configuration than in its previous sample, and has the same boot id. A *sample*
+//! is the state of a node, read once per simulated second.
 //!
 //! **Not checked**: changes between two samples, and nodes that have restarted.
 

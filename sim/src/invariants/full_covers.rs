@@ -3,10 +3,11 @@
 //!
 //! **Violation**: a full owner holds an older version of a key than a write at QUORUM or ALL that was acknowledged
 //! before any node entered this configuration or a higher one. Owners are checked when they become full, and in every
-//! 30th sample.
+//! 30th sample. A *sample* is the state of the nodes, read once per simulated second.
 //!
 //! **Not checked**: keys whose highest version may soon expire or be purged, and writes that started before all nodes
-//! were in the newest root. The whole check stops as soon as any node has evicted something.
+//! were in the newest root. The whole check stops as soon as any node has evicted something, because an owner may then
+//! correctly lack a write.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -38,7 +39,7 @@ const BYTES_MIN: u64 = 64 << 20;
 const TOMBSTONE_BYTES_MIN: usize = 1 << 20;
 const GHOSTS_MIN: usize = 10_000;
 
-/// A slot on a node with one of its boot ids.
+/// The index of a node, its boot id, and a slot.
 type SlotOnNode = (u16, BootId, Slot);
 
 /// State of this check.
@@ -122,7 +123,7 @@ impl FullCovers {
         self.confirm(now)
     }
 
-    /// Records the configurations of all nodes.
+    /// Updates the `Timeline` of each slot with the configurations that the nodes are in.
     fn follow(&mut self, samples: &[NodeSample], now: Nanos) {
         for slot in (0..self.slots).map(Slot) {
             let timeline = self.timelines.entry(slot).or_default();

@@ -34,7 +34,7 @@ use crate::{
     world::Nanos,
 };
 
-/// Time between two samples.
+/// Time between two samples. Each sample reads the state of all running nodes, and checks the invariants on it.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of violations of one invariant that are recorded in a run.
 const NOTED_MAX: u32 = 10;

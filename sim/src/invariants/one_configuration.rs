@@ -1,10 +1,10 @@
 //! Among the configurations of a slot that have the same root, at most one can acknowledge writes. While a
 //! configuration can acknowledge writes, no other configuration of that root can serve reads.
 //!
-//! **Violation**: in one sample, two configurations can both serve requests. In the first, a write quorum of the owners
-//! would accept operations. In the second, a read or write quorum would accept them. As in production, each quorum must
-//! include a full owner, or a cover that carries the same configuration (`docs/internals/slots.md` explains these
-//! terms).
+//! **Violation**: in one sample (the state of all nodes at one instant), two configurations can both serve requests. In
+//! the first, a write quorum of the owners would accept operations. In the second, a read or write quorum would accept
+//! them. As in production, each quorum must include a full owner, or a cover that carries the same configuration
+//! (`docs/internals/slots.md` explains these terms).
 //!
 //! **Not checked**: the time between two samples.
 

@@ -1,6 +1,6 @@
 //! Known bugs that are planted in simulated nodes, to verify that the checker finds them. Production code has no
-//! switches for them. Instead, this module modifies the messages, replies and configuration of a node. Neither the
-//! checker nor the recorder knows of the bugs. `docs/internals/architecture.md` has a glossary of the terms.
+//! switches for them. Instead, this module modifies the messages, replies and settings of a node. Neither the checker
+//! nor the recorder knows of the bugs. `docs/internals/architecture.md` has a glossary of the terms.
 //!
 //! `shard-cache-sim run --seed 0 --plant no_tombstone` plants one bug in all nodes. For each bug,
 //! `sim/tests/planted.rs` has a seed whose run reveals the bug.
@@ -8,7 +8,7 @@
 //! - `wire`: messages from peers, including promises to atomic updates
 //! - `slots`: replies about slots
 //! - `client_side`: requests and replies between a node and its clients
-//! - this file: the node's configuration and boot id
+//! - this file: the node's settings and boot id
 
 pub(crate) mod client_side;
 pub(crate) mod slots;
@@ -140,7 +140,7 @@ impl PlantedBug {
         if self == Self::BootKept { 1 } else { life }
     }
 
-    /// Changes the configuration of a node with this bug.
+    /// Changes the settings of a node with this bug.
     pub(crate) fn configure(self, config: &mut Config) {
         if self == Self::TombstonePurgedEarly {
             config.tombstones.life = SHORT_TOMBSTONE_LIFE;

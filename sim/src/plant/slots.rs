@@ -5,7 +5,7 @@ use shard_cache_proto::peer::{ExchangeSlotsRequest, ExchangeSlotsResponse};
 
 use super::PlantedBug;
 
-/// Changes a node's replies.
+/// Applies the planted bug to a node's response to `ExchangeSlots`.
 pub(crate) fn tamper(
     plant: PlantedBug,
     request: &ExchangeSlotsRequest,

@@ -158,7 +158,7 @@ fn tamper_read(
     }
 }
 
-/// How the reply to a write is changed.
+/// Returns the change that the bug makes to the reply to a write, if any.
 fn change_of_write(plant: PlantedBug, slot: Slot, write: &peer::Write) -> Option<ReplyChange> {
     let (key, record) = (write.key.clone(), write.record.as_ref()?);
     let version = Version::new(Stamp::from_raw(record.stamp), record.writer);

@@ -1,4 +1,5 @@
-//! Production membership agents on the simulated network.
+//! Production membership agents on the simulated network. An *agent* is a node's gossip state machine. It considers a
+//! member *present* if the member is alive or suspect.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -109,7 +110,8 @@ impl Network<Production> {
         self.peers().map(|peer| &**peer.agent.current_view())
     }
 
-    /// Whether every running node sees exactly this many present members, including itself, each with its record.
+    /// Whether every running node sees exactly this many present members, including itself, and has the record (name,
+    /// zone, addresses and phase) of each.
     pub fn all_see(&self, present: u16) -> bool {
         self.views().all(|view| {
             view.present().count() == usize::from(present)

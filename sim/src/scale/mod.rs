@@ -70,14 +70,16 @@ impl Variant {
 pub enum PhaseTime {
     /// The phase completed.
     Time(Duration),
-    /// The phase exceeded its time limit. Contains the limit, and the share of the views (0 to 1) that were still wrong
-    /// at the limit.
+    /// The phase exceeded its time limit. Contains the limit, and the share of the beliefs (0 to 1) that were still
+    /// wrong at the limit.
+    ///
+    /// A *belief* is whether one node considers one other node present (alive or suspect).
     Beyond(Duration, f64),
 }
 
 impl PhaseTime {
-    /// Runs until no view is wrong, for at most `limit`. `wrong` counts the wrong views, and `all` is the number of all
-    /// views.
+    /// Runs until no belief is wrong, for at most `limit`. `wrong` counts the wrong beliefs, and `all` is the number of
+    /// beliefs that the phase must change.
     fn until_none<P: Peer>(
         network: &mut Network<P>,
         limit: Duration,
@@ -100,7 +102,7 @@ pub struct UnderLoss {
     pub datagrams: f64,
     /// Bytes of datagrams sent per node and second.
     pub bytes: f64,
-    /// Bytes of full state exchanges per node and second.
+    /// Bytes of push-pulls (exchanges of complete member lists) per node and second.
     pub state_bytes: f64,
 }
 

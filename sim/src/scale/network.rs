@@ -22,7 +22,7 @@ pub struct Traffic {
     pub datagrams: u64,
     /// Total size of the datagrams sent, in bytes, without UDP and IP headers.
     pub bytes: u64,
-    /// Size of full state exchanges, in bytes.
+    /// Total size of the push-pulls (exchanges of complete member lists), in bytes.
     pub state_bytes: u64,
     /// Number of false positives: a live, reachable node was marked as down. A case counts only if no other node
     /// considered that node down already.
@@ -48,7 +48,7 @@ struct Node<P> {
     wake: Option<Duration>,
     stalled_until: Duration,
     beliefs: Vec<Belief>,
-    /// Number of other nodes that this node considers present.
+    /// Number of other nodes that this node considers present, that is, alive or suspect.
     present: usize,
     /// Number of nodes that have marked this node as down.
     down_for: usize,
@@ -59,7 +59,7 @@ pub struct Network<P> {
     pub traffic: Traffic,
     /// Share of datagrams that are lost, from 0 to 1.
     pub loss: f64,
-    /// Whether full state exchanges work. False simulates a blocked peer port.
+    /// Whether push-pulls work. False simulates a blocked peer port.
     pub push_pull: bool,
     /// Hash of all events, to compare runs.
     pub trace: u64,
@@ -84,7 +84,8 @@ enum EventKind {
         from: SocketAddr,
         bytes: Vec<u8>,
     },
-    /// The full state of another node. The receiver responds with its own state if `answer` is set.
+    /// The complete member list of another node, in a push-pull. The receiver responds with its own list if `answer` is
+    /// set.
     State {
         from: u16,
         bytes: Vec<u8>,
@@ -293,7 +294,8 @@ impl<P: Peer> Network<P> {
         self.drain(node);
     }
 
-    /// Delays an event until a paused process resumes. Datagrams arrive before timers, as in the production driver.
+    /// Delays an event until a paused process resumes. As in production, the process then handles the waiting datagrams
+    /// before its timers.
     fn hold_back(&mut self, at: Duration, node: u16, what: EventKind) {
         let receiver = &mut self.nodes[usize::from(node)];
         let until = receiver.stalled_until;

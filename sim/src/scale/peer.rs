@@ -12,7 +12,7 @@ use shard_cache_membership::agent::Now;
 pub struct Change {
     /// The other node.
     pub of: u16,
-    /// Whether the other node is now considered present.
+    /// Whether the other node is now considered present, that is, alive or suspect.
     pub is_present: bool,
 }
 
@@ -27,14 +27,14 @@ pub trait Peer {
     fn next_datagram(&mut self) -> Option<(SocketAddr, Vec<u8>)>;
     /// Changes of the node's view since the last call.
     fn changes(&mut self) -> Vec<Change>;
-    /// The node with which to exchange full states now.
+    /// The node with which a push-pull (an exchange of complete member lists) is due now, if any.
     fn exchange_due(&mut self) -> Option<SocketAddr> {
         None
     }
     fn export_state(&self) -> Vec<u8> {
         Vec::new()
     }
-    /// Merges the full state of another node.
+    /// Merges the complete member list of another node.
     fn merge_state(&mut self, _now: Now, _bytes: &[u8]) {}
 }
 

@@ -90,7 +90,8 @@ impl Scenario {
         }
     }
 
-    /// The scenario that repeats a run. It contains every value that the seed or the defaults determined.
+    /// The scenario that repeats a run. It contains every value that the seed or the defaults determined. It cannot
+    /// express `has_turnover` or `plant`, so it does not repeat runs that use them.
     pub fn of(options: &Options) -> Self {
         let (given, topology) = (options.given.as_ref(), &options.topology);
         Self {

@@ -85,8 +85,11 @@ impl Events {
     }
 }
 
-/// The timers of sleeping tasks. If a timer is dropped, its event stays in the heap. The event then has no effect,
-/// because its generation no longer matches that of the timer's slot.
+/// The timers of sleeping tasks.
+///
+/// If a timer is dropped, its event stays in the heap. The event then has no effect, because its generation no longer
+/// matches that of the timer's slot. Here, a slot is a reusable element of `slots`, and its generation counts the
+/// reuses.
 #[derive(Default)]
 pub(crate) struct Timers {
     slots: Vec<TimerSlot>,

@@ -15,7 +15,7 @@ use shard_cache::clock::BoxFuture;
 use super::{HostId, Shared, State};
 use crate::logs;
 
-/// Identifies a task: its slot, and how often the slot was used before.
+/// Identifies a task: its index in `Tasks::slots`, and how often that index was used before.
 pub(crate) type TaskId = (u32, u32);
 
 /// Tasks that have been woken and have not run since.

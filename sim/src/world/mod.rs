@@ -135,7 +135,7 @@ impl World {
         host
     }
 
-    /// True time since the start of the world.
+    /// *True time*: the virtual time since the start of the world, without the drift and offset of any host's clocks.
     pub fn now(&self) -> Nanos {
         self.shared.now()
     }

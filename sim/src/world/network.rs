@@ -27,7 +27,7 @@ pub struct Path {
     pub loss_ppm: u32,
     /// Duplicated datagrams per million.
     pub duplicate_ppm: u32,
-    /// Delayed datagrams per million.
+    /// Datagrams per million that get an extra delay of up to `REORDER_MAX`, so that later ones may overtake them.
     pub reorder_ppm: u32,
     /// Whether all packets are lost.
     pub cut: bool,
@@ -94,7 +94,7 @@ fn happens(rng: &mut SmallRng, per_million: u32) -> bool {
 pub struct Network {
     /// By sender, then by receiver.
     paths: Vec<Vec<Path>>,
-    /// Whether a cut has ended since the last check.
+    /// Whether a cut has ended. `World::network` resets the flag, and schedules the segments that the cut held back.
     pub(crate) healed: bool,
 }
 

@@ -38,8 +38,8 @@ impl Trace {
         }
         self.fold(at);
         match event {
-            // Slot and generation of a timer are deterministic. The events of dropped timers are part of the trace as
-            // well.
+            // A timer's id (`slot` and `generation`) is the same in every run of a seed, so it can be hashed. The
+            // events of dropped timers are part of the trace as well.
             Event::Timer { slot, generation } => {
                 self.fold(1 << 56 | u64::from(*slot) << 32 | u64::from(*generation));
             }

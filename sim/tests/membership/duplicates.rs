@@ -10,7 +10,7 @@ use shard_cache_sim::scale::{
 
 use super::{Network, config, seconds, start, start_all, start_as};
 
-/// Node 0 is the seed. Nodes 1 and 2 have the same name, and node 2 starts later.
+/// Node 0 is the seed node. Nodes 1 and 2 have the same name, and node 2 starts later.
 fn namesakes(seed: u64) -> Network {
     let mut network = Network::new(seed, 3);
     start(&mut network, 0, &config());

@@ -97,7 +97,7 @@ fn a_restarted_seed_rejoins_through_other_members() {
     let mut network = joined(8, 3, &forgetful()).0;
     network.kill(0);
     network.run_for(seconds(10));
-    // Node 0 is the only seed, so after its restart it has no other address to announce itself to.
+    // Node 0 is the only seed node, so after its restart it has no other address to announce itself to.
     let boot_id = start(&mut network, 0, &forgetful());
     let back = network.run_until(seconds(10), |network| all_see_boot(network, 0, boot_id));
     assert!(back.is_some());

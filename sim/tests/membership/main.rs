@@ -1,4 +1,5 @@
-//! Production agents on a simulated network: joins, crashes, partitions and graceful departures.
+//! Production agents (the gossip state machines of nodes) on a simulated network: joins, crashes, partitions and
+//! graceful departures.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod duplicates;
@@ -32,7 +33,7 @@ fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Starts an agent on node `place`, with the name of node `named`. Node 0 is the only seed.
+/// Starts an agent on node `place`, with the name of node `named`. Node 0 is the only seed node.
 fn start_as(network: &mut Network, place: u16, named: u16, config: &AgentConfig) -> BootId {
     let name = format!("node-{named}");
     network.start_agent(place, &name, config, 1).unwrap();

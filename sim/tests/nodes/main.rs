@@ -13,7 +13,7 @@ use shard_cache_sim::{
     world::{HostId, World, nanos},
 };
 
-/// Starts a node with the usual secret. Node 0 is the only seed.
+/// Starts a node with the cluster secret `SECRET`. Node 0 is the only seed node.
 fn start(world: &World, index: u16, min_members: usize, entropy: u64) -> Arc<Node> {
     start_with_secret(world, index, min_members, entropy, SECRET)
 }

@@ -1,4 +1,4 @@
-//! A restarted seed that has lost its state rejoins its cluster at once.
+//! A restarted seed node that has lost its state rejoins its cluster at once.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use shard_cache_sim::{
 
 use super::run_for;
 
-/// Time limit for the restarted seed to be in the ring again. It is the sum of the maximum backoff of a peer that still
-/// tries to connect to the previous process, and the time to rejoin.
+/// Time limit for the restarted seed node to be in the ring again. It is the sum of the maximum backoff of a peer that
+/// still tries to connect to the previous process, and the time to rejoin.
 const MET: Duration = Duration::from_millis(1200);
-/// How long the seed is offline, in milliseconds. With low values its peers have hardly begun to retry, and with high
-/// ones their backoff has grown.
+/// How long the seed node is offline, in milliseconds. With low values its peers have hardly begun to retry, and with
+/// high ones their backoff has grown.
 const AWAY_MILLIS: [u64; 6] = [50, 400, 700, 1000, 1500, 3000];
 
 #[test]
