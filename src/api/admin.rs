@@ -80,7 +80,7 @@ pub enum AdminError {
     /// of the two.
     #[error("specify either a member or all")]
     AmbiguousTarget,
-    /// The member to remove is still alive. A live node must be shut down with a drain instead.
+    /// The member to remove is alive or suspect. Remove a running node with a drain (graceful shutdown) instead.
     #[error(
         "{name} is {liveness}, not down: drain it instead, or stop it and wait until it is down"
     )]

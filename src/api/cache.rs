@@ -264,7 +264,7 @@ impl KeyMessage for pb::ExistsRequest {
 }
 
 impl CacheApi {
-    /// Executes a call of any method except those that the router dispatches itself.
+    /// Executes a call of any method except Get, Set, Delete, Exists and Update, which the router dispatches itself.
     pub(super) async fn call<B>(&self, path: &str, mut call: Call<B>) -> GrpcResponse
     where
         B: Body<Data = Bytes, Error = Status> + Unpin,
@@ -279,7 +279,8 @@ impl CacheApi {
         let metadata = &MetadataMap::from_headers(std::mem::take(&mut call.headers));
         let answer = match path {
             "/cache.CacheService/GetMany" => {
-                // `with_room` reserves memory for the response in the transit budget.
+                // `with_room` reserves memory for the response in the transit budget (the memory limit for large
+                // requests and responses).
                 let caller = Arc::clone(&call.caller);
                 let answer =
                     |request| async move { Ok(batch::get(self, metadata, request).await?) };

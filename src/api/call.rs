@@ -1,7 +1,7 @@
 //! gRPC calls, and the checks of their headers before the node reads a request message.
 //!
 //! A request must use gRPC over `POST`, with a supported compression and a limited amount of metadata. A wrong content
-//! type or method is also reported in the HTTP status, so that clients that do not use gRPC see the error.
+//! type or HTTP method is also reported in the HTTP status, so that clients that do not use gRPC see the error.
 
 use std::sync::Arc;
 

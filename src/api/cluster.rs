@@ -28,18 +28,19 @@ pub trait ClusterQueries: Send + Sync + 'static {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeHealth {
     pub condition: Condition,
-    /// Why the condition is not [`Condition::Ok`]. Also names configured seeds that do not respond. Empty if there is
-    /// no problem.
+    /// Why the condition is not [`Condition::Ok`]. Also names configured seed nodes that do not respond. Empty if there
+    /// is no problem.
     pub reason: String,
     /// Whether the node can serve requests: its clock agrees with those of its peers, and at least one slot has a
     /// quorum of reachable owners. A node that has just started must meet two more conditions. It must know the owners
     /// of all slots, and at most 10 % of the slots may lack a quorum because their owners are still copying the data.
     pub serves: bool,
-    /// Whether there has been a moment at which the node had a full copy of every slot that it owned.
+    /// Whether there has been a moment at which the node was full in every slot that it owned. A rolling restart waits
+    /// for this before it stops the next node.
     pub has_copied: bool,
     pub node: String,
     pub version: &'static str,
-    /// Members that are alive, including this node.
+    /// Members that are alive or suspect, including this node.
     pub members_alive: u32,
     /// All known members, including those that are down.
     pub members_known: u32,

@@ -29,16 +29,20 @@ use crate::{
 pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest idle time after a request.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// How long a connection that is closed to make room may take to finish its requests.
+/// How long a connection may take to finish its requests when the node closes it because of a limit or an idle timeout.
 const EVICTION_GRACE: Duration = Duration::from_secs(2);
 /// Time between checks for idle connections, and the resolution of idle times.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Minimum number of file descriptors that are reserved for purposes other than connections. The reserve is an eighth
-/// (`OTHER_FILES_SHARE`) of the process's limit on open files if that is more.
+/// Number of file descriptors that are reserved for purposes other than connections.
+///
+/// The reserve is an eighth (`OTHER_FILES_SHARE`) of the process's limit on open files if that is more. It never
+/// exceeds half of that limit.
 const OTHER_FILES_MIN: usize = 64;
 const OTHER_FILES_SHARE: usize = 8;
-/// At the limit, the node closes about one in this many connections at once. It does not close them one by one, because
-/// finding the ones that have been idle longest requires a scan of all connections.
+/// At the limit on connections, the node closes about one in this many connections at once.
+///
+/// It does not close them one by one, because finding the ones that have been idle longest requires a scan of all
+/// connections.
 const ROOM_SHARE: usize = 64;
 
 /// All open connections of the node. Clones share them.

@@ -71,7 +71,7 @@ pub trait PeerQueries: Send + Sync + 'static {
     fn mark_for_repair(&self, slots: &SlotSet);
 
     /// Records that `peer` has all data that this node had stored at the time `millis`, in milliseconds of the hybrid
-    /// logical clock.
+    /// logical clock. This node keeps each tombstone until all members are known to have it.
     fn note_agreement(&self, peer: BootId, millis: u64);
 
     fn boot(&self) -> u64;
@@ -96,7 +96,7 @@ pub struct PeerParts {
     pub hybrid: Arc<HybridClock>,
     pub security: Arc<PeerSecurity>,
     pub metrics: Arc<Metrics>,
-    /// Closes connections that have not sent a request.
+    /// The open connections of the node. Closes idle ones.
     pub connections: OpenConnections,
     /// Id of the cluster. Nodes with another id are rejected.
     pub cluster_id: String,
@@ -298,7 +298,8 @@ impl peer_server::Peer for PeerApi {
             .metrics
             .hlc_rejected
             .inc_by(merged.refused.len() as u64);
-        // The slots are marked for repair after the merge, so that repair does not copy the delivered records again.
+        // `repair` lists the slots for which the sender has dropped hints. They are marked for repair after the merge,
+        // so that repair does not copy the delivered records again.
         parts
             .queries
             .mark_for_repair(&SlotSet::from_bytes(&request.repair));

@@ -135,7 +135,7 @@ fn an_empty_batch_returns_only_the_clock() {
     }
 }
 
-/// Nodes of an older version call the gRPC methods `Link` or `Operate` if their setting `server.peer.link` is `stream`
+/// Nodes of an older release call the gRPC methods `Link` or `Operate` if their setting `server.peer.link` is `stream`
 /// or `unary`.
 #[tokio::test]
 async fn operations_that_arrive_by_grpc_are_answered() {

@@ -123,8 +123,8 @@ impl RequestGuard {
                 permit.ok_or(Unavailable::Overloaded)?
             }
         };
-        // The permit must be taken before this check. A node that shuts down first makes the check fail, and then waits
-        // for all requests that hold a permit. Every request is therefore either rejected here or waited for.
+        // The permit must be taken before this check. When the node shuts down, it first makes the check fail, and then
+        // waits for all requests that hold a permit. Every request is therefore either rejected here or waited for.
         self.coordinator.check_admitting()?;
         Ok(permit)
     }
@@ -164,7 +164,7 @@ impl RequestGuard {
     }
 }
 
-/// Requests that share a permit.
+/// Requests that are admitted with one `Permit`. They count as in flight until the permit is dropped.
 enum Requests {
     Single(Op),
     /// Requests that are executed together. A group is admitted only while the node is not shedding load. If it is

@@ -61,7 +61,8 @@ pub(super) fn respond_encoded(answer: Result<Bytes, Status>, sent: &Count) -> Gr
     }
 }
 
-/// Like [`respond`], for a message that has reserved memory in the transit budget (see `transit`).
+/// Like [`respond`], for a message that has reserved memory in the transit budget, the memory limit for large requests
+/// and responses (see the module `transit`).
 pub(super) fn respond_reserved<M: Message>(
     answer: Result<(M, Reservation), Status>,
     sent: &Count,

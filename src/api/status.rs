@@ -37,11 +37,11 @@ use crate::{
     update::UnchangedReason,
 };
 
-/// Maximum number of requests to owners that the explanation of an error lists. Only the last requests are kept,
-/// because the explanation is sent in a header, whose size is limited.
+/// Maximum number of requests to owners that an error lists if the client has set `explain`. Only the last requests are
+/// kept, because the list is sent in a header, whose size is limited.
 const REQUESTS_MAX: usize = 24;
 
-/// Domain of the error details.
+/// The field `domain` of `google.rpc.ErrorInfo` in the details of an error.
 const DOMAIN: &str = "shardcache";
 
 /// Why a client request failed. The variants say whether anything was changed.

@@ -1,6 +1,8 @@
 //! Memory budget for large messages and responses in transit: requests that have not arrived completely, and responses
 //! that clients have not received.
 //!
+//! In this module, a *message* is a request, and a *transfer* is a request or a response.
+//!
 //! A transfer of more than [`SMALL_BYTES`] reserves its full size in advance, so that every admitted transfer can
 //! finish. If there is no room, it waits for a limited time and is then rejected, with nothing done.
 //!
@@ -28,9 +30,9 @@ use crate::{
 
 /// Size of the budget, in bytes.
 pub const TRANSIT_BYTES_MAX: usize = 24 * 1024 * 1024;
-/// Share of the budget that requests may use. The rest is always available for responses.
+/// Bytes of the budget that all requests together may use. The rest is always available for responses.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Share of the budget that one connection may use.
+/// Bytes of the budget that one connection may use.
 pub const CONNECTION_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Largest transfer that needs no reservation, in bytes. The limit on requests in flight bounds the total size of these
 /// small transfers.
@@ -223,13 +225,14 @@ impl Transit {
         u64::try_from(bytes).unwrap_or_default()
     }
 
-    /// Whether any request waits for room. If so, stalled transfers should release their reservations.
+    /// Whether any transfer waits for room that all connections share. If so, stalled transfers should release their
+    /// reservations. Waits for a connection's own limit do not count.
     #[must_use]
     pub fn has_waiters(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether other requests of this connection wait for room in its share.
+    /// Whether other requests of this connection wait because it has reached `CONNECTION_BYTES_MAX`.
     #[must_use]
     pub fn connection_has_waiters(&self) -> bool {
         let connection = self.connection.as_ref();
@@ -345,7 +348,7 @@ impl ByteSemaphore {
 impl Reservation {
     pub const EMPTY: Self = Self(None);
 
-    /// Whether the transfer is small and needs no room.
+    /// Whether no room is reserved, as for a transfer of up to `SMALL_BYTES`.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_none()

@@ -10,8 +10,8 @@
 //!
 //! All background work of a node shares one [`Budget`].
 //!
-//! Copies start at their maximum rate, because a node waits for the data. Hint delivery starts slowly, because the
-//! receiving node has just come back online ([`Ramp`]).
+//! Slot copies start at their maximum rate, because the copying node is not full until it has the data. Hint delivery
+//! starts slowly, because the receiving node has just come back online ([`Ramp`]).
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::{
     sync::{Mutex, lock},
 };
 
-/// The rate of a copy never falls below its maximum divided by this number, so that the copy finishes even under
+/// The rate of a slot copy never falls below its maximum divided by this number, so that the copy finishes even under
 /// constant load.
 const SLOWEST_SHARE: u64 = 8;
 /// A transfer may take this much longer than expected without indicating load.
@@ -31,11 +31,11 @@ const JITTER_MAX: Duration = Duration::from_millis(20);
 /// under better conditions, such as an idle network.
 const FASTEST_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// Initial rate of deliveries to a target, in bytes per second.
+/// Initial rate at which hints are delivered to a *target* (the node that missed the writes), in bytes per second.
 const RAMP_START: u64 = 1024 * 1024;
-/// Lowest rate of deliveries, in bytes per second.
+/// Lowest rate of hint delivery, in bytes per second.
 const RAMP_MIN: u64 = RAMP_START / 16;
-/// Highest rate of deliveries, in bytes per second.
+/// Highest rate of hint delivery, in bytes per second.
 const RAMP_MAX: u64 = 32 * RAMP_START;
 /// Interval at which the rate of deliveries grows by a quarter. It grows only if the rate is what limits the
 /// deliveries, and there is no sign of load.
@@ -196,7 +196,7 @@ impl Ramp {
     }
 }
 
-/// Compares the durations of pages and batches.
+/// Detects load by comparing the duration of each transfer with that of the fastest recent one.
 #[derive(Clone, Debug, Default)]
 struct Delay {
     /// Nanoseconds per KiB of the fastest recent transfer, and when it ended.
@@ -285,7 +285,7 @@ mod tests {
         for _ in 0..12 {
             before = deliver(&mut ramp, &mut now, second, QUICK).max(before);
         }
-        // 1.25 to the 12th is 14.5.
+        // After 12 increases by a quarter, the rate is about 14.5 times `RAMP_START`.
         assert!(
             before > 8 * RAMP_START && before < 16 * RAMP_START,
             "{before}"

@@ -157,7 +157,8 @@ fn render(status: &StatusResponse) -> String {
     text
 }
 
-/// Security modes and secrets of the nodes, if any node has a secret.
+/// A line with the nodes' encryption modes (`off`, `accept`, `send` or `require`) and the ids of their secrets. `None`
+/// if all nodes are in mode `off` with the same secrets.
 fn security(status: &StatusResponse) -> Option<String> {
     let mut groups: BTreeMap<(&str, &[u32]), Vec<&str>> = BTreeMap::new();
     for node in &status.nodes {

@@ -22,7 +22,7 @@ pub(super) enum Exit {
     Unreachable = 4,
     /// Too few owners were reachable, or too few confirmed a write.
     NoQuorum = 5,
-    /// The cluster is degraded.
+    /// The cluster is degraded: a node is not healthy, or nodes disagree on the members or the ring.
     Degraded = 6,
     ConfigInvalid = 7,
     /// A condition of `bench --fail-if` is true.
@@ -30,7 +30,10 @@ pub(super) enum Exit {
 }
 
 impl Exit {
-    /// Exit code 3 of the commands `serve` and `node`: the shutdown was not clean, or the node is not safe to stop.
+    /// Exit code 3 of the commands `serve` and `node`: the shutdown was not clean, or the node cannot stop without the
+    /// risk of losing acknowledged writes.
+    ///
+    /// A shutdown is clean if the node has handed over all data, and another member has confirmed its departure.
     pub(super) const UNSAFE: Self = Self::Absent;
 }
 

@@ -8,7 +8,7 @@ use super::{
     values,
 };
 
-/// Three tables: the owners, the requests to them, and the stages.
+/// Three tables: the owners, the requests to them, and the duration of each stage of the request.
 pub(super) fn render(key: &str, explain: &Explain) -> String {
     let head = output::printable(&headline(key, explain));
     let (owners, requests) = (owners(explain), requests(explain));

@@ -110,8 +110,8 @@ fn require_true<T>(field: &'static str, flag: bool, result: T) -> Result<T, Inva
 }
 
 impl CacheApi {
-    /// Executes an update and reserves room for its response in the transit budget ([`crate::api::transit`]). The
-    /// response can contain the previous value.
+    /// Executes an update, and reserves room for its response in the memory budget for large messages
+    /// ([`crate::api::transit`]). The response can be large, because it can contain the previous value.
     ///
     /// If there is no room for the response, the next step depends on the result. If the update was not applied, the
     /// response is dropped, and the update is executed again when there is room. If the update was applied, it must not

@@ -25,7 +25,8 @@ use crate::{
 /// The operations that can be executed inline.
 const OPS: [Op; 4] = [Op::Get, Op::Set, Op::Exists, Op::Update];
 
-/// Time limit for a series of inline requests of one connection. After it, the next Lua script takes the full path.
+/// Time limit for a series of inline requests of one connection. After it, the next Lua script takes the full path, so
+/// that the thread can serve other connections.
 const INLINE_MAX: Duration = Duration::from_millis(1);
 
 pub(crate) struct InlineRequests<'a> {
@@ -65,8 +66,8 @@ impl RequestGuard {
         })
     }
 
-    /// Whether Sets that arrived at `arrived` may be executed as a batch. False while the coordinator has paused
-    /// batching, and at log level debug, where each request is logged.
+    /// Whether Sets that arrived at `arrived` may be executed as a batch. False for a short time after a batch with
+    /// failures, and at log level debug, where each request is logged.
     pub(crate) fn may_batch(&self, arrived: Monotonic) -> bool {
         !tracing::enabled!(tracing::Level::DEBUG) && self.coordinator.may_batch(arrived)
     }

@@ -1,7 +1,8 @@
 //! Pacing of rejections under overload.
 //!
 //! Rejecting a request costs almost as much as serving it, and clients retry. If rejections were immediate, a heavily
-//! overloaded node would spend all its CPU time on rejecting retries, and serve no requests.
+//! overloaded node would spend all its CPU time on rejecting retries, and serve no requests. A delayed rejection also
+//! delays the retry.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},

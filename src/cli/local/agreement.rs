@@ -25,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of each request.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Waits until all nodes in `expected` report the same ring with all of them as members. Shows progress on a terminal.
-/// Cancel-safe.
+/// Waits until all nodes in `expected` report the same ring with all of them as members, and the slots are settled.
+/// Shows progress on a terminal. Cancel-safe.
 pub(super) async fn wait(
     cluster: &LocalCluster,
     expected: &[&LocalNode],
@@ -83,7 +83,8 @@ async fn query_status(node: &LocalNode) -> Result<StatusResponse, ClientError> {
     node.connect(ASK_TIMEOUT).await?.cluster_status().await
 }
 
-/// The first condition that a node's view of the cluster does not meet.
+/// The first condition for agreement that one node's cluster status does not meet. `expected` is the number of nodes
+/// that should be running.
 fn unmet_condition(status: &StatusResponse, expected: usize) -> Option<String> {
     let reports: Vec<_> = status
         .nodes
