@@ -194,7 +194,7 @@ pub(crate) struct Peers {
     pub(crate) completions: OnceLock<Arc<dyn Completions>>,
     /// Pending answers of peers with `Behaviour::Late`.
     pub(crate) late: Mutex<Vec<(u64, OperationReply)>>,
-    /// The receiver of each operation that was submitted with `is_awaited` set to false.
+    /// The receiver of each operation that a link may delay, because it was submitted with `is_awaited` set to false.
     pub(crate) deferrable: Mutex<Vec<NodeId>>,
     /// How far the clocks of all peers are ahead of the node under test, in milliseconds.
     offset: AtomicI64,
@@ -281,7 +281,7 @@ impl Peers {
         map.changed.notify_waiters();
     }
 
-    /// Sets the newest protocol that all members support.
+    /// Sets the highest version of the protocol between nodes that every member supports.
     pub(crate) fn set_protocol(&self, protocol: u8) {
         self.view.send_modify(|view| {
             let members = Arc::make_mut(view).members.iter_mut();
@@ -295,7 +295,8 @@ impl Peers {
             .send_modify(|view| Arc::make_mut(view).members = members);
     }
 
-    /// Creates the slot state of a node from `table`, and makes the node answer `exchange_slots` calls.
+    /// Creates the `Slots` of a node, which track the configuration of each slot, from `table`, and makes the node
+    /// answer `exchange_slots` calls.
     pub(crate) fn serve_slots(&self, context: &NodeContext, table: SlotTable) -> Arc<Slots> {
         let hints = hints_of(context, table.snapshot().slots().count() as u16);
         let slots = Arc::new(Slots::new(table, context, hints, OnLoss::Auto));
@@ -392,12 +393,12 @@ impl Peers {
         lock(&self.agreed).clone()
     }
 
-    /// The slots that peers were asked to repair.
+    /// The slots that each peer was asked to copy from other owners, because hints for them were dropped.
     pub(crate) fn repairs(&self) -> Vec<(NodeId, SlotSet)> {
         lock(&self.repairs).clone()
     }
 
-    /// Times at which a peer was asked for a page.
+    /// Times at which a peer was asked for a page of a slot copy.
     pub(crate) fn pages_of(&self, peer: NodeId) -> Vec<Monotonic> {
         let page_requests = lock(&self.page_requests);
         let of_peer = page_requests.iter().filter(|(_, of, _)| *of == peer);
@@ -432,8 +433,8 @@ impl PeerTransport for Peers {
             .completions
             .get()
             .expect("set before the first request");
-        // Operations without a key are forwarded updates or their results. Test peers do not coordinate, so they reject
-        // these operations.
+        // Operations without a key are atomic updates that a coordinator forwards to another node, or their results.
+        // Test peers have no coordinator to execute them, so they reject these operations.
         if operation.kind.key().is_none() {
             return Err(NotSent::Disconnected);
         }
@@ -615,7 +616,7 @@ impl PeerTransport for Peers {
     }
 }
 
-/// Ignores all tasks.
+/// Drops every task without running it.
 struct NoTasks;
 
 impl Workers for NoTasks {

@@ -61,7 +61,8 @@ pub trait Function: fmt::Debug + Send + Sync {
     /// The function as bytes, for the node that executes it.
     fn encode(&self) -> Bytes;
 
-    /// Size of the arguments in bytes. Counts towards the limit of a link's queue.
+    /// Size of the arguments in bytes. If the update is sent to another node, this counts towards the size limit of the
+    /// send queue.
     fn payload_bytes(&self) -> usize;
 }
 
@@ -171,7 +172,7 @@ pub struct UpdateOutcome {
     pub unmet: Option<UnchangedReason>,
     /// Whether the key had a value before.
     pub found: bool,
-    /// The previous value, if the client may need it.
+    /// The previous value. Set after `Set`, `Delete` and `Keep`, and if `unmet` is set.
     pub before: Option<Value>,
     /// The new number after an addition, or the new length after an append.
     pub number: Option<i64>,
@@ -480,7 +481,7 @@ impl Update {
         unmet.map(|unmet| UpdateOutcome::not_applied(unmet, current, version))
     }
 
-    /// Whether the change is a function. Nodes that run an older version of the program cannot execute functions.
+    /// Whether the change is a function. Nodes that run an older release cannot execute functions.
     #[must_use]
     pub const fn is_function(&self) -> bool {
         matches!(self.change, Change::Function(_) | Change::Encoded(_))
@@ -507,7 +508,8 @@ impl Update {
         }
     }
 
-    /// Size of the values in the update, in bytes. Counts towards the limit of a link's queue.
+    /// Size of the values in the update, in bytes. If the update is sent to another node, this counts towards the size
+    /// limit of the send queue.
     #[must_use]
     pub fn payload_bytes(&self) -> usize {
         let condition = match &self.condition {

@@ -39,7 +39,8 @@ pub(crate) async fn yield_to_ready_tasks() {
 
 /// Runs background tasks.
 pub trait Workers: Send + Sync + 'static {
-    /// Starts a task. It ends when its future completes or when the node stops. `name` appears in task profiles.
+    /// Starts a task. It ends when its future completes or when the node stops. `name` appears in the list of tasks at
+    /// `/debug/pprof/goroutine`.
     fn spawn(&self, name: &'static str, task: BoxFuture<()>);
 
     /// Starts a task on the caller's runtime. Use it for tasks whose result the caller awaits, because this saves a
@@ -185,7 +186,7 @@ impl IoThreads {
     }
 
     /// Starts a task on the next thread. It ends when its future completes or when the node stops. `name` appears in
-    /// task profiles.
+    /// the list of tasks at `/debug/pprof/goroutine`.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let next = self.next.fetch_add(1, Ordering::Relaxed);
         self.spawn_on(&self.runtimes[next % self.runtimes.len()], name, task);

@@ -216,7 +216,7 @@ impl Metrics {
         Self::default()
     }
 
-    /// Records a successful start or reload, at a time in milliseconds since the Unix epoch.
+    /// Records a successful start or reload of the settings, at a time in milliseconds since the Unix epoch.
     pub fn note_config_in_use(&self, at_millis: u64) {
         self.config_reload_successful.set(1);
         self.config_reload_success_timestamp

@@ -14,7 +14,7 @@ figures! {
     pub struct Snapshot, "" {
         /// Version of the program.
         pub version: &'static str,
-        /// `cluster.id` of the configuration.
+        /// The setting `cluster.id`.
         pub cluster_id: String,
         /// Time since the node started.
         pub uptime_seconds: f64 => gauge,
@@ -60,7 +60,7 @@ figures! {
         /// Members that this node considers alive, including itself.
         pub members_alive: u64,
         pub members_suspect: u64,
-        /// Members that are down and not forgotten yet.
+        /// Members that are down, but still in this node's view.
         pub members_down: u64,
         /// Hash of the set of members that are considered alive. Equal on nodes that agree.
         pub membership_view_hash: u64,

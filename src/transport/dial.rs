@@ -23,7 +23,8 @@ pub type LinkConnection = Box<dyn FnOnce(Outgoing) -> Replies + Send>;
 
 /// Connects to peers.
 pub trait Dialer: Send + Sync + 'static {
-    /// Connects to the peer port at an address for one unary call. Has no timeout: drop the future to cancel it.
+    /// Connects to a node's peer port (its port for other nodes) for one unary call. Has no timeout: drop the future to
+    /// cancel it.
     fn dial(&self, address: SocketAddr) -> BoxFuture<Result<Box<dyn Connection>, CallError>>;
 
     /// Connects to the peer port at an address for a link. Has no timeout: drop the future to cancel it.
@@ -32,7 +33,7 @@ pub trait Dialer: Send + Sync + 'static {
 
 /// A connection to a peer for one unary call. Dropping the returned future cancels the call.
 pub trait Connection: Send {
-    /// Exchanges the full membership state.
+    /// Exchanges the complete member lists.
     fn push_pull(
         self: Box<Self>,
         request: peer::PushPullRequest,
@@ -56,7 +57,7 @@ pub trait Connection: Send {
         request: peer::CompareSlotsRequest,
     ) -> BoxFuture<Result<peer::CompareSlotsResponse, Status>>;
 
-    /// Sends a query about many slots.
+    /// Sends a survey, which is one request about many slots.
     fn survey(
         self: Box<Self>,
         request: peer::SurveyRequest,

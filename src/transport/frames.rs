@@ -4,9 +4,9 @@
 //! Links do not use gRPC, because tonic, hyper and h2 would account for a third of the CPU time that the nodes spend on
 //! a quorum write. Here one task reads and writes a connection, and everything that is queued goes out in one write.
 //!
-//! Both sides begin with [`PREAMBLE`], which distinguishes a link from HTTP/2 on the peer port. As keepalive, a side
-//! that has sent nothing for a second sends an empty frame. A side that has received nothing for two seconds closes the
-//! connection.
+//! Both sides begin with [`PREAMBLE`], which distinguishes a link from gRPC calls, which arrive on the same port. As
+//! keepalive, a side that has sent nothing for a second sends an empty frame. A side that has received nothing for two
+//! seconds closes the connection.
 
 use std::{
     io,

@@ -1,5 +1,7 @@
-//! Push-pull (an exchange of the full membership state) for a node that has not joined yet. Such a node has no links to
-//! peers and no replica. It does not send its time, because its clock may be wrong.
+//! Push-pull (an exchange of the complete member lists) for a node that has not joined yet.
+//!
+//! Such a node has no long-lived connections to peers and stores no data. It does not send its time, because its clock
+//! may be wrong.
 
 use std::net::SocketAddr;
 
@@ -14,7 +16,7 @@ use crate::{
 /// The cluster to join, and the settings that must match.
 #[derive(Clone, Debug)]
 pub struct ClusterIdentity {
-    /// `cluster.id` of the configuration.
+    /// The setting `cluster.id`.
     pub cluster_id: String,
     /// Settings that must be equal on all nodes.
     pub parameters: String,

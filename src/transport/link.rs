@@ -1,6 +1,7 @@
-//! The state of the link to one peer: queue, in-flight operations and circuit breaker. This module does no I/O and
-//! reads no clock. The connection's writer drains the queue, its reader passes in the answers, and a monitor calls
-//! [`Link::tick`]. Each operation has a *token*, a number that matches it to its answer.
+//! The state of the link (the long-lived connection) to one peer: queue, in-flight operations and circuit breaker.
+//!
+//! This module does no I/O and reads no clock. The connection's writer drains the queue, its reader passes in the
+//! answers, and a monitor calls [`Link::tick`]. Each operation has a *token*, a number that matches it to its answer.
 //!
 //! **Batching.** Whenever the writer is ready, it sends everything that is queued as one batch. Batches therefore grow
 //! with load, and a single operation is sent without delay. An operation is deferrable if no request is likely to need
@@ -8,15 +9,15 @@
 //! operations. The peer answers in the order of the operations.
 //!
 //! **Circuit breaker.** While the link is disconnected, operations fail immediately. If the oldest operation stays
-//! unanswered for longer than the stall timeout, the link counts as stalled. Waiting requests are notified, so that
-//! they can use other owners, and the peer becomes the last choice until it answers again.
+//! unanswered for longer than `server.peer.stall_timeout`, the link counts as stalled. Waiting requests are notified,
+//! so that they can use other owners, and coordinators prefer other owners to this peer until it answers again.
 //!
 //! **Patches.** A patch contains only the bytes in which a new value differs from the previous value, its *base*. After
 //! sending a write as a patch, the link keeps the write until the peer answers. If the peer lacks the base, the link
 //! queues the write again with the whole value. The coordinator only sees the second answer.
 //!
-//! **Clock probes.** If a peer has answered nothing for two seconds, the link sends an empty batch, whose answer
-//! carries the peer's clock.
+//! **Clock probes.** If a peer has answered nothing for two seconds, the link sends an empty batch, whose answer has
+//! the time of the peer's clock. The node uses it to measure the clock skew.
 
 use std::{collections::VecDeque, sync::Arc, task::Waker, time::Duration};
 
@@ -57,9 +58,11 @@ const SAMPLE_PAUSE: Duration = Duration::from_millis(100);
 /// If a peer has answered nothing for this long, the link sends a clock probe.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
-/// After the peer has lacked the base of a patch, the link sends whole values instead of patches for this long. For a
-/// busy key, resending only the failed write is not enough. The resent write arrives after the next update has begun,
-/// so the peer rejects it. The peer catches up only if a write has the whole value on its first attempt.
+/// After the peer has lacked the base of a patch, the link sends whole values instead of patches for this long.
+///
+/// For a key with frequent updates, resending only the failed write is not enough. By the time it arrives, the peer has
+/// promised the next update to store no older version, and rejects it. The peer then lacks the base of the next patch
+/// as well. It catches up only if a write has the whole value on its first attempt.
 const PATCH_PAUSE: Duration = Duration::from_millis(20);
 
 /// Limits of a link.
@@ -83,8 +86,8 @@ pub(super) struct Link {
 
 #[derive(Default)]
 struct State {
-    /// Number of the current connection. The writer of an old connection has a lower number, so `Link::drain` gives it
-    /// no operations.
+    /// The session number, which identifies the current connection. The writer of an old connection has a lower number,
+    /// so `Link::drain` gives it no operations.
     session: u64,
     connected: bool,
     stalled: bool,
@@ -108,7 +111,7 @@ struct State {
     hedge_delay: HedgeDelay,
     /// When the peer last answered on this connection.
     last_reply: Option<Monotonic>,
-    /// When a round trip was last returned for comparing clocks.
+    /// When `Link::record_replies` last returned a round-trip time for comparing clocks.
     last_sample: Option<Monotonic>,
     probe: Probe,
 }
@@ -368,9 +371,11 @@ impl Link {
         })
     }
 
-    /// Matches the peer's answers to the operations in flight, and passes them to `complete`. An empty list answers a
-    /// clock probe. Returns the shortest round trip among these answers, for comparing clocks. Returns at most one
-    /// round trip per [`SAMPLE_PAUSE`], because comparing clocks costs more than handling an answer.
+    /// Matches the peer's answers to the operations in flight, and passes them to `complete`.
+    ///
+    /// An empty list answers a clock probe. Returns the shortest round trip among these answers, which the caller uses
+    /// to compare the peer's clock with its own. Returns at most one round trip per [`SAMPLE_PAUSE`], because comparing
+    /// clocks costs more than handling an answer.
     pub(super) fn record_replies(
         &self,
         replies: impl IntoIterator<Item = (u64, OperationReply)>,

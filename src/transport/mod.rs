@@ -109,8 +109,8 @@ pub trait PeerTransport: Send + Sync + 'static {
         not_sent
     }
 
-    /// Executes an operation on the node's own replica and returns the answer directly. `None` if the transport does
-    /// not support this; use [`submit`](Self::submit) then.
+    /// Executes an operation on the node's own store and returns the answer directly. `None` if the transport does not
+    /// support this; use [`submit`](Self::submit) then.
     fn execute_own(&self, operation: &Operation, now: Now) -> Option<OperationReply>;
 
     /// Updates a key of which this node is the only owner. Returns `false` if the update was not executed. See
@@ -133,7 +133,7 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// The latency to expect from a peer, and the state of its circuit breaker.
     fn peer_health(&self, peer: NodeId, now: Monotonic) -> PeerHealth;
 
-    /// Exchanges the full membership state with the node at an address.
+    /// Exchanges the complete member lists with the node at an address.
     fn push_pull(
         &self,
         address: SocketAddr,
@@ -154,15 +154,17 @@ pub trait PeerTransport: Send + Sync + 'static {
         questions: Vec<Question>,
     ) -> BoxFuture<Result<Vec<Reply>, CallError>>;
 
-    /// Compares digests of slots with a peer. Returns the slots whose data differs, each with the peer's fingerprint of
-    /// the slot. The peer skips a slot if it is not a full owner, or if its copy has another root (origin).
+    /// Compares digests of slots with a peer.
+    ///
+    /// Returns the slots whose data differs, each with the peer's digests of its records and of its ghosts. The peer
+    /// skips a slot if it is not a full owner, or if its copy has another root.
     fn compare_slots(
         &self,
         peer: RingMember,
         comparison: SlotComparison,
     ) -> BoxFuture<Result<Vec<(Slot, Fingerprint)>, CallError>>;
 
-    /// Sends a query about many slots to a peer.
+    /// Sends a survey, which is one request about many slots, to a peer.
     fn survey(
         &self,
         peer: RingMember,
@@ -186,7 +188,8 @@ pub trait Completions: Send + Sync + 'static {
     /// Handles the answers of one batch, in the order of their operations.
     fn complete_together(&self, answers: Vec<(u64, OperationReply)>);
 
-    /// Reports that the peer has not answered this operation within the stall timeout. The peer may still answer.
+    /// Reports that the peer has not answered this operation within `server.peer.stall_timeout`. The peer may still
+    /// answer.
     fn stall(&self, token: u64);
 }
 
@@ -195,7 +198,7 @@ pub trait Completions: Send + Sync + 'static {
 pub enum LinkState {
     /// The link is connected and answers in time.
     Up,
-    /// The link is connected, but its oldest operation has been unanswered for longer than the stall timeout.
+    /// The link is connected, but its oldest operation has been unanswered for longer than `server.peer.stall_timeout`.
     Stalled,
     /// The link is not connected.
     Down,
@@ -207,11 +210,13 @@ pub enum LinkState {
 pub struct PeerHealth {
     /// The state of the peer's circuit breaker.
     pub reach: LinkState,
-    /// The smoothed round-trip time, or the age of the oldest unanswered operation if that is higher, so that a paused
-    /// peer ranks last immediately. Zero for the node itself and before the first measurement.
+    /// The smoothed round-trip time, or the age of the oldest unanswered operation if that is higher, so that
+    /// coordinators avoid a paused peer at once.
+    ///
+    /// Zero for the node itself and before the first measurement.
     pub round_trip: Duration,
-    /// The 95th percentile of the peer's round-trip times, used as the hedging delay. `None` for the node itself, and
-    /// until 32 round trips have been measured.
+    /// The 95th percentile of the peer's round-trip times, after which a read also asks another owner. `None` for the
+    /// node itself, and until 32 round trips have been measured.
     pub late_after: Option<Duration>,
 }
 
@@ -236,7 +241,7 @@ pub struct PushPull {
     pub members: Bytes,
     /// The roster of the ring. Empty before the first ring.
     pub ring: Bytes,
-    /// Cluster-wide commands of operators. Empty if there are none.
+    /// Commands of operators that apply to the whole cluster, such as `cluster forget`. Empty if there are none.
     pub commands: Bytes,
 }
 
@@ -281,8 +286,10 @@ pub struct SlotDigest {
 pub struct SlotComparison {
     /// Digests of the node's slots, at most [`COMPARED_SLOTS_MAX`].
     pub digests: Vec<SlotDigest>,
-    /// Tells the peer that this node has copied everything that the peer held at this time. The time is in milliseconds
-    /// of the peer's hybrid clock. 0 if unknown.
+    /// Tells the peer that this node has copied everything that the peer held at this time.
+    ///
+    /// The time is in milliseconds of the peer's hybrid clock. 0 if unknown. The peer purges a tombstone only after
+    /// such a report.
     pub agreed_millis: u64,
     /// For each flushed database, the version up to which it was flushed.
     pub flushed: Vec<(Database, Version)>,
@@ -295,7 +302,7 @@ pub struct HintBatch {
     pub root: u64,
     /// The records, as [`records`] encodes them.
     pub records: Bytes,
-    /// Slots that the peer has to repair, because hints for them were dropped.
+    /// Slots in which the peer has to copy what it lacks from other owners, because hints for them were dropped.
     pub repair: SlotSet,
 }
 

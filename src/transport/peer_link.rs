@@ -1,5 +1,6 @@
-//! The link to one peer, and the stream of batches that the link's connection sends. The *boot id* of a peer is a
-//! random number that the peer chooses when it starts or discards its data.
+//! The link (the long-lived connection) to one peer, and the stream of batches that the link's connection sends.
+//!
+//! The *boot id* of a peer is a random number that the peer chooses when it starts or discards its data.
 
 use std::{
     collections::VecDeque,
@@ -30,7 +31,7 @@ use crate::{
 /// The address of a peer, and the boot id that is expected there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PeerTarget {
-    /// The address of its peer port.
+    /// The address of its port for other nodes.
     pub address: SocketAddr,
     /// Its boot id according to gossip.
     pub boot_id: BootId,

@@ -31,7 +31,7 @@ const fn check_places(places: usize, slots: usize) -> Result<(), Malformed> {
     }
 }
 
-/// Encodes a query. The caller adds `sender`, `receiver` and `clock`.
+/// Encodes a survey. The caller adds `sender`, `receiver` and `clock`.
 pub(crate) fn encode(survey: &Survey) -> peer::SurveyRequest {
     let mut configurations = Distinct::new();
     let places = survey.slots.iter();

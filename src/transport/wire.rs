@@ -108,7 +108,8 @@ pub(crate) fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             reply.record = Some(encode_version(version));
             Outcome::Newer
         }
-        // The reply only confirms receipt. The results of forwarded updates follow in a separate operation.
+        // The reply only confirms receipt. The operation forwarded atomic updates to this node, or returned their
+        // results. Results always travel in an operation of their own.
         OperationReply::Accepted | OperationReply::UpdateResults(_) => Outcome::Taken,
         OperationReply::Read(ReadReply::Holds { held, vote }) => {
             encode_vote(&mut reply, vote);

@@ -1,7 +1,8 @@
 //! Lets a task that is woken often wait cheaply for a rare event.
 //!
 //! `select!` polls all of its branches whenever the task is woken. For a rare event, such as the shutdown of the node,
-//! nearly every poll is useless. Each poll also takes a lock that all threads share. [`PollOnWake`] skips these polls.
+//! nearly every poll is useless. Each poll of the shutdown's `CancellationToken` also takes a lock that all threads
+//! share. [`PollOnWake`] skips these polls.
 
 use std::{
     pin::Pin,

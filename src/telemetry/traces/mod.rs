@@ -126,8 +126,8 @@ impl Tracer {
         Some(Box::new(span))
     }
 
-    /// Begins the server span of an operation from a coordinator. `parent` is the coordinator's span. `None` if the
-    /// operation is not sampled.
+    /// Begins an owner's server span for a read or write that a coordinator has sent to it. `parent` is the
+    /// coordinator's span. `None` if the operation is not sampled.
     #[must_use]
     pub fn begin_operation(&self, name: &'static str, parent: &TraceParent) -> Option<Box<Span>> {
         self.begin_request(name, || Some(parent.clone()), || parent.state.clone())
@@ -193,7 +193,8 @@ pub fn whole(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// Ends the span of background work, if there is one. `counts` become attributes, and `failure` is the `error.type`.
+/// Ends the span of background work, if there is one. `counts` become attributes. If `failure` is set, the span fails
+/// with it as the attribute `error.type`.
 pub fn end<const N: usize>(
     span: &mut Option<Box<Span>>,
     counts: [(&'static str, usize); N],

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::trace::TraceParent;
 
-/// Decides which requests are recorded. The decision depends on the trace id only, so that services with the same ratio
-/// record the same traces.
+/// Decides which requests are recorded. Unless the sampler follows the caller's decision, it decides by the trace id
+/// only, so that services with the same ratio record the same traces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sampler {
     /// Whether a request with a trace context follows the caller's sampling decision instead of `threshold`.
@@ -72,8 +72,10 @@ impl Ids {
     }
 }
 
-/// Derives the id of the `nth` child span from the generated number `base`. One number thus yields the ids of several
-/// spans, such as those of the requests to the owners of a key. See [`super::SpanScope::family`].
+/// Derives the id of the `nth` child span from `base`, a number from `Ids::next`.
+///
+/// One number thus yields the ids of several spans, such as those of the requests to the owners of a key. See
+/// [`super::SpanScope::family`].
 pub(super) const fn nth(base: u64, nth: u8) -> u64 {
     let id = mixed(base ^ (nth as u64 + 1).wrapping_mul(GOLDEN));
     if id == 0 { 1 } else { id }

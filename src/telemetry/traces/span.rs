@@ -14,7 +14,8 @@ use crate::{clock::Monotonic, trace::TraceParent};
 /// The `error.type` of a span that was dropped without an outcome.
 const CANCELLED: &str = "cancelled";
 
-/// The context of a span. Used to create child spans, and to add the span's ids to log lines.
+/// The trace context of a span, together with the state of the tracer. Used to create child spans, and to add the
+/// span's ids to log lines.
 pub struct SpanScope {
     recorder: Arc<Recorder>,
     own: TraceParent,

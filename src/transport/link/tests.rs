@@ -91,7 +91,7 @@ fn drained(link: &Link, session: u64, now: Monotonic) -> Vec<u64> {
     }
 }
 
-/// Whether the writer of a session has to wait.
+/// Whether the writer of the connection `session` has to wait, because no batch is ready.
 fn waits(link: &Link, session: u64, waker: &Waker) -> bool {
     matches!(link.drain(session, waker, at(0)), Drained::Empty)
 }

@@ -41,7 +41,7 @@ pub(crate) struct Batch {
     pub(crate) operations: Vec<(u64, Result<Operation, Malformed>)>,
 }
 
-/// Decodes a batch from a frame of a link.
+/// Decodes a batch from a frame, which is one length-prefixed message on the connection to a peer.
 pub(crate) fn read_batch(frame: &Bytes, now: Monotonic) -> Result<Batch, DecodeError> {
     match read_fields(frame, now) {
         Ok(batch) => Ok(batch),

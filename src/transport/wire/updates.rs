@@ -1,5 +1,5 @@
 //! Encodes forwarded updates and their results as protobuf messages. A coordinator forwards an atomic update to the
-//! node that executes the updates of the key.
+//! first owner of the key that it can reach, which executes the update.
 
 use std::time::Duration;
 
