@@ -124,7 +124,7 @@ const PURE_FILES: &[&str] = &[
 const BANNED: &[(&str, &[&str])] = &[
     (
         "Instant::now",
-        // The simulator and the model measure their own speed.
+        // The simulator and the model checker for slots (`sim/model`) measure their own speed.
         &[
             "src/clock.rs",
             "membership/src/driver.rs",
@@ -145,8 +145,8 @@ const BANNED: &[(&str, &[&str])] = &[
     ("rand::rng()", &[]),
     ("rand::random", &[]),
     ("env::var", &["src/config/environment.rs"]),
-    // No file may use these calls, because the C library would load the machine's NSS modules. Resolve host names with
-    // `shard_cache_resolver` instead.
+    // No file may use these calls, because the C library would load the machine's Name Service Switch modules to
+    // resolve a name. Resolve host names with `shard_cache_resolver` instead.
     ("lookup_host", &[]),
     ("to_socket_addrs", &[]),
     ("ToSocketAddrs", &[]),

@@ -77,7 +77,7 @@ async fn unknown_and_failed_requests_are_counted_separately_after_a_kill() {
         &format!("{ENDLESS} --consistency one"),
     );
     wait_for(&cluster[2], "set", ENOUGH).await;
-    // A frozen node accepts requests without responding, so that some are in flight when it is killed.
+    // A frozen (SIGSTOP) node accepts requests without responding, so that some are in flight when it is killed.
     cluster[2].freeze();
     wait_for_more(&cluster[0], 4 * ENOUGH).await;
     cluster[2].kill9();

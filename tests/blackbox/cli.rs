@@ -149,7 +149,7 @@ async fn the_exit_code_reports_a_lost_quorum_and_degraded_service_is_opt_in() {
 
 #[tokio::test]
 async fn a_node_reports_whether_it_is_safe_to_stop_and_drains_on_command() {
-    // With this profile, gossip does not declare the frozen node down during the test.
+    // With the `wan` profile, gossip is too slow to declare the frozen (SIGSTOP) node down during the test.
     let options = Options::default().setting("server.gossip.profile", "wan");
     let mut cluster = Cluster::start(3, options).await;
     let safe = cluster[0]

@@ -44,7 +44,8 @@ async fn number(node: &Node, command: &str) -> i64 {
     number.unwrap_or_else(|| panic!("{command}: {response}"))
 }
 
-/// Checks that every node accepts writes over all protocols, and that existing values have not expired.
+/// Checks that every node accepts writes over all protocols, that short TTLs expire, and that the key `mortal`, which
+/// the caller has written, has not expired.
 async fn expect_service(nodes: &[Node]) {
     let (call, life) = (CallOptions::default(), LIFE.as_millis() as i64);
     for node in nodes {
@@ -139,8 +140,10 @@ impl Clock for CorrectedClock {
     }
 }
 
-/// When two clusters meet, the younger cluster discards its data. The recorded formation time of a cluster's ring must
-/// therefore be correct, even if the clock was wrong when the node started.
+/// When two clusters that formed separately discover each other, the younger one discards its data.
+///
+/// The recorded formation time of a cluster's ring must therefore be correct, even if the clock was wrong when the node
+/// started.
 #[tokio::test]
 async fn the_age_of_a_ring_is_the_wall_clock_time_of_its_formation() {
     let before = SystemClock::new().wall_millis();

@@ -118,7 +118,7 @@ async fn a_running_cluster_is_secured_without_failed_requests() {
     set_mode("send");
     made.reload(&cluster, &load).await;
 
-    // Clients switch to TLS and a token while the nodes still accept both.
+    // Clients switch to TLS and a token while the nodes still accept clients without them.
     let mut closed = Vec::new();
     for node in cluster.nodes() {
         closed.push(made.client(node).await);

@@ -81,7 +81,7 @@ async fn cpu_usage_of_other_programs_causes_no_load_shedding() {
     assert_eq!(tally.shed, [0, 0], "{tally:?}");
 }
 
-/// The same node is first busy and then idle.
+/// The test sets the CPU usage that the node reads: first high, then zero.
 #[tokio::test]
 async fn a_busy_node_sheds_grpc_and_http_requests_until_it_is_idle() {
     let busy = Arc::new(AtomicU8::new(0));
@@ -98,8 +98,8 @@ async fn a_busy_node_sheds_grpc_and_http_requests_until_it_is_idle() {
         inside::configuration(&[
             ("server.limits.cpu_threshold", "0.9"),
             ("server.limits.cpu_window", "1s"),
-            // A node does not shed for CPU usage while less than 1/16 of this limit is in flight. With a limit of 15,
-            // that threshold rounds down to 0, so the node can shed even a single request.
+            // A node does not shed for CPU usage while its requests in flight are fewer than 1/16 of this limit. With a
+            // limit of 15, that threshold rounds down to 0, so the node can shed even a single request.
             ("server.limits.max_concurrent_requests", "15"),
             ("cluster.bootstrap_wait", "100ms"),
         ]),
@@ -142,7 +142,8 @@ async fn a_busy_node_sheds_grpc_and_http_requests_until_it_is_idle() {
             }
             let pressure = pressure(at.http).await?;
             if !WRITES_ONLY.contains(&pressure) || !WRITES_ONLY.contains(&before) {
-                // The test was delayed, and the pressure has risen meanwhile. Start again.
+                // The pressure has left `WRITES_ONLY`, because the test was delayed while the usage was above the
+                // threshold. Start again.
                 busy.store(0, Ordering::Relaxed);
                 nothing_is_shed(at.http).await;
                 return Err(format!("{before}, then {pressure}"));

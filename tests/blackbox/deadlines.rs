@@ -63,7 +63,7 @@ async fn requests_end_at_their_deadline_if_owners_do_not_respond() {
         answered
     })
     .await;
-    // Expired requests leave nothing in flight.
+    // The cluster recovers after the frozen nodes resume.
     cluster.wait_until_ready().await;
 }
 

@@ -1,4 +1,4 @@
-//! Graceful shutdown of a node.
+//! Graceful shutdown (drain) of a node.
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ async fn sigterm_under_load_costs_at_most_one_retry_and_no_acknowledged_write() 
 #[tokio::test]
 async fn a_drain_waits_until_pending_hints_are_delivered() {
     let cable = SharedLink::new();
-    // With this profile, gossip does not declare the disconnected node down during the test.
+    // With the `wan` profile, gossip is too slow to declare the disconnected node down during the test.
     let settings = [
         ("server.gossip.profile", "wan"),
         ("node.drain_timeout", "10m"),

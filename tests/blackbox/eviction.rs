@@ -1,4 +1,5 @@
-//! A full node evicts the least recently used entries, and never exceeds its capacity.
+//! A node that has reached its limit on entries or memory evicts the least recently used entries, and never exceeds its
+//! capacity.
 
 use shard_cache_client::{CallOptions, Client, Ttl, Value};
 

@@ -12,7 +12,7 @@ use shard_cache_client::{
 use crate::harness::{Cluster, NodeProcess, Options, PATIENCE, met, until};
 
 const KEY: &str = "explained";
-/// Deadline of requests that are expected to time out.
+/// Deadline of the write that waits for a frozen (SIGSTOP) owner.
 const DEADLINE: Duration = Duration::from_secs(2);
 
 /// Returns the response and its explanation.
@@ -39,8 +39,8 @@ async fn get(client: &Client) -> Explain {
     explain
 }
 
-/// Checks what every explanation contains: three owners in order of their scores, requests to some of them, and stages
-/// whose durations add up.
+/// Checks what every explanation contains: three owners in order of their rendezvous scores, requests to some of them,
+/// and stages whose durations add up.
 fn check(explain: &Explain) {
     assert_eq!(explain.coordinator, "n1");
     assert!(explain.needed >= 2 && explain.number > 0, "{explain:?}");
@@ -116,7 +116,8 @@ async fn the_explanation_shows_a_killed_owner_its_hint_and_its_replacement() {
         if request(&read, &dead).is_some() || owner(&read, &dead).link == "down" {
             return Ok((dead, other, read));
         }
-        // Between the two reads, the killed node had become the slower peer, so n1 did not ask it. Try again.
+        // A read asks the peer with the shorter round trip. Since the read in `preferred`, the killed node had become
+        // the slower one, so n1 did not ask it. Try again.
         cluster[index].restart().await;
         cluster.wait_until_safe().await;
         Err(format!("{read:?}"))
@@ -147,8 +148,8 @@ async fn the_explanation_shows_a_killed_owner_its_hint_and_its_replacement() {
         );
     }
 
-    // If the link to the killed owner broke before the read, the read asked the surviving peer from the start.
-    // Otherwise the read asked that peer when the link broke.
+    // If the link (n1's connection) to the killed owner broke before the read, the read asked the surviving peer from
+    // the start. Otherwise the read asked that peer when the link broke.
     let answered = request(&read, &other).expect("the replacement");
     assert_eq!(answered.answer, "ok", "{read:?}");
     let failed = owner(&read, &dead);
@@ -197,7 +198,8 @@ async fn the_explanation_shows_a_frozen_owner_the_hedge_and_the_hint() {
     let cluster = Cluster::start(3, options).await;
     let client = cluster.client(0).await;
     set(&client, &CallOptions::default()).await;
-    // A write at `ALL` with `degrade` waits for the frozen owner until its deadline.
+    // A write at `ALL` with `degrade` waits for the frozen owner until shortly before its deadline, and then succeeds
+    // without that owner.
     let all = CallOptions {
         consistency: Consistency::All,
         degrade: true,
@@ -223,7 +225,8 @@ async fn the_explanation_shows_a_frozen_owner_the_hedge_and_the_hint() {
                 _ => return Ok((frozen, other, with_explanation(write))),
             }
         } else {
-            // Between the two reads, the frozen node had become the slower peer, so n1 did not ask it. Try again.
+            // A read asks the peer with the shorter round trip. Since the read in `preferred`, the frozen node had
+            // become the slower one, so n1 did not ask it. Try again.
             format!("{read:?}")
         };
         cluster[index].thaw();

@@ -1,4 +1,4 @@
-//! Invalid traffic: a node of another cluster, and random data on the peer port.
+//! Invalid traffic: a node of another cluster, and random data on the peer port (the port for other nodes).
 
 use std::net::SocketAddr;
 

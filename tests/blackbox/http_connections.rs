@@ -171,7 +171,8 @@ async fn a_draining_node_closes_persistent_connections_after_a_response() {
         assert_eq!(client.response().await.header("connection"), None);
     }
     node.terminate();
-    // The node may already have closed the idle connection.
+    // Send requests until the node announces that it closes the connection. It can also close the connection between
+    // two requests, without a response.
     let last = loop {
         used.send("GET /v1/keys/absent HTTP/1.1\r\nhost: cache\r\n\r\n")
             .await;

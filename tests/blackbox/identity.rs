@@ -17,15 +17,16 @@ use crate::harness::{
     met, until,
 };
 
-/// With this short grace period, a dead node is replaced soon.
+/// How long a member that is down stays in the ring. With this short time, other nodes take over its slots soon.
 const GRACE: (&str, &str) = ("cluster.ring_down_grace", "1s");
 
 /// The number of slots that the harness gives to node processes. Nodes inside the test's process need the same number,
 /// because all members must agree on it.
 const SLOTS: (&str, &str) = ("cluster.slots", "512");
 
-/// With this profile, nodes often exchange their full membership state over TCP. A node that is not at its advertised
-/// address depends on these exchanges, because no gossip datagrams reach it.
+/// With this profile, nodes often exchange their complete member lists over TCP (push-pull).
+///
+/// A node that is not at its advertised address depends on these exchanges, because no gossip datagrams reach it.
 const EXCHANGES: (&str, &str) = ("server.gossip.profile", "local");
 
 /// What each node knows: its ring, the number of ring changes, and the members.
@@ -45,7 +46,8 @@ async fn node_views(cluster: &Cluster) -> Result<Vec<NodeView>, String> {
     Ok(found)
 }
 
-/// Hash of the ring, number of ring changes, and for each member its name, boot id, address and whether it is present.
+/// Hash of the ring, number of ring changes, and for each member its name, boot id, address and whether it is alive or
+/// suspect, rather than down.
 type NodeView = (String, u64, BTreeSet<(String, u64, String, bool)>);
 
 /// Checks that the views have not changed, after enough time for gossip to spread.
@@ -85,7 +87,7 @@ async fn wait_until_member(nodes: &[&NodeProcess], name: &str, at: SocketAddr, c
 async fn a_new_node_with_the_name_or_address_of_a_member_is_rejected_without_effect() {
     // A new node waits 1 s for a member to report a duplicate name or address, which can be too short on a busy
     // machine. The new node then joins, and one of the two conflicting processes exits later. Another test covers that
-    // case, so this test starts again.
+    // case. If it occurs here, this test starts again with a new cluster.
     let mut tries = 0;
     while !is_refused_unnoticed().await {
         tries += 1;

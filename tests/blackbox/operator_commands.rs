@@ -6,7 +6,7 @@ use crate::harness::{Cluster, Options, PATIENCE, until};
 
 #[tokio::test]
 async fn a_forgotten_node_leaves_the_ring_at_once_and_returns_empty() {
-    // With this grace period, no node leaves the ring only because it is down.
+    // A member that is down stays in the ring for `ring_down_grace`. With 1 h, only `cluster forget` removes it.
     let options = Options::default()
         .setting("cluster.ring_down_grace", "1h")
         .setting("cluster.slots", 256);

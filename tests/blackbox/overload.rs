@@ -23,7 +23,8 @@ const REFUSED: usize = 20;
 async fn a_request_above_the_concurrency_limit_is_rejected() {
     let options = Options::default()
         .setting("server.limits.max_concurrent_requests", LIMIT)
-        // With this timeout, requests keep waiting for the frozen peers.
+        // With this timeout, the node does not treat the frozen (SIGSTOP) peers as stalled, so requests keep waiting
+        // for them.
         .setting("server.peer.stall_timeout", "30s")
         .setting("server.gossip.profile", "wan");
     let cluster = Cluster::start(3, options).await;

@@ -1,5 +1,7 @@
-//! A working set of twice the capacity, with frequent repair. The hit rate must match that of a single LRU cache of the
-//! same capacity, and repair must not copy evicted values back.
+//! A working set of twice the capacity, with frequent repair (anti-entropy between the owners).
+//!
+//! The hit rate must match that of a single LRU cache of the same capacity, and repair must not copy evicted values
+//! back.
 
 use std::num::NonZeroUsize;
 

@@ -115,7 +115,8 @@ async fn invalid_and_oversized_messages_leave_the_connection_usable() {
             .call(&path, &[], [framed(0, b"\x0a\x02\xff\xfe")])
             .await;
         assert_eq!(told.code(), Code::InvalidArgument, "{method}");
-        // The four messages together exceed the flow-control window of the connection.
+        // The four messages together exceed the flow-control window of the connection. The calls therefore hang unless
+        // the node releases the window for a rejected message.
         for _ in 0..4 {
             let told = wire.call(&path, &[], [framed(0, &vec![0; 4 * MIB])]).await;
             assert_eq!(told.code(), Code::InvalidArgument, "{method}");

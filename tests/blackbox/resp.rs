@@ -136,7 +136,8 @@ async fn a_transaction_fails_if_a_watched_key_has_changed() {
         .await;
     mine.expect("EXEC\r\n", "*2\r\n+OK\r\n+OK\r\n").await;
     other.expect("GET resp:w\r\n", "$4\r\nmine\r\n").await;
-    // `GET` uses the database that the transaction selects, but only if the transaction is executed.
+    // The `GET` after `EXEC` uses the database that the transaction has selected, unless `WATCH` aborted the
+    // transaction.
     let select = "MULTI\r\nSELECT 1\r\nEXEC\r\nGET resp:w\r\n";
     let begun = "+OK\r\n+QUEUED\r\n";
     mine.expect("WATCH resp:w\r\n", "+OK\r\n").await;

@@ -115,8 +115,8 @@ async fn a_restarted_owner_without_a_full_copy_forms_no_quorum() {
     assert_keys(&cluster, &[1, 2]).await;
 }
 
-/// A node that coordinates a write while it joins can be an owner that misses this write. It then keeps a hint for
-/// itself.
+/// A node that coordinates a write while it joins can itself be an owner of the key, and fail to store the write. It
+/// then keeps a hint for itself, which must not delay its graceful shutdown.
 #[tokio::test]
 async fn hints_of_a_joining_node_for_itself_do_not_delay_its_drain() {
     let mut cluster = Cluster::start(3, Options::default()).await;

@@ -73,7 +73,8 @@ async fn a_client_sends_calls_to_owners_and_tolerates_the_loss_of_one() {
     for number in 0..KEYS {
         failed.extend(set(&client, number).await.err());
     }
-    // A call in flight when the connection broke may have been applied, so the client does not retry it.
+    // A call in flight when the connection broke may have been applied, so the client does not retry it. One call may
+    // therefore fail.
     assert!(failed.len() <= 1, "{failed:?}");
     until("calls go to the other owners", PATIENCE, async || {
         let coordinators = all_at_owners(&client, "n1").await?;

@@ -1,4 +1,4 @@
-//! Two nodes that are disconnected for longer than the suspicion timeout reconnect by themselves. `tests/timings`
+//! Two nodes reconnect by themselves after a partition, even if each has declared the other down. `tests/timings`
 //! measures how fast they reject requests and recover.
 
 use std::{cell::Cell, time::Duration};

@@ -133,7 +133,7 @@ fn check_tree(spans: &[Span], server: &str, quorum: &str, replica: &str) -> BTre
 #[tokio::test]
 async fn a_request_is_one_trace_across_the_nodes_that_take_part() {
     let collector = Collector::start().await;
-    // On a slow machine, a hedged read would add another owner.
+    // Hedging is off, because on a slow machine a read would ask a further owner, which adds spans.
     let options = traced(&collector)
         .setting("telemetry.traces.ratio", 0)
         .setting("client.hedging.enabled", false);

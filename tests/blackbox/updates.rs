@@ -44,7 +44,7 @@ async fn one_client_gets_the_lock_and_every_increment_counts() {
 async fn concurrent_writes_and_updates_of_the_same_keys_succeed() {
     const ROUNDS: usize = 90;
     /// Maximum number of updates with an unknown outcome. They can occur if a node gets no CPU time between the two
-    /// rounds of messages of an update.
+    /// rounds of an update: collecting the owners' promises, and storing the new value.
     const UNDECIDED_MAX: usize = 2;
     let cluster = Cluster::shared().await;
     let mut callers = JoinSet::new();

@@ -1,4 +1,5 @@
-//! Uploads of large values over gRPC that wait for memory do not block other requests on the same connection.
+//! A node reserves memory for a large gRPC request before it receives all of it. Uploads that wait for this memory do
+//! not block other requests on the same connection.
 
 use std::{
     convert::Infallible,

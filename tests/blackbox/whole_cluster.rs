@@ -10,7 +10,7 @@ use crate::harness::{
     met, until,
 };
 
-/// Number of requests for one key. The nodes count a sample of them.
+/// Number of requests for one key. To find hot keys, a node counts only a sample of its requests.
 const REQUESTS: usize = 4000;
 /// Number of concurrent requests.
 const TOGETHER: usize = 40;

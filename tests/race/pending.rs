@@ -1,6 +1,8 @@
-//! An exchange is a pending request to the owners of a key. Three events can end it, in any order: the owners reply,
-//! the periodic check of deadlines (sweep) finds it expired, or the caller releases it. The table of pending requests
-//! must return the ended exchange exactly once, and wake a waiting caller.
+//! An exchange is a pending request to the owners of a key.
+//!
+//! Three events can end it, in any order: the owners reply, the periodic check of deadlines (sweep) finds it expired,
+//! or the caller releases it because it no longer waits. The table of pending requests must return the ended exchange
+//! exactly once, and wake a waiting caller.
 
 use std::{sync::Arc, time::Duration};
 
@@ -170,7 +172,8 @@ fn answers_to_an_old_token_never_reach_a_new_exchange_in_the_same_entry() {
         table.release(old);
         let new = insert(&table);
         late.join().expect("no thread of the model panics");
-        // The old token stays invalid, even if the new exchange reuses its entry.
+        // A token identifies an exchange in the table. The old token stays invalid, even if the new exchange reuses its
+        // entry.
         assert_eq!(table.inspect(new, |exchange| exchange.replies), Some(0));
     });
 }

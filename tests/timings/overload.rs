@@ -33,7 +33,7 @@ const SLOWER_MAX: u32 = 3;
 async fn a_request_above_the_concurrency_limit_is_rejected_at_once() {
     let options = Options::default()
         .setting("server.limits.max_concurrent_requests", LIMIT)
-        // These two settings keep the frozen peers connected and in the ring, so that requests wait for them.
+        // With these two settings, the frozen peers count as neither stalled nor down, so that requests wait for them.
         .setting("server.peer.stall_timeout", "30s")
         .setting("server.gossip.profile", "wan");
     let cluster = Cluster::start(3, options).await;

@@ -6,7 +6,7 @@ use shard_cache_client::{CallOptions, Client, ClientError, Ttl};
 
 use crate::harness::relay::{SharedLink, relayed_pair};
 
-/// How long after its deadline a write may still fail.
+/// How long after its deadline the failure of a write may reach the client.
 const SLACK: Duration = Duration::from_millis(500);
 const DEADLINE: Duration = Duration::from_secs(1);
 /// How long the test writes during the partition.

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::harness::{Cluster, Options};
 
 const LIFE: Duration = Duration::from_secs(2);
-/// A value must be served until this time before its expiry.
+/// A value must still be served this long before its expiry.
 const MARGIN: Duration = Duration::from_millis(100);
 /// A value may be served for at most this time after its expiry.
 const GRACE: Duration = Duration::from_millis(500);

@@ -14,12 +14,12 @@ use tokio::task::JoinSet;
 
 use super::{Cluster, NodeProcess};
 
-/// Concurrent callers per connection.
+/// Number of callers that share one connection. A caller is a task that sends one request at a time.
 const CALLERS_PER_CLIENT: usize = 8;
 /// The starts of the callers are spread evenly over this time. If all callers started at once, the measured latency
 /// would include the time that they queue behind each other.
 const ARRIVAL: Duration = Duration::from_millis(100);
-/// Range of the retry delay that a node sends with `Shed`.
+/// Range of the retry delay that a node sends when it rejects a request because of overload (`ClientError::Shed`).
 pub(crate) const PUSHBACK: RangeInclusive<Duration> =
     Duration::from_millis(50)..=Duration::from_millis(150);
 
@@ -129,8 +129,8 @@ pub(crate) struct Rejection {
 /// sends `wanted` further requests, which must be rejected. Appends the rejections to `refused`.
 ///
 /// # Errors
-/// If the node has closed the links to its peers meanwhile, which it does after 2 s without a response. The writes then
-/// end, and no longer fill the limit.
+/// If the node has closed the connections to its peers meanwhile, which it does after 2 s without a response. The
+/// writes then end, and no longer fill the limit.
 pub(crate) async fn refusals_while_peers_are_frozen(
     cluster: &Cluster,
     limit: usize,

@@ -22,7 +22,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Sets a configuration field on every node.
+    /// Sets a setting, given by its dotted path, on every node.
     pub(crate) fn setting(mut self, path: &str, value: impl ToString) -> Self {
         self.settings.push((path.to_owned(), value.to_string()));
         self
@@ -72,7 +72,7 @@ impl Cluster {
         }
     }
 
-    /// Starts `count` nodes, and waits until they agree.
+    /// Starts `count` nodes, and waits until they are ready and agree on the members and the ring.
     pub(crate) async fn start(count: usize, options: Options) -> Self {
         let launch = |number: usize| {
             let mut launch = LaunchOptions::new(&format!("n{number}"), count.min(2));
@@ -85,7 +85,7 @@ impl Cluster {
         Self::launch((1..=count).map(launch)).await
     }
 
-    /// Starts these nodes, with the first one as the seed of the others, and waits until they agree.
+    /// Starts these nodes, with the first one as the seed of the others, and waits until they agree on the ring.
     pub(crate) async fn launch(launches: impl IntoIterator<Item = LaunchOptions>) -> Self {
         let mut launches = launches.into_iter();
         let first = launches.next().expect("at least one node").start().await;
@@ -97,7 +97,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts three nodes with this configuration file, and waits until they agree.
+    /// Starts three nodes with this configuration file, and waits until they agree on the ring.
     pub(crate) async fn start_by(config: &Path) -> Self {
         let launch = |name: &str| {
             LaunchOptions::new(name, 2)

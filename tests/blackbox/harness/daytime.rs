@@ -92,14 +92,14 @@ impl Clock for SteppedClock {
     }
 }
 
-/// Starts three nodes that share a clock, and waits until they agree.
+/// Starts three nodes that share a clock, and waits until each is ready and knows all three.
 pub(crate) async fn three_nodes() -> (Vec<Node>, Arc<ManualWallClock>) {
     let daytime = Arc::new(ManualWallClock::new());
     let clock = Arc::clone(&daytime) as Arc<dyn Clock>;
     (nodes([&clock, &clock, &clock]).await, daytime)
 }
 
-/// Starts three nodes with a clock each, and waits until they agree.
+/// Starts three nodes with a clock each, and waits until each is ready and knows all three.
 pub(crate) async fn nodes(clocks: [&Arc<dyn Clock>; 3]) -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
     for (name, clock) in ["n1", "n2", "n3"].into_iter().zip(clocks) {
@@ -109,7 +109,7 @@ pub(crate) async fn nodes(clocks: [&Arc<dyn Clock>; 3]) -> Vec<Node> {
         let mut settings = vec![
             ("node.name", name),
             ("cluster.min_members", "3"),
-            // Unoptimised builds need less time to agree on fewer slots.
+            // With fewer slots, an unoptimised build forms the cluster faster.
             ("cluster.slots", "512"),
             // Turns off load shedding by CPU usage, because other processes use this machine as well.
             ("server.limits.cpu_threshold", "1"),

@@ -6,7 +6,7 @@ use shard_cache_client::{CallOptions, Ttl, Value};
 
 use super::{Cluster, NodeProcess, Options, PATIENCE, collector::Collector, met, until};
 
-/// Writes per batch. Each is followed by a read.
+/// Writes per call of `load`. Each is followed by a read.
 const WRITES: usize = 100;
 
 /// Options for nodes that export all spans to this collector, with a small queue and a short timeout.
@@ -47,7 +47,7 @@ pub(crate) async fn load_until_dropped(cluster: &Cluster) -> LoadResult {
     all
 }
 
-/// Sends a batch of requests, and retries them until all have succeeded.
+/// Writes and reads `WRITES` keys, one after another. Retries each until it succeeds.
 pub(crate) async fn load(cluster: &Cluster) -> LoadResult {
     let client = cluster.client(0).await;
     let call = CallOptions::default();

@@ -35,7 +35,8 @@ pub(crate) struct LaunchOptions {
     pub(crate) variables: Vec<(String, String)>,
     /// Additional arguments.
     pub(crate) arguments: Vec<String>,
-    /// The gossip and peer port, if the test must know it in advance. 0 selects a free one.
+    /// The port for gossip and for connections of other nodes, if the test must know it in advance. 0 selects a free
+    /// one.
     pub(crate) peer_port: u16,
     pub(crate) style: Style,
 }
@@ -57,16 +58,16 @@ impl LaunchOptions {
             min_members,
             settings: vec![
                 ("server.threads".to_owned(), "1".to_owned()),
-                // With the default number of slots, unoptimised builds need three times as long to agree.
+                // With the default number of slots, unoptimised builds need three times as long to form a cluster.
                 ("cluster.slots".to_owned(), "512".to_owned()),
                 // Large enough for the keys of all tests.
                 ("server.cache.capacity".to_owned(), "200000".to_owned()),
                 // Turns off load shedding by CPU usage, because other processes use this machine as well. Load shedding
                 // has its own tests.
                 ("server.limits.cpu_threshold".to_owned(), "1".to_owned()),
-                // On a busy machine, a node can get no CPU time for a while.
+                // On a busy machine, a node can get no CPU time for a while, so connecting to it can take long.
                 ("server.peer.connect_timeout".to_owned(), "5s".to_owned()),
-                // For HTTP requests without a timeout.
+                // Applies to HTTP requests that specify no timeout of their own.
                 (
                     "server.limits.request_timeout".to_owned(),
                     format!("{}s", RESPONSE_TIMEOUT.as_secs()),

@@ -144,7 +144,8 @@ impl Relay {
     }
 }
 
-/// Starts the nodes `n1` and `n2`, which reach each other only through their relays, and waits until they agree.
+/// Starts the nodes `n1` and `n2`, which reach each other only through their relays, and waits until they agree on the
+/// ring.
 pub(crate) async fn relayed_pair(
     cable: &SharedLink,
     settings: &[(&str, &str)],

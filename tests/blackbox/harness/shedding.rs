@@ -58,7 +58,7 @@ impl Tally {
     }
 }
 
-/// The load shedding pressure of the node, from 0 to 1.
+/// How strongly the node sheds load because of its CPU usage, from 0 (not at all) to 1.
 pub(crate) async fn pressure(address: SocketAddr) -> Result<f64, String> {
     let response = http::get(address, "/metrics?format=json").await?.json();
     response["shardcache_cpu_shed_pressure_ratio"][0]["value"]

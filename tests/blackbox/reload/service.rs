@@ -66,7 +66,8 @@ impl Drop for Service {
     }
 }
 
-/// Any file can stand for the journal, because `JOURNAL_STREAM` contains only a device and an inode number.
+/// Sends the command's standard error to the file `journal`, and makes the node treat it as the systemd journal. Any
+/// file works, because `JOURNAL_STREAM` contains only a device and an inode number.
 fn log_to_journal(command: &mut Command, journal: &Path) {
     let file = File::create(journal).expect("the journal can be written");
     let about = file.metadata().expect("the journal is there");
@@ -166,8 +167,8 @@ async fn a_reload_uses_the_environment_of_the_service() {
         let text = [ended.stdout, ended.stderr].concat();
         (ended.status.code(), String::from_utf8(text).expect("text"))
     };
-    // If the `reload` command has the `INVOCATION_ID` of the service, the node takes over the command's environment
-    // variables. Otherwise the node ignores them.
+    // systemd gives all processes of one run of a service the same `INVOCATION_ID`. If the `reload` command has that of
+    // the node, the node takes over the command's environment variables. Otherwise the node ignores them.
     let (code, text) = reload("b", "7m");
     assert!(code == Some(0) && text.contains("already"), "{text}");
     let (code, text) = reload("a", "7m");

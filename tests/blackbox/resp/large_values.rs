@@ -42,7 +42,7 @@ async fn an_update_sends_only_the_bytes_that_have_changed() {
     }
     let sent = traffic_bytes(&relays) - before;
     assert!(sent < TRAFFIC_BYTES_MAX, "{sent} bytes");
-    // Each node executes reads on its own copy.
+    // Each node executes reads on its own copy, so this checks that both copies have the changes.
     for node in cluster.nodes() {
         let commands = "SCARD set\r\nSISMEMBER set member:49:new\r\n";
         let replies = format!(":{}\r\n:1\r\n", MEMBERS + COMMANDS);

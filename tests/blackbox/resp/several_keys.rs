@@ -107,7 +107,7 @@ async fn expiry(connection: &mut Connection) -> usize {
 
 #[tokio::test]
 async fn a_script_cannot_write_more_than_the_limit_of_a_transaction() {
-    // With the default timeout, an unoptimised build stops the script before it reaches the limit.
+    // In an unoptimised build, the script would exceed the default timeout before it reaches the size limit.
     let node = LaunchOptions::new("large", 1).setting("server.resp.script_timeout", "5s");
     let cluster = Cluster::launch([node]).await;
     cluster.wait_until_ready().await;
