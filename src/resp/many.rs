@@ -78,7 +78,8 @@ impl Requests {
             }
         }
         let reservation = transit.reserve(bytes).await?;
-        // One value holds the reservation for all of them, because they are written together.
+        // The memory reservation for all values is attached to one of them, and is released when that value is dropped.
+        // This is enough, because the values are written to the socket together.
         if let Some(Reply::Bytes(value)) = values.iter_mut().find(|it| it.value_bytes() > 0) {
             *value = reservation.attach_to(std::mem::take(value));
         }

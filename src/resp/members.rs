@@ -5,7 +5,9 @@ use super::{
     row::ParseResult,
 };
 
-/// Up to this many members are added or removed one by one. Each such change moves the offsets of all other members, so
+/// Up to this many members are added or removed one by one.
+///
+/// A collection is stored as one byte string with the offsets of its members. Each such change shifts these offsets, so
 /// commands with more members rebuild the collection.
 pub(super) const FEW: usize = 32;
 
@@ -17,14 +19,14 @@ pub(super) fn on_key(
     Ok(Call::on_key(command, apply).into())
 }
 
-/// A whole number that must not be below `least`. Otherwise, returns the fault.
+/// Parses an integer. Returns `fault` if the argument is not an integer or is below `least`.
 pub(super) fn at_least(least: i64, given: &[u8], fault: Fault) -> Result<usize, Fault> {
     let number = integer(given).ok().filter(|number| *number >= least);
     let number = number.and_then(|number| usize::try_from(number).ok());
     number.ok_or(fault)
 }
 
-/// The number of keys of commands such as SINTERCARD.
+/// Parses the argument `numkeys` of commands such as SINTERCARD.
 pub(super) fn key_count(given: &[u8]) -> Result<usize, Fault> {
     let fault = Fault::Other("ERR numkeys should be greater than 0");
     at_least(1, given, fault)

@@ -2,12 +2,12 @@
 //!
 //! - `parser`, `words`: reads commands. `reply`: writes replies. `short_bytes`: copies short commands and values.
 //! - `table`, `row`: the commands. Each family has a file with their parsers, functions and replies: `strings`, `bits`,
-//!   `keys`, `expiry_commands`, `objects`, `hashes`, `lists`, `sets`, `sorted_sets`, `sort`, `server`, and `commands` in
-//!   `transactions` and `scripts`.
+//!   `keys`, `expiry_commands`, `objects`, `hashes`, `lists`, `sets`, `sorted_sets`, `sort`, `server`, and `commands`
+//!   in `transactions` and `scripts`.
 //! - `call`, `entry`: commands as functions that compute a reply and new values from the current values of their keys.
 //!   `remote`: decodes such functions when another node forwards them. `command`: all other commands.
-//! - `numbers`, `expiry`, `scanning`, `pattern`, `subcommand`: parse arguments that several commands share. `fault`: errors
-//!   of commands.
+//! - `numbers`, `expiry`, `scanning`, `pattern`, `subcommand`: parse arguments that several commands share. `fault`:
+//!   errors of commands.
 //! - `members`: what hashes, lists and sets have in common.
 //! - `connection`: receives commands and sends replies. `window`: the commands in flight. `outbox`: replies that are
 //!   not sent yet. `unread`: memory for clients that do not read them.
@@ -15,8 +15,8 @@
 //! - `step`: a command that is ready to be executed. `requests`, `many`, `cluster`: execute it. `about`: describes the
 //!   node.
 //! - `transactions`: commands that are executed together. `workspace`: the values that they use.
-//! - `scripts`: finds and executes scripts. `lua`: the interpreter. `pending_keys`: the keys that a script has created or
-//!   deleted.
+//! - `scripts`: finds and executes scripts. `lua`: the interpreter. `pending_keys`: the keys that a script has created
+//!   or deleted.
 //! - `in_process`: a client without a network connection, for the simulator.
 
 mod about;
@@ -86,8 +86,8 @@ use crate::{
     workers::IoThreads,
 };
 
-/// Number of random seeds reserved for one batch of commands. Each command uses one seed, and a batch has fewer
-/// commands than this.
+/// Number of random seeds reserved for one batch: the commands of a connection that are parsed together. Each command
+/// uses one seed, and a batch has fewer commands than this.
 const SEEDS: u64 = 1 << 10;
 
 /// State that all Redis connections share.
@@ -95,7 +95,7 @@ pub struct Port {
     guard: Arc<RequestGuard>,
     /// The client port, which INFO reports.
     number: u16,
-    /// Number of connections accepted so far. The last one has this id.
+    /// Number of connections accepted so far. This is also the `CLIENT ID` of the newest connection.
     connections: AtomicI64,
     scripts: Arc<Scripts>,
     /// `server.resp.script_timeout`, in milliseconds.

@@ -39,7 +39,7 @@ pub(super) fn short_integer(given: &[u8]) -> Result<i32, Fault> {
     })
 }
 
-/// A number that may be infinite.
+/// Parses a floating-point number. Accepts infinity and rejects NaN.
 pub(super) fn float(given: &[u8]) -> Result<f64, Fault> {
     let text = std::str::from_utf8(given).ok();
     let number = text.and_then(|text| {

@@ -37,9 +37,10 @@ pub(super) struct Outbox {
 #[derive(Default)]
 struct Chunk {
     bytes: BytesMut,
-    /// Replies with large values. They hold the reservations for these values until the chunk is written or queued.
+    /// Replies with large values. They keep these values' memory reserved in the budget of `api::transit` until the
+    /// chunk is written or queued.
     large: Vec<Reply>,
-    /// Bytes reserved for this chunk in the budget of the connection. 0 unless the chunk is queued.
+    /// Bytes reserved for this chunk in the connection's budget for unread replies. 0 unless the chunk is queued.
     reserved: usize,
 }
 
@@ -61,7 +62,7 @@ impl Outbox {
         self.current.bytes.is_empty() && !self.is_blocked
     }
 
-    /// Whether unwritten replies hold reservations for large values.
+    /// Whether unwritten replies keep memory for large values reserved in the budget of `api::transit`.
     pub(super) fn holds_reservation(&self) -> bool {
         let mut chunks = self.queue.iter().chain([&self.current]);
         chunks.any(|chunk| !chunk.large.is_empty())
@@ -109,7 +110,8 @@ impl Outbox {
         }
     }
 
-    /// Queues the current chunk, so that more replies can be added. Returns `false` if a limit is reached.
+    /// Queues the current chunk, so that more replies can be added. Returns `false` if the chunk does not fit into the
+    /// budget for unread replies.
     pub(super) fn enqueue(&mut self, budget: &mut ConnectionBudget) -> bool {
         let bytes = self.current.bytes.len();
         if self.queued_bytes + bytes > budget.reply_bytes_max() || budget.reserve(bytes).is_err() {
@@ -117,7 +119,7 @@ impl Outbox {
         }
         self.queued_bytes += bytes;
         self.current.reserved = bytes;
-        // These bytes are now reserved in `budget`, so the reservations for large values are released.
+        // These bytes are now reserved in `budget`, so the reservations in `api::transit` are released.
         self.current.large.clear();
         self.queue.push_back(std::mem::take(&mut self.current));
         true

@@ -17,8 +17,8 @@ const LINE_BYTES_MAX: usize = 64 * 1024;
 const SKIPPED_BYTES_MAX: i64 = 64 << 20;
 /// Maximum number of digits of a length.
 const NUMBER_BYTES_MAX: usize = 32;
-/// Commands up to this size are copied out of the read buffer. Otherwise, a queued command would keep the whole buffer in
-/// memory.
+/// Commands up to this size are copied out of the read buffer. Otherwise, a queued command would keep the whole buffer
+/// in memory.
 const COPIED_BYTES_MAX: usize = 4 * 1024;
 
 /// Limits on the size of a command, in bytes.
@@ -277,7 +277,8 @@ impl Parser {
         !matches!(self.expected, Expected::Command)
     }
 
-    /// Skips the current command while one of its arguments arrives.
+    /// Skips the rest of the current command, which then results in `Parsed::Rejected`. Has no effect unless the parser
+    /// is waiting for the bytes of an argument.
     pub(super) fn reject(&mut self, reason: Rejection, input: &mut BytesMut) {
         if let Expected::Argument(length) = self.expected {
             self.rejection = Some(reason);

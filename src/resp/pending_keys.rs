@@ -10,12 +10,13 @@ use super::{command::Question, entry::Entry, reply::Reply, scanning::ScanOptions
 /// A key that the script has changed.
 pub(super) struct ChangedKey<'a> {
     pub(super) name: Bytes,
-    /// Whether the key had a value before.
+    /// Whether the key had a value before the changes.
     pub(super) existed: bool,
     pub(super) entry: &'a Entry,
 }
 
-/// Adapts the reply to a question to the changes. For RANDOMKEY, `answer` is a page of SCAN, and `seed` selects one of its keys.
+/// Applies the script's `changes` to `answer`, the owners' reply to `question`. For RANDOMKEY, `answer` is a page of
+/// SCAN, and `seed` selects one of its keys.
 pub(super) fn adapt<'a>(
     question: &Question,
     answer: Reply,

@@ -20,7 +20,7 @@ use crate::{
     version::{Stamp, Version},
 };
 
-/// Decodes a forwarded function, which consists of commands on one key, so that the coordinator can execute it.
+/// Decodes a forwarded *function*: Redis commands on one key that are executed together on its value.
 pub fn decode_function(encoded: &Bytes) -> Option<Arc<dyn Function>> {
     decode(encoded).map(|function| Arc::new(function) as Arc<dyn Function>)
 }
@@ -56,8 +56,8 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
                 Protocol::Resp2
             },
             system_offset: function.system_offset,
-            // Nodes forward functions only if all members support functions, and these members also support
-            // collections.
+            // Nodes forward functions only if all members run a release that supports them. Every such release also
+            // supports lists, sets and sorted sets.
             has_collections: true,
             seed: function.seed,
             script_timeout_millis: function.script_timeout_millis,
@@ -65,7 +65,7 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
     })
 }
 
-/// Parses a command that only concerns the values of its keys.
+/// Parses a command or script that only reads or changes the values of its keys. Other commands are a syntax error.
 pub(super) fn call(command: &Arguments) -> Result<Call, Fault> {
     match table::parse(command)? {
         ParsedCommand::Call(call) => Ok(call),

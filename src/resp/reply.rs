@@ -91,7 +91,8 @@ impl Reply {
         Self::Array(items.map(Self::Bytes).collect())
     }
 
-    /// Total size of the strings in the reply, in bytes. Large replies need a memory reservation.
+    /// Total size of the strings in the reply, in bytes. Large replies must reserve this much memory in the budget of
+    /// `api::transit`.
     pub(super) fn value_bytes(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
@@ -152,7 +153,7 @@ impl Reply {
             }
             (Self::Integer(number), _) => write_number(b':', *number, out),
             (Self::Bytes(bytes), _) => write_bytes(bytes, out),
-            // Only the connection writes this reply.
+            // `Connection` writes this reply itself, in parts, while it reads the remaining values.
             (Self::Begun(_), _) => {}
             (Self::Null | Self::NullArray | Self::Deferred(_), Protocol::Resp3) => {
                 out.put_slice(b"_\r\n")

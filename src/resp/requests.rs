@@ -26,12 +26,13 @@ use crate::{
     update::{Change, Condition, NotUpdated, UnchangedReason},
 };
 
-/// Deadline of an update, as a multiple of `server.limits.request_timeout`. It takes several round trips, and clients
-/// cannot repeat it when its outcome is unknown. Owners with a low CPU limit may need a few hundred milliseconds for each
-/// round trip.
+/// Deadline of an atomic update, as a multiple of `server.limits.request_timeout`.
+///
+/// An update takes several round trips, and clients cannot repeat it when its outcome is unknown. Owners with a low CPU
+/// limit may need a few hundred milliseconds for each round trip.
 const UPDATE_TIMEOUT_FACTOR: u32 = 4;
 
-/// The key of a name.
+/// Converts a key name from a client to the stored key, which includes the database. Fails if the name is too long.
 pub(super) fn key_of(limits: &Limits, database: Database, name: Bytes) -> Result<Key, Invalid> {
     let (size, max) = (name.len(), limits.max_key_size);
     if size > max {
@@ -105,7 +106,10 @@ impl Route {
         }
     }
 
-    /// The entry of a value that was read. Its times are system times, because a read returns the remaining time to live.
+    /// Converts the result of a read to an `Entry`, on which commands can be executed.
+    ///
+    /// A read returns the remaining time to live, which is added to this node's system time. The expiry is thus in
+    /// system time, and needs no `system_offset` to convert it from hybrid time.
     pub(super) fn entry(&self, hit: Option<Hit>, caller: Caller) -> Entry {
         let guard = &self.guard;
         let now_millis = guard.clock.system_millis();
@@ -153,8 +157,10 @@ impl Requests {
         guard.deadline(self.arrived, budget)
     }
 
-    /// Executes one request. If the node sheds it, retries after the delay that clients are told to wait, because few
-    /// Redis clients would retry by themselves.
+    /// Executes one request.
+    ///
+    /// If the node sheds it, retries until the deadline, each time after the backoff that the overload error
+    /// recommends. The node retries because few Redis clients would retry by themselves.
     pub(super) async fn ask(&self, key: Key, command: Command) -> Result<CommandResult, ApiError> {
         let span = self.route.guard.begin_command_span(command.op());
         self.ask_traced(key, command, span).await
@@ -232,8 +238,8 @@ impl Requests {
         join_all(asked).await
     }
 
-    /// Deletes a key, and returns whether it had a value. A plain Delete could not tell for certain, because it only learns
-    /// what the owners that answer first had.
+    /// Deletes a key, and returns whether it had a value. A plain Delete could not tell for certain, because it only
+    /// learns what the owners that answer first had.
     pub(super) async fn delete(&self, key: Key) -> Result<CommandResult, ApiError> {
         let what = Box::new((Condition::Present, Change::Delete));
         let ttl = Ttl::Keep(None);
@@ -291,7 +297,7 @@ impl Requests {
             Err(overloaded) => return refused(&overloaded.into()),
         };
         let hit = hit.map(|mut hit| {
-            // Parts of the value in the reply keep the reservation.
+            // If the reply contains slices of the value, the memory stays reserved until the reply is dropped.
             hit.value.bytes = room.attach_to(hit.value.bytes);
             hit
         });
@@ -313,14 +319,14 @@ impl Requests {
     }
 }
 
-/// The request that executes a function.
+/// The atomic update that executes `function`, a list of commands on one key.
 pub(super) fn update_of(function: Arc<KeyFunction>) -> Command {
     let what = Box::new((Condition::Always, Change::Function(function)));
     let ttl = Ttl::Keep(None);
     Command::Update { what, ttl }
 }
 
-/// The reply of a function.
+/// Extracts the encoded reply of the commands that a request has executed on a key.
 pub(super) fn encoded_reply(done: CommandResult) -> Reply {
     let reply = done.updated.and_then(|updated| updated.reply);
     reply.map_or(Reply::Null, Reply::Encoded)
@@ -345,7 +351,7 @@ fn unmet(done: &CommandResult) -> Option<UnchangedReason> {
 }
 
 impl Life {
-    /// The time to live as of now. `None` if it is over.
+    /// The time to live as of now. `None` if the expiry time has passed.
     pub(super) fn ttl(self, now_millis: impl FnOnce() -> u64) -> Option<Ttl> {
         let after = |millis: i64| {
             let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
@@ -360,7 +366,8 @@ impl Life {
     }
 }
 
-/// An error response. Its first word tells clients whether to retry, and the text whether the command may have been applied.
+/// An error response. Its first word tells clients whether to retry, and the text whether the command may have been
+/// applied.
 pub(super) fn refused(refusal: &ApiError) -> Reply {
     let reason = refusal.reason();
     Reply::error(match refusal {
@@ -387,7 +394,7 @@ pub(super) fn refused(refusal: &ApiError) -> Reply {
 const UNKNOWN: &str = "ERR shard-cache: outcome not known";
 const MASTERDOWN: &str = "MASTERDOWN";
 
-/// Whether too few owners have answered a command in time, or the node was overloaded.
+/// Whether the reply is an error that says that too few owners answered in time, or that the node was overloaded.
 pub(super) fn is_unavailable(reply: &Reply) -> bool {
     match reply {
         Reply::Error(text) => text.starts_with(MASTERDOWN) || text.starts_with(UNKNOWN),

@@ -76,7 +76,7 @@ impl Row {
         Self { options, ..self }
     }
 
-    /// Sets the places of the keys.
+    /// Sets the argument positions of the keys. See the field `keys`.
     pub(super) const fn keys(self, first: i8, last: i8, step: i8) -> Self {
         Self {
             keys: (first, last, step),

@@ -80,13 +80,13 @@ fn cursor(given: &[u8]) -> Option<u64> {
     })
 }
 
-/// All members of a collection on one page: a collection is a single value of limited size.
+/// A scan reply with all members and cursor 0. No paging is needed, because a collection is one value of limited size.
 pub(super) fn single_page(members: impl Iterator<Item = Bytes>) -> Reply {
     Reply::Array(vec![Reply::text("0"), Reply::list(members)])
 }
 
-/// The options of HSCAN, SSCAN and ZSCAN. Like Redis, reports a wrong cursor first, and other errors only if the key exists:
-/// they are in the inner result.
+/// Parses the options of HSCAN, SSCAN and ZSCAN. An invalid cursor is the outer error. Other errors are in the inner
+/// result, because Redis reports them only if the key exists.
 pub(super) fn scan_options(command: &Arguments) -> Result<Result<ScanOptions, Fault>, Fault> {
     match ScanOptions::parse(command, 2) {
         Err(Fault::Cursor) => Err(Fault::Cursor),
@@ -127,7 +127,7 @@ pub(super) fn random_places(
         return Ok((0..count).map(|_| entry.random(len)).collect());
     }
     let count = usize::try_from(count).unwrap_or(len).min(len);
-    // Fisher and Yates, stopped after `count` steps.
+    // A Fisher-Yates shuffle, stopped after `count` steps.
     let mut places: Vec<usize> = (0..len).collect();
     for place in 0..count {
         let other = place + entry.random(len - place);

@@ -110,7 +110,7 @@ impl ScriptStep {
         })
     }
 
-    /// Runs the script on the values in the workspace.
+    /// Runs the script once on the values that the transaction has read so far (`state.workspace`).
     pub(super) fn run(&self, state: TransactionState) -> Run {
         let script = match self.script.get() {
             Some(script) if !state.work.is_exceeded() => script,
@@ -169,7 +169,8 @@ impl ScriptStep {
         }
     }
 
-    /// The script as a function of the value of its only key. `None` if it declares no or several keys.
+    /// The script as a command on its only key. `None` if it declares no or several keys, or if its text has not been
+    /// found yet.
     pub(super) fn call(&self) -> Option<(&Key, Call)> {
         let ([key], [name]) = (&self.keys[..], &self.names[..]) else {
             return None;
@@ -215,7 +216,8 @@ fn call_on_one_key(
             return Err(Fault::MoreKeys);
         }
         let reply = result.map_err(|error| Fault::Script(error.0))?;
-        // The node would take this reply for its own signal, and execute the script a second time.
+        // The script itself has returned the error `MOREKEYS`. The node cannot tell this from its internal signal to
+        // run the script again as a transaction. The changes are discarded, so that they are not applied twice.
         if Fault::MoreKeys.is_in(&reply) {
             return Err(Fault::MoreKeys);
         }
@@ -256,7 +258,7 @@ impl Requests {
             }
             (found, _) => found.ok_or(Fault::NoScript)?,
         };
-        // Another run may have found it.
+        // An earlier attempt of the transaction may already have set the script.
         let _found_before = step.script.set(found);
         Ok(())
     }

@@ -55,10 +55,10 @@ pub(super) struct Session {
     before: Option<(Protocol, Database)>,
     name: String,
     queue: Option<Queue>,
-    /// By the stored key.
+    /// The keys that the client watches, indexed by the stored key, which includes the database.
     watched: BTreeMap<Bytes, Watched>,
-    /// Commands of a transaction that are executed like a pipeline. They start before any further command from the
-    /// client.
+    /// Remaining commands of a transaction that are executed independently, like a pipeline (see `is_pipeline`). They
+    /// start before any further command from the client.
     pipeline: VecDeque<(Arguments, ParsedCommand)>,
     /// Settings of this client and node that the commands of the current batch use. `None` until a command needs them.
     caller: Option<Caller>,
@@ -183,12 +183,12 @@ impl Session {
         }
     }
 
-    /// The key of a name in the selected database, if the user may access it.
+    /// Converts a key name in the selected database to the stored key.
     fn key(&self, name: Bytes, op: Op) -> Result<Key, ApiError> {
         self.key_in(self.database, name, op)
     }
 
-    /// The key of a name in `database`, if the user may access it.
+    /// Converts a key name in `database` to the stored key. Fails if the name is too long or the user may not access it.
     fn key_in(&self, database: Database, name: Bytes, op: Op) -> Result<Key, ApiError> {
         let guard = &self.port.guard;
         let key = key_of(&guard.limits, database, name)?;
@@ -239,7 +239,7 @@ impl Session {
         *caller
     }
 
-    /// A command of a transaction on several keys.
+    /// Converts a command to an item of a transaction. Fails if one of its keys is too long or not permitted.
     fn item(&self, call: Call) -> Result<Item, ApiError> {
         let op = if call.is_write { Op::Update } else { Op::Get };
         let names = call.keys_in(self.database);

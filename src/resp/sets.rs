@@ -81,7 +81,7 @@ fn set_reply(members: impl Iterator<Item = Bytes>) -> Reply {
     Reply::Set(members.map(Reply::Bytes).collect())
 }
 
-/// A set of members that are in the order of [`Set::iter`]. Repeated ones count once.
+/// Builds a set from members that are already sorted in the order of [`Set::iter`]. Duplicates are ignored.
 fn set_of_sorted(members: impl Iterator<Item = Bytes>) -> Set {
     let mut set = Set::default();
     members.for_each(|member| {
@@ -235,7 +235,8 @@ fn difference(sets: &[Set]) -> Vec<Bytes> {
     let Some((first, others)) = sets.split_first() else {
         return Vec::new();
     };
-    // Reads the smaller set of each pair, so that many small sets take little time.
+    // Pairs the first set with each other set, and iterates over the smaller of the two, so that many small sets take
+    // little time.
     let pairs = others.iter().map(|other| {
         if other.len() < first.len() {
             (other, first)

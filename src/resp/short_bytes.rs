@@ -1,5 +1,5 @@
-//! Copies of short byte strings that take one allocation. [`Bytes::copy_from_slice`] takes a second one, for the reference count,
-//! when the copy is first cloned.
+//! Copies of short byte strings that take one allocation. [`Bytes::copy_from_slice`] takes a second one, for the
+//! reference count, when the copy is first cloned.
 
 use bytes::Bytes;
 

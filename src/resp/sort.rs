@@ -1,5 +1,7 @@
-//! SORT and SORT_RO. If a pattern names other keys, a script executes the command, because only scripts find out which keys they
-//! need while they run.
+//! SORT and SORT_RO.
+//!
+//! If a BY or GET pattern refers to other keys, a built-in Lua script executes the command. These keys depend on the
+//! elements, and only scripts can read keys that are not known in advance.
 
 use bytes::Bytes;
 
@@ -46,8 +48,8 @@ struct Options {
     /// The number of elements to skip.
     offset: usize,
     count: usize,
-    /// Names the keys whose values determine the order, with '*' for the element. Empty if the elements themselves are
-    /// compared.
+    /// The BY pattern. With `*` replaced by an element, it names the key whose value determines that element's
+    /// position. Empty if the elements themselves are compared.
     by: Bytes,
     /// The patterns of the GET options. `#` stands for the element itself.
     gets: Vec<Bytes>,
@@ -102,7 +104,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Parses the option at a place. Returns the number of its arguments, with its name.
+    /// Parses the option at the argument index `place`. Returns how many arguments it takes, including its name.
     fn add(&mut self, command: &Arguments, place: usize, can_store: bool) -> Result<usize, Fault> {
         let (option, next) = (command.get(place), command.get(place + 1));
         let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
@@ -176,7 +178,8 @@ impl Options {
         }
     }
 
-    /// The sorted elements of a collection. `None` stands for nil.
+    /// The values of the reply: the sorted elements within LIMIT, once for each GET option. A GET pattern other than
+    /// `#` gives `None`, which stands for nil.
     fn results(&self, entry: &Entry) -> Result<impl Iterator<Item = Option<Bytes>>, Fault> {
         let mut elements = elements(entry)?;
         match self.order {
@@ -229,7 +232,8 @@ fn sorted_by_number(elements: Vec<Bytes>) -> Result<Vec<Bytes>, Fault> {
     Ok(numbered.into_iter().map(|(_, element)| element).collect())
 }
 
-/// The number that an element contains. As in Redis, it may follow blanks, a zero byte ends it, and no text means 0.
+/// The number that an element contains. As in Redis, leading blanks are skipped, a zero byte ends the number, and an
+/// empty element is 0.
 fn number(element: &[u8]) -> Result<f64, Fault> {
     let text = element.split(|byte| *byte == 0).next().unwrap_or_default();
     if text.is_empty() {
@@ -240,7 +244,7 @@ fn number(element: &[u8]) -> Result<f64, Fault> {
     if number.is_infinite() && text.iter().any(u8::is_ascii_digit) {
         return Err(NO_SCORE);
     }
-    // Turns -0 into 0, which is equal.
+    // Turns -0 into 0, because `total_cmp` would sort -0 before 0.
     Ok(number + 0.0)
 }
 

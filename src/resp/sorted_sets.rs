@@ -148,7 +148,9 @@ pub(super) const GROUPS: &[Group] = &[
     },
 ];
 
-/// Up to this many members are added or removed one by one. Each such change moves the offsets of all other members, so
+/// Up to this many members are added or removed one by one.
+///
+/// A sorted set is stored as one byte string with the offsets of its members. Each such change shifts these offsets, so
 /// commands with more members rebuild the sorted set.
 const FEW: usize = 256;
 
@@ -198,7 +200,8 @@ fn sort(members: &mut [(Bytes, f64)]) {
     });
 }
 
-/// Replaces a value of any type with a sorted set that never expires. The members must be in its order. Returns their number.
+/// Replaces a value of any type with a sorted set that never expires. `members` must be sorted by score, then by bytes.
+/// Returns their number.
 fn replace(entry: &mut Entry, members: &[(Bytes, f64)]) -> Result<Reply, Fault> {
     entry.delete();
     entry.put_sorted_set(SortedSet::from_sorted(members))?;

@@ -21,8 +21,8 @@ use super::{
 pub(super) use self::set::SetOptions;
 use self::set::{When, get_and_touch, set, set_for};
 
-/// Maximum size of all values that one MGET returns in a transaction or script. A key may appear many times in a command,
-/// so the reply can be much larger than the stored values.
+/// Maximum size of all values that one MGET returns in a transaction or script. A key may appear many times in a
+/// command, so the reply can be much larger than the stored values.
 const MGET_BYTES_MAX: usize = 8 << 20;
 
 pub(super) const GROUPS: &[Group] = &[
@@ -150,8 +150,8 @@ pub(super) fn padded(entry: &Entry, len_min: usize) -> Result<Vec<u8>, Fault> {
     Ok(value)
 }
 
-/// The places from `start` to `end`, both included, of a string with `len` places. Negative numbers count from the end.
-/// Those before the first place count as the first place.
+/// The index range from `start` to `end`, both included, in a string of `len` bytes or bits. Negative numbers count
+/// from the end. Indexes before the start of the string become 0.
 pub(super) fn clamped(start: i64, end: i64, len: usize) -> Range<usize> {
     let place = |number: i64| {
         let distance = usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX);
@@ -227,7 +227,7 @@ fn increment_float(command: &Arguments) -> ParseResult {
     let increment = float(command.get(2));
     on_key(command, move |entry| {
         let present = entry.string()?.map_or(Ok(0.0), |value| float(value))?;
-        // As in Redis, an invalid increment is found after a wrong type.
+        // If the key has the wrong type and the increment is invalid, the reply is the type error, as in Redis.
         let sum = added_float(present, increment.clone()?)?;
         store(entry, sum.clone())?;
         Ok(Reply::Bytes(sum))

@@ -1,7 +1,8 @@
 //! MULTI, EXEC and WATCH, and commands on several keys, which are executed in the same way.
 //!
-//! If each command has one key, the commands on each key are one function of its value. All other transactions read their
-//! keys, execute their commands on these values (`several_keys`), and store the changes (`commit`).
+//! If each command has one key, the commands on each key are combined into a *function*, which computes the replies and
+//! the new value from the key's value in one atomic update. All other transactions read their keys, execute their
+//! commands on these values (`several_keys`), and store the changes (`commit`).
 
 pub(super) mod commands;
 mod commit;
@@ -29,10 +30,11 @@ use crate::{
     key::{Database, Key},
 };
 
-/// Requests in progress at a time.
+/// Maximum number of requests that one transaction or WATCH has in progress at a time.
 const CONCURRENT_REQUESTS: usize = 64;
 
-/// A watched key, and what was known of it when it was first watched. Clones share it.
+/// A watched key, with its newest version and whether it had a value when it was first watched. Clones share this
+/// state.
 #[derive(Clone, Debug)]
 pub(super) struct Watched {
     pub(super) key: Key,
@@ -47,7 +49,7 @@ impl Watched {
         }
     }
 
-    /// What was known of the key. `None` if the read failed.
+    /// The state that WATCH has read. `None` if that read failed.
     pub(super) fn state(&self) -> Option<WatchedState> {
         self.state.get().copied()
     }
@@ -90,14 +92,17 @@ impl Item {
 pub(super) struct Transaction {
     pub(super) items: Vec<Item>,
     pub(super) watched: Vec<Watched>,
-    /// The reply is an array with the replies of all commands. Otherwise there is one command.
+    /// Whether this is an EXEC, whose reply is an array with the replies of all commands. Otherwise `items` has one
+    /// command, whose reply is returned directly.
     pub(super) is_exec: bool,
     pub(super) caller: Caller,
 }
 
 impl Transaction {
-    /// Returns the places of the commands on each key if each key can be handled on its own. That requires that each command
-    /// has one key, and that no key is watched, unless it is the only one.
+    /// Groups the indexes of the commands by key, if each key can be handled on its own.
+    ///
+    /// That requires that each command has one key. It also requires that no key is watched, or that the only watched
+    /// key is the only key that the commands use.
     fn by_key(&self) -> Option<Vec<(&Key, Vec<usize>)>> {
         let mut places: HashMap<&Key, usize> = HashMap::new();
         let mut groups: Vec<(&Key, Vec<usize>)> = Vec::new();
@@ -133,11 +138,12 @@ impl Transaction {
     }
 }
 
-/// Why a try of a transaction has no reply.
+/// Why an attempt of a transaction did not complete.
 enum Unfinished {
     /// Another client has changed or leased a key. Nothing was stored.
     Conflict,
-    /// The transaction has changes, so it must lease these keys and read them again. Nothing was stored.
+    /// The attempt ran without leases but has changed values, so the transaction must lease these keys and read them
+    /// again. Nothing was stored.
     NeedsLeases(Vec<Key>),
     Failed(Reply),
 }
@@ -164,7 +170,7 @@ impl Requests {
             let turn = &self.next_turn();
             let reads = some.iter().map(|watched| async move {
                 let done = turn.ask(watched.key.clone(), Command::Exists).await?;
-                // A key that was watched before is compared with its first state.
+                // If the key is already watched, keeps the state from the first WATCH. EXEC compares with that state.
                 watched.state.get_or_init(|| WatchedState {
                     newest: done.version,
                     has_value: done.found,
@@ -265,7 +271,8 @@ impl Requests {
         Reply::Array(replies)
     }
 
-    /// Executes the commands of a transaction on one key. If `is_refused` is set, replies with errors instead.
+    /// Executes the commands of a transaction on one key. `is_refused` means that earlier replies have exceeded the
+    /// size limit. The commands are then not executed, and each gets an error.
     async fn answer_together(&self, key: Key, function: KeyFunction, is_refused: bool) -> Reply {
         if is_refused {
             return Reply::Array(vec![Fault::LargeReplies.into(); function.calls.len()]);

@@ -25,7 +25,8 @@ pub(super) struct UnreadBudget {
     reserved: AtomicUsize,
     /// Number of connections whose last reservation failed because of the limit per node.
     waiting: AtomicUsize,
-    /// The metric for [`Self::reserved`]. The memory guard reads it.
+    /// The metric for [`Self::reserved`]. The memory guard (`overload::memory`) reads it, so that it evicts no entries
+    /// for these bytes.
     gauge: Gauge,
 }
 
@@ -111,7 +112,8 @@ impl ConnectionBudget {
         (is_contended && self.reserved > 0).then_some(LimitReached::Node { max })
     }
 
-    /// Withdraws a failed reservation. Call this when the connection needs no more memory.
+    /// Stops counting this connection as waiting for memory after a failed reservation. Call this when the connection
+    /// needs no more memory.
     pub(super) fn stop_waiting(&mut self) {
         self.set_waiting(false);
     }

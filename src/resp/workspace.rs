@@ -49,7 +49,7 @@ impl ReadKey {
         }
     }
 
-    /// Whether `entry` must be stored. It need not if the key had no value and has none now.
+    /// Whether `entry` has changes to store. A key that had no value and has none now needs no write.
     const fn differs_from(&self, entry: &Entry) -> bool {
         entry.is_changed() && (entry.exists() || self.entry.exists())
     }

@@ -1,16 +1,17 @@
 //! Runs Lua scripts like EVAL in Redis 7.0: the same functions, conversions and error messages.
 //!
-//! - `interpreter`: the interpreter of a thread. `sandbox.lua`: the environment of scripts. `state`: the running script.
+//! - `interpreter`: the interpreter of a thread. `sandbox.lua`: the environment of scripts. `state`: the running
+//!   script.
 //! - `redis`, `json`, `msgpack`, `structs`, `bits`, `strings`, `random`: functions for scripts.
 //! - `replies`: converts replies and results. `fields`: table fields that mark the type of a reply. `numbers`: converts
 //!   numbers as C does. `patterns`: searches strings.
 //! - `call`: calls of these functions. `failure`: their errors. `explanation`: errors that end a script.
 //!
-//! A script cannot leave anything behind for the next one: all tables that outlive it are read-only, and generators and
-//! settings are reset.
+//! A script cannot leave anything behind for the next one: all tables that outlive it are read-only, and the random
+//! number generator and the settings of the libraries are reset.
 //!
-//! Lua code, searches and conversions are interrupted when the time limit is exceeded. Other functions are not interrupted.
-//! They take at most some milliseconds, because the memory limit bounds their arguments.
+//! Lua code, searches and conversions are interrupted when the time limit is exceeded. Other functions are not
+//! interrupted. They take at most some milliseconds, because the memory limit bounds their arguments.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -68,8 +69,8 @@ pub(super) trait Host: 'static {
     /// pairs are not flattened for scripts that use RESP2, so return pairs as [`Reply::Pairs`].
     fn call(&mut self, command: Arguments) -> Reply;
 
-    /// Whether the script has exceeded its time limit. Called after every 5000 instructions or an equivalent amount of
-    /// work in library functions, which is about every 100 microseconds.
+    /// Whether the script has exceeded its time limit. Called after every 1000 instructions or an equivalent amount of
+    /// work in library functions, which is about every 20 microseconds.
     fn is_over(&self) -> bool;
 }
 
@@ -99,8 +100,8 @@ pub(super) fn check(text: &[u8]) -> Result<(), ScriptError> {
     compiled
 }
 
-/// Whether the first line of a script forbids it to write, like `#!lua flags=no-writes`. The host must then reject commands
-/// that write, with "ERR Write commands are not allowed from read-only scripts."
+/// Whether the first line of a script forbids it to write, like `#!lua flags=no-writes`. The host must then reject
+/// commands that write, with "ERR Write commands are not allowed from read-only scripts."
 pub(super) fn is_read_only(text: &[u8]) -> bool {
     shebang::parse(text).is_ok_and(|parsed| parsed.is_read_only)
 }
@@ -137,7 +138,7 @@ fn check_size(text: &[u8]) -> Result<(), ScriptError> {
     Err(ScriptError(message))
 }
 
-/// Takes the interpreter of this thread. A panic drops it.
+/// Takes the interpreter of this thread, or creates one. The caller puts it back, except after a panic.
 fn take_interpreter() -> Result<Interpreter, ScriptError> {
     let interpreter = INTERPRETER.take().map_or_else(Interpreter::new, Ok);
     Ok(interpreter?)

@@ -14,7 +14,7 @@ use super::{
 /// Maximum depth of nested tables. Deeper tables are packed as nil.
 const PACKED_DEPTH_MAX: usize = 16;
 const UNPACKED_DEPTH_MAX: usize = 3000;
-/// Values that one call can return.
+/// Maximum number of values that one call can return.
 const RETURNED_MAX: usize = 7900;
 
 pub(super) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
@@ -182,7 +182,7 @@ struct OpenTable {
 }
 
 impl OpenTable {
-    /// Returns whether it is complete.
+    /// Adds an element, a key or the value of a key. Returns whether the table is now complete.
     fn add(&mut self, value: Value) -> mlua::Result<bool> {
         self.count += 1;
         match &mut self.key {

@@ -1,7 +1,9 @@
 //! The patterns of Lua 5.1.
 //!
-//! The functions of the standard library may take exponential time without an interruption, and a long pattern can overflow
-//! the stack. This matcher checks the time limit and has a maximum depth.
+//! The functions of the standard library may take exponential time without an interruption, and a long pattern can
+//! overflow the stack. This matcher checks the script's time limit and has a maximum recursion depth.
+//!
+//! In this module, `at` is an index into the text, and `place` is an index into the pattern.
 
 use super::{call::Call, failure::Failure, state::BYTE};
 
@@ -151,7 +153,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Matches one class with its repetition.
+    /// Matches one character class, such as `a`, `%d` or `[a-z]`, with the `?`, `*`, `+` or `-` that may follow it.
     fn single(&mut self, at: usize, place: usize) -> Result<Single, Failure> {
         let end = self.class_end(place)?;
         let is_match = self.is_match(at, place, end);
@@ -270,7 +272,7 @@ impl<'a> Matcher<'a> {
         Ok(is_frontier.then_some(end))
     }
 
-    /// `%1`: the text of a capture again.
+    /// Matches a back reference such as `%1`: the same text as an earlier capture.
     fn repeated(&self, at: usize, digit: u8) -> MatchEnd {
         let index = usize::from(digit).checked_sub(usize::from(b'1'));
         let capture = index.and_then(|index| self.captures[..self.count].get(index));
@@ -330,7 +332,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// The set is `pattern[place..end]` with its brackets.
+    /// Whether `byte` is in the set `pattern[place..end]`. This range includes the brackets.
     fn is_in_set(&self, byte: u8, place: usize, end: usize) -> bool {
         let set = &self.pattern[place + 1..end - 1];
         let (mut set, is_listed) = match set {

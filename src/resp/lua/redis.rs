@@ -54,7 +54,8 @@ pub(super) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     Ok(library)
 }
 
-/// `redis.call`, or `redis.pcall`, which returns errors.
+/// Creates `redis.call` if `raises` is set. Otherwise creates `redis.pcall`, which returns errors and does not raise
+/// them.
 fn caller(lua: &Lua, state: &Rc<State>, raises: bool) -> mlua::Result<mlua::Function> {
     let state = Rc::clone(state);
     lua.create_function(move |lua, arguments: Variadic<Argument>| {
@@ -94,7 +95,8 @@ fn execute(state: &State, arguments: &[Argument]) -> Reply {
     }
 }
 
-/// An argument of a command. The bytes are copied, because the number of references to Lua strings is limited.
+/// An argument of a command. The bytes are copied, because `mlua` limits the number of Lua strings that Rust code can
+/// refer to at once.
 enum Argument {
     Bytes(Vec<u8>),
     Invalid,
@@ -125,7 +127,8 @@ impl AsRef<[u8]> for Argument {
     }
 }
 
-/// A table with one field, or the error reply for wrong arguments.
+/// Returns a table whose field `name` is `text` applied to the only argument. If the arguments are not one string,
+/// returns an error table.
 fn reply_table(
     call: &Call<'_>,
     name: &str,

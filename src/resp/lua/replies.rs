@@ -16,8 +16,8 @@ use crate::resp::reply::{Protocol, Reply, double};
 
 /// Maximum depth of nested tables in a result.
 const DEPTH_MAX: usize = 128;
-/// Maximum size of a result, in bytes. A result can be larger than the memory of the script, because a table that occurs
-/// several times is copied.
+/// Maximum size of a result, in bytes. A result can be larger than the memory of the script, because a table that
+/// occurs several times is copied.
 const RESULT_BYTES_MAX: usize = 4 * super::MEMORY_BYTES_MAX;
 
 /// Makes values of Lua from the parts of replies.

@@ -1,4 +1,5 @@
-//! What the functions of an interpreter share.
+//! State that the Rust functions of a Lua interpreter share: the host, the limits and the settings of the running
+//! script.
 
 use std::{
     any::Any,
@@ -67,7 +68,7 @@ impl State {
         self.host.replace(None);
     }
 
-    /// The host of the running script. Absent while the interpreter is prepared.
+    /// The host of the running script. `None` while no script runs.
     pub(super) fn host(&self) -> Option<Rc<RefCell<dyn Host>>> {
         self.host.borrow().clone()
     }
@@ -94,8 +95,8 @@ impl State {
         Ok(())
     }
 
-    /// Runs a function that a script has called. A panic must not unwind through the interpreter, so it ends the script, and
-    /// [`Self::panic`] keeps it.
+    /// Runs a function that a script has called. A panic must not unwind through the interpreter, so it ends the
+    /// script, and [`Self::panic`] keeps it.
     pub(super) fn guard<T>(
         &self,
         lua: &Lua,
@@ -113,8 +114,8 @@ impl State {
         self.memory_limit.get().saturating_sub(lua.used_memory())
     }
 
-    /// Runs an operation without a check of the memory limit at each allocation, which would double its time. The operation
-    /// must call [`Self::spend`] instead.
+    /// Runs an operation without a check of the memory limit at each allocation, which would double its time. The
+    /// operation must call [`Self::spend`], which checks the limit periodically.
     pub(super) fn unchecked<T>(
         &self,
         lua: &Lua,

@@ -180,7 +180,7 @@ fn pack(call: &Call<'_>) -> Result<LuaString, Failure> {
     Ok(call.lua.create_string(&output)?)
 }
 
-/// Writes the argument with this number.
+/// Appends the argument at position `number` to `output`, encoded as `item`.
 fn write(
     call: &Call<'_>,
     format: &Format<'_>,
@@ -342,7 +342,7 @@ fn integer(format: &Format<'_>, bytes: &[u8], is_signed: bool) -> f64 {
     if !is_signed {
         return value as f64;
     }
-    // Integers of more than 8 bytes take the sign from the lowest bits, as in Redis.
+    // As in Redis, the position of the sign bit wraps at 64, so a 9-byte integer has it at bit 7.
     let sign = u64::MAX.wrapping_shl((bytes.len() as u32 * 8).wrapping_sub(1));
     let value = if value & sign == 0 {
         value

@@ -1,4 +1,5 @@
-//! What a comparison with Redis cannot show: limits, isolation, panics and the host.
+//! Tests what the comparison with a real Redis server cannot: limits, isolation between scripts, panics and calls to
+//! the `Host`.
 
 use std::{
     cell::Cell,
@@ -154,7 +155,7 @@ fn memory_is_limited() {
 
 #[test]
 fn deep_recursion_is_an_error() {
-    // The default stack of a thread.
+    // 2 MiB is the default stack size of a Rust thread.
     let checks = thread::Builder::new().stack_size(2 << 20).spawn(|| {
         for (code, expected) in [
             ("local function f() return 1 + f() end return f()", "stack overflow"),

@@ -16,8 +16,8 @@ use crate::resp::{
     lua::{self, Script},
 };
 
-/// Scripts that a node remembers. If there are more, it forgets the one that was least recently loaded or called by its
-/// digest.
+/// Maximum number of scripts that a node caches. If there are more, it forgets the one that was least recently loaded
+/// or called by its digest.
 const SCRIPTS_MAX: NonZeroUsize = NonZeroUsize::new(1000).expect("it is above 0");
 /// Maximum total size of these scripts in bytes.
 const TOTAL_BYTES_MAX: usize = 32 << 20;
@@ -81,7 +81,7 @@ impl Scripts {
         lua::check(text).map_err(|error| Fault::Script(error.0))?;
         let script = Arc::new(Script {
             digest: format!("{:x}", Sha1::digest(text)),
-            // A copy, because the text is a part of a command, which may have large arguments.
+            // Copies the text. A slice would keep the whole command in memory, including its possibly large arguments.
             text: Bytes::copy_from_slice(text),
         });
         self.lock().insert(&script);

@@ -36,11 +36,11 @@ pub(in crate::resp) struct TransactionState {
     /// Replies to questions, which are commands on all keys such as KEYS and DBSIZE. Indexed by the database and the
     /// arguments of the command.
     pub(in crate::resp) answers: BTreeMap<(Database, Vec<Bytes>), Reply>,
-    /// The work of all scripts, also of those that were executed again.
+    /// The estimated run time of all scripts of the transaction, including repeated runs.
     pub(in crate::resp) work: ScriptWork,
     /// The system time that all commands see. It is set when the first keys are read.
     pub(in crate::resp) now_millis: Option<u64>,
-    /// For RANDOMKEY, which must return the same key in each run of a script.
+    /// The random seed for RANDOMKEY, which must return the same key in each run of a script.
     seed: u64,
 }
 
@@ -140,7 +140,8 @@ pub(super) struct Keyspace {
     pub(super) is_read_only: bool,
     pub(super) state: TransactionState,
     pub(super) missing: Missing,
-    /// Number of questions that this run has had answered.
+    /// Number of commands such as KEYS or RANDOMKEY that this run has answered from `state.answers`. It is added to the
+    /// seed, so that successive RANDOMKEY calls can return different keys.
     pub(super) questions: u64,
     pub(super) work: ScriptWork,
 }

@@ -7,12 +7,14 @@ use crate::{
     resp::{call::Call, entry::Caller},
 };
 
-/// An estimate of the run time of scripts. Its unit is the time that copying one byte takes. Unlike a measured time,
-/// the estimate is the same on every node and under any load.
+/// An estimate of the run time of scripts. Its unit is the time that copying one byte takes.
+///
+/// Unlike a measured time, the estimate is the same on every node and under any load, unless the lower bound
+/// `MEASURED_SHARE` applies.
 #[derive(Default)]
 pub(in crate::resp) struct ScriptWork {
     done: Cell<u64>,
-    /// The limit for one script.
+    /// The limit for one script: `server.resp.script_timeout`, converted to the unit of the estimate.
     script_max: u64,
     /// The CPU time of the thread at the first check.
     started: Cell<Option<Duration>>,

@@ -131,7 +131,8 @@ fn difference(sources: &[Source]) -> Vec<(Bytes, f64)> {
     let Some((first, others)) = sources.split_first() else {
         return Vec::new();
     };
-    // Reads the smaller one of each pair, so that many small sorted sets take little time.
+    // Pairs the first source with each other source, and iterates over the smaller of the two, so that many small
+    // sorted sets take little time.
     let pairs = others.iter().map(|other| {
         if other.len() < first.len() {
             (other, first)
@@ -154,8 +155,8 @@ fn difference(sources: &[Source]) -> Vec<(Bytes, f64)> {
 /// A key of a command, by its place among the keys, with the weight of its scores.
 type WeightedKey = (usize, f64);
 
-/// Merges the weights of keys that are given several times, so that each key is read at most three times. Otherwise, a short command
-/// could read a large value many times.
+/// Merges the weights of keys that are given several times, so that each key is read at most three times. Otherwise, a
+/// short command could read a large value many times.
 fn merged(keys: &[Bytes], mut sources: Vec<WeightedKey>, aggregate: Aggregate) -> Vec<WeightedKey> {
     sources.sort_by(|one, other| {
         let names = keys[one.0].cmp(&keys[other.0]);
@@ -206,7 +207,8 @@ fn read_sources(
     sources.collect()
 }
 
-/// Reads the smallest source first. As in Redis, the sum of infinite scores depends on the order.
+/// Returns the sources sorted by size, the smallest first, as Redis orders them. The order matters, because a sum of
+/// infinite scores depends on it.
 fn read_sorted(
     entries: &Entries<'_>,
     first: usize,
@@ -263,8 +265,8 @@ impl Combination {
         Ok(combination)
     }
 
-    /// Returns a function that computes the members of the result, ordered like a sorted set. `first` is the place of the first
-    /// source among the keys of the command.
+    /// Returns a function that computes the members of the result, ordered like a sorted set. `first` is the place of
+    /// the first source among the keys of the command.
     fn members(
         self,
         keys: &[Bytes],

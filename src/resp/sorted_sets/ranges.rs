@@ -17,12 +17,12 @@ use crate::{
     },
 };
 
-/// What the limits of a range are.
+/// Whether the limits of a range are ranks, scores or members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum By {
     Rank,
     Score,
-    /// For sorted sets whose members all have the same score.
+    /// A lexicographic range (BYLEX), for sorted sets whose members all have the same score.
     Member,
 }
 
@@ -31,7 +31,7 @@ pub(super) enum By {
 pub(super) enum Form {
     /// By the options BYSCORE, BYLEX and REV.
     Any,
-    /// By the same options, but without WITHSCORES.
+    /// Like `Any`, but WITHSCORES is not allowed. For ZRANGESTORE.
     Stored,
     Forward(By),
     /// From the highest to the lowest score. The upper limit comes first.

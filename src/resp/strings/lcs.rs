@@ -1,11 +1,12 @@
 //! LCS: the longest common subsequence of two strings.
 //!
-//! The algorithm uses a table. A cell has the length of the longest common subsequence of a prefix of the first string (its
-//! row) and a prefix of the second one (its column). From one column to the next, the length grows by 0 or 1. So one word
-//! holds 64 columns of a row: a bit is 0 if the length grows there.
+//! The algorithm uses a table. A cell has the length of the longest common subsequence of a prefix of the first string
+//! (its row) and a prefix of the second one (its column). From one column to the next, the length grows by 0 or 1. So
+//! one word holds 64 columns of a row: a bit is 0 if the length grows there.
 //!
-//! The table is computed in strips of 64 columns. Only the carries between the strips are kept. [`common_parts`] computes the
-//! rows of a strip again when it needs them.
+//! The table is computed in strips of 64 columns. A row is computed from the previous one by an addition, and only the
+//! carry bits of these additions are kept between strips. [`common_parts`] computes the rows of a strip again when it
+//! needs them.
 
 use bytes::Bytes;
 
@@ -101,7 +102,7 @@ pub(super) fn parse(command: &Arguments) -> ParseResult {
             )),
         };
         let (one, other): (Bytes, Bytes) = (string(&entries[0])?, string(&entries[1])?);
-        // As in Redis, invalid options are found after a wrong type.
+        // If a key has the wrong type and the options are invalid, the reply is the type error, as in Redis.
         let options = options.clone()?;
         if (one.len() + 1).saturating_mul(other.len() + 1) > CELLS_MAX {
             return Err(Fault::Other(
@@ -122,8 +123,8 @@ struct Part {
     len: usize,
 }
 
-/// Computes the rows of a strip, and passes each to `visit`. Returns the last one. `carries` has the carry of each row from
-/// the strip before, and then the carry to the next strip.
+/// Computes the rows of a strip, and passes each to `visit`. Returns the last one. On entry, `carries` has each row's
+/// carry bit from the previous strip. On return, it has those for the next strip.
 fn sweep(one: &[u8], strip: &[u8], carries: &mut [bool], mut visit: impl FnMut(u64)) -> u64 {
     // For each byte, the columns that have it.
     let mut columns = [0_u64; 256];

@@ -37,7 +37,8 @@ struct ConditionalChange {
 impl Function for ConditionalChange {
     fn apply(&self, input: &Input<'_>) -> Effect {
         let has_value = input.value.is_some();
-        // Unless the key is watched, its value may have expired since, or a value may have come and gone.
+        // If the key is not watched, two differences from the read are no conflict: the value has expired, or the
+        // absent key was created and deleted again.
         let is_equivalent =
             !has_value && (!self.read.has_value || input.newest == self.read.newest);
         if !(self.read.holds(input.newest, has_value) || is_equivalent && !self.is_watched) {
@@ -46,7 +47,8 @@ impl Function for ConditionalChange {
                 reply: Bytes::new(),
             };
         }
-        // The stored expiry is exact. The one that was read has been converted between clocks.
+        // If the transaction has not changed the expiry, keeps the stored one. The expiry in `new` is less exact,
+        // because it was converted to system time and back.
         let kept = input.expires_at.filter(|_| self.keeps_expiry);
         let new = NewValue {
             value: self.new.value.clone(),
@@ -58,7 +60,7 @@ impl Function for ConditionalChange {
         }
     }
 
-    /// [`Leases::update`] never forwards a function, so this one has no encoding.
+    /// [`Leases::update`] never forwards the change to another node, so it needs no encoding.
     fn encode(&self) -> Bytes {
         Bytes::new()
     }
@@ -76,8 +78,8 @@ impl Requests {
         mut changes: Vec<PendingChange>,
         leases: &Leases<'_>,
     ) -> Result<(), Unfinished> {
-        // Values that shrink come last: if LMOVE or RENAME fails in between, it leaves its element in both keys and not
-        // in neither.
+        // Values that shrink are stored last. If LMOVE or RENAME fails between its two changes, the moved data is then
+        // in both keys instead of being lost.
         changes.sort_by_key(|pending| pending.shrinks);
         let watched: HashSet<&Key> = transaction.watched.iter().map(|it| &it.key).collect();
         let to_hybrid = |at: u64| at.saturating_add_signed(-transaction.caller.system_offset);
@@ -110,8 +112,10 @@ impl Requests {
         outcome
     }
 
-    /// Stores the first change alone, because its conflict can still restart the transaction, and then the others
-    /// concurrently. The outer error is that of the first change.
+    /// Stores the first change alone, and then the others concurrently.
+    ///
+    /// If the first change has a conflict, nothing is stored yet, so the transaction can start again. The outer error
+    /// means that the request for the first change has failed.
     async fn store_all(
         &self,
         changes: &[(Key, Arc<ConditionalChange>)],

@@ -28,8 +28,10 @@ use crate::{
 
 /// How long a node retries a transaction whose keys other clients keep changing. [`Fault::Contended`] names this limit.
 const RETRY_TIME: Duration = Duration::from_secs(10);
-/// Bounds of the random pause before the next try, in microseconds. It grows with each try, but stays below the time
-/// for which owners reserve a released key for those that wait.
+/// Bounds of the random pause before the next try, in microseconds. The upper bound doubles with each try.
+///
+/// It stays below `YIELD_MILLIS` in `store::shard::leases`. For that time, owners deny a contended lease to the node
+/// that has just released it, so that a waiting node can take it.
 const PAUSE_MICROS_MIN: u64 = 250;
 const PAUSE_MICROS_MAX: u64 = 2_000;
 
@@ -115,7 +117,8 @@ impl Try<'_> {
         })
     }
 
-    /// Executes the commands on the workspace. If scripts need keys that it lacks, reads them and starts again.
+    /// Executes the commands on the values that were read (the *workspace*). If scripts need further keys, reads them
+    /// and starts again.
     async fn execute(&mut self) -> Result<Vec<Reply>, Unfinished> {
         // The errors of scripts that cannot be run, by their places.
         let mut not_run = HashMap::new();
@@ -160,7 +163,7 @@ impl Try<'_> {
         let mut execute = |item: &Item| match item {
             Item::Answer(reply) => reply.clone(),
             Item::Call(keys, call) => state.workspace.apply(keys, call).unwrap_or(Reply::Null),
-            // Questions are executed between the parts of a transaction.
+            // Does not occur: `transact_in_parts` executes commands such as KEYS separately.
             Item::Ask(..) => Reply::Null,
             Item::Script(script) => {
                 let ran = script.run(std::mem::take(state));
@@ -199,7 +202,8 @@ impl Try<'_> {
         {
             return Err(Unfinished::Conflict);
         }
-        // The time is taken after the first leases, so that it is not before that of their previous holder.
+        // All commands see the same current time. It is read after the first leases are acquired, so that it is not
+        // earlier than the time that the previous holder of these leases saw.
         let clock = &requests.route.guard.clock;
         let now_millis = *state
             .now_millis

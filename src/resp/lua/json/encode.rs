@@ -28,7 +28,7 @@ pub(super) fn encode(call: &Call<'_>, settings: &mut Settings) -> Result<LuaStri
 struct Encoder<'a> {
     call: &'a Call<'a>,
     settings: &'a Settings,
-    /// Tables that are not complete, the innermost last. A recursion would need too much stack.
+    /// Tables whose closing bracket is not written yet, the innermost last. Recursion would need too much stack.
     open: Vec<OpenTable>,
     output: Vec<u8>,
 }

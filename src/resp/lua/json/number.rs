@@ -1,6 +1,7 @@
 //! Numbers in JSON, as C reads them.
 
-/// Whether a number is one that C reads, but JSON forbids: infinite, NaN, hexadecimal, or with leading zeros or a plus sign.
+/// Whether a number is one that C reads, but JSON forbids: infinite, NaN, hexadecimal, or with leading zeros or a plus
+/// sign.
 pub(super) fn is_invalid(text: &[u8]) -> bool {
     let text = match text {
         [b'+', ..] => return true,

@@ -5,7 +5,7 @@ use mlua::Value;
 use super::ValueBuilder;
 use crate::resp::lua::failure::Failure;
 
-/// The value of the first reply. Nil if it is not complete.
+/// Converts the first reply in `encoded` to a Lua value. Returns nil if `encoded` is empty.
 pub(super) fn read(values: ValueBuilder<'_>, encoded: &[u8]) -> Result<Value, Failure> {
     Reader { values, encoded }.value()
 }
