@@ -37,6 +37,7 @@ pub struct SurveyResult {
     pub clock: Stamp,
     pub keys: KeyPage,
     pub count: u64,
-    /// After a flush, the highest ballot that the node has promised for any key.
+    /// After a flush, the highest ballot that the node has promised for any key. If it is above the flush's version, an
+    /// atomic update could restore flushed data, so the coordinator repeats the flush.
     pub promised: Option<Version>,
 }

@@ -86,7 +86,7 @@ impl Bootstrap {
     /// Length of the encoded form in bytes.
     pub const BYTES: usize = 16;
 
-    /// Both fields in little endian, as nodes announce them in the attachment of their gossip record (`NodeRecord`).
+    /// Both fields in little endian, as nodes announce them by gossip in `NodeRecord::attachment`.
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         pair_to_bytes(self.formed_millis, self.former.0)
     }

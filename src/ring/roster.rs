@@ -3,9 +3,9 @@
 //!
 //! A node without a ring adopts the ring that another member announces. If no member has one, the member with the
 //! lowest id forms the first ring. From then on, the roster adds and removes members as the views change. A member is
-//! *present* if it is alive or suspect. A member that is down stays in the ring for a grace period, so short outages
-//! move no data. Failures never shrink a ring below the replication factor, so a lost node does not reduce the number
-//! of owners that a quorum needs.
+//! *present* if it is alive or suspect. A member that is down stays in the ring for a grace period
+//! (`cluster.ring_down_grace`), so short outages move no data. Failures never shrink a ring below the replication
+//! factor, so a lost node does not reduce the number of owners that a quorum needs.
 //!
 //! Invariants:
 //! - The result depends only on the inputs.
@@ -17,9 +17,9 @@
 //! - The zone of a member is the one that it announced under its present boot id, a random number that the member
 //!   chooses when it starts.
 //!
-//! Two nodes have equal rings if their views are equal and they have exchanged their states ([`Roster::adopt`]). Before
-//! the exchange, they may disagree about which of the members that are down stay in the ring, because each node may
-//! have seen the failures in another order.
+//! Two nodes have equal rings if their views are equal and they have exchanged their rosters' states
+//! ([`Roster::adopt`]). Before the exchange, they may disagree about which of the members that are down stay in the
+//! ring, because each node may have seen the failures in another order.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -47,7 +47,7 @@ use seeking::{RingSearch, Seeking};
 pub use state::{RosterState, STATE_BYTES_MAX, StateError};
 
 /// How long a node without a ring waits for a member's ring before it asks the next member. It asks with a push-pull
-/// (an exchange of the full member state).
+/// (an exchange of the complete member lists).
 pub const ADOPT_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug)]
@@ -219,7 +219,7 @@ impl Roster {
         self.following().is_some_and(|following| following.is_first)
     }
 
-    /// The bootstrap of the ring, which this node announces in the attachment of its record.
+    /// The bootstrap of the ring, which this node announces by gossip in `NodeRecord::attachment`.
     pub fn bootstrap(&self) -> Option<Bootstrap> {
         self.following().map(|following| following.bootstrap)
     }
@@ -274,8 +274,8 @@ impl Roster {
     }
 }
 
-/// The member's record, if the member announced it under its present boot id. `None` after a restart, until the member
-/// announces a new one.
+/// The member's gossip record (its phase, zone and bootstrap), if the member announced it under its present boot id.
+/// `None` after a restart, until the member announces a new one.
 fn current_record(member: &Member) -> Option<&NodeRecord> {
     member
         .record

@@ -63,7 +63,8 @@ pub struct SlotTable {
     dirty: SlotSet,
     /// Slots that are not settled, as far as this node knows.
     unsettled: SlotSet,
-    /// Slots to ask peers about although they seem to be settled.
+    /// Slots to ask peers about even if they seem to be settled, because a peer may be in another configuration or
+    /// root.
     rechecks: SlotSet,
     /// Slots that this node has to copy, and that requests on this or another node wait for.
     awaited: SlotSet,
@@ -94,7 +95,7 @@ struct Cell {
     /// The highest configuration above the present one that a peer has reported.
     higher: Option<Configuration>,
     /// A peer is in a lower configuration that already has the wanted owners. The peer will therefore not move to this
-    /// node's configuration.
+    /// node's configuration, so this node moves directly to the wanted owners.
     is_peer_staying_below: bool,
     /// Number of rounds with questions about this slot since its last change, including the current round.
     idle_rounds: u8,
@@ -314,8 +315,8 @@ impl SlotTable {
             .is_some_and(|state| grant.configuration.root() > state.configuration().root())
     }
 
-    /// Follows a peer to a higher root (rule 17), and schedules the slot's data for deletion. The slot has to be
-    /// closed.
+    /// Follows a peer to a higher root (rule 17), and schedules the slot's data for deletion. The caller must close the
+    /// slot first.
     pub fn follow(&mut self, slot: Slot, grant: JoinState) {
         let own = self.own;
         let Some(state) = &mut self.cells[slot.index()].state else {
@@ -356,8 +357,8 @@ impl SlotTable {
         if !ring.members().iter().all(answered) {
             return None;
         }
-        // A member's memory is lost if its node has answered under another boot id, or if an operator has forgotten the
-        // member.
+        // A member's memory is lost if its node has answered under another boot id, or if an operator has removed the
+        // member with `cluster forget`.
         let is_gone = |member: RingMember| {
             let has_restarted =
                 |by: RingMember| by.node_id == member.node_id && by.boot_id != member.boot_id;
@@ -374,8 +375,8 @@ impl SlotTable {
         Some((declared, after))
     }
 
-    /// Declares a slot lost if rule 16 permits it, and may schedule its data for deletion. The slot has to be closed.
-    /// Returns whether it was declared lost.
+    /// Declares a slot lost if rule 16 permits it, and may schedule its data for deletion. The caller must close the
+    /// slot first. Returns whether it was declared lost.
     pub fn declare_lost(&mut self, slot: Slot) -> bool {
         let state = self.state(slot).filter(|state| state.is_wanting(self.own));
         let Some((declared, after)) = state.and_then(|state| self.declaration(state)) else {

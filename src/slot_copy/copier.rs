@@ -1,6 +1,8 @@
-//! Copies the records of some slots that a peer has and this node lacks, page by page. Joining nodes, slot handoff and
-//! repair use this module. Each of them chooses its own sources and timeouts. Each also decides what to do with records
-//! that this node refuses because their timestamps are too far ahead of its clock.
+//! Copies the records of some slots that a peer has and this node lacks, page by page.
+//!
+//! Joining nodes, slot handoff (the copy after a change of owners) and background repair use this module. Each of them
+//! chooses its own sources and timeouts. Each also decides what to do with records that this node refuses because their
+//! timestamps are too far ahead of its clock.
 //!
 //! Pages have a maximum size, and [`RateLimiter`] slows them down under load. Records that this node already has are
 //! not sent. If a request for a page fails, only this page is requested again.

@@ -50,8 +50,9 @@ pub(super) fn pause_after(questions: u32) -> Duration {
 
 impl SlotPoller {
     /// If an owner rejects a request because it is in another configuration (numbered owner list) of the slot, asks the
-    /// peers about this slot at once. Runs for the lifetime of the node. Slot handoff then copies the data that this
-    /// node lacks.
+    /// peers about this slot at once.
+    ///
+    /// Runs for the lifetime of the node. Slot handoff (`rounds`) then copies the data that this node lacks.
     pub async fn follow_stale(self) {
         loop {
             self.context.map.stale.marked.notified().await;
@@ -125,7 +126,7 @@ impl SlotPoller {
         }
     }
 
-    /// Present peers with a working link.
+    /// Peers that are alive or suspect, and to which this node has a working connection.
     pub(super) fn peers(&self) -> Vec<RingMember> {
         let view = self.context.view.borrow();
         let others = view.present().filter(|member| member.node_id != view.own);

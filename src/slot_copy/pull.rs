@@ -182,9 +182,10 @@ impl Pull {
         }
     }
 
-    /// Waits until the source is present under the boot id that the ring names. A restarted source has another boot id,
-    /// and no data. Returns false if it is not present by `until`. A node that has just started may know the ring
-    /// before it has seen all members.
+    /// Waits until the source is alive or suspect under the boot id that the ring names.
+    ///
+    /// A restarted source has another boot id, and no data. Returns false if it is not present by `until`. A node that
+    /// has just started may know the ring before it has seen all members.
     async fn wait_for(&self, source: RingMember, until: Monotonic) -> bool {
         while !self.is_present(source) {
             if self.context.clock.monotonic() >= until {
@@ -195,7 +196,7 @@ impl Pull {
         true
     }
 
-    /// Whether the source is present under the boot id that the ring names.
+    /// Whether the source is alive or suspect under the boot id that the ring names.
     fn is_present(&self, source: RingMember) -> bool {
         let view = self.context.view.borrow();
         view.member(source.node_id)

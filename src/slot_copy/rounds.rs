@@ -99,8 +99,8 @@ impl SlotHandoff {
             } else {
                 (pause * 2).min(ROUND_PAUSE_MAX)
             };
-            // After a failure, changes of slots do not shorten the pause, because the next attempt would probably fail
-            // as well.
+            // After a failed copy, the task sleeps for the whole pause even if slots change meanwhile, because the next
+            // attempt would probably fail as well.
             let least = if outcome.failures > 0 {
                 pause
             } else {
@@ -179,7 +179,8 @@ impl SlotHandoff {
         outcome
     }
 
-    /// Splits the copies into batches. Slots that requests wait for come first.
+    /// Splits the slots to copy into batches of at most `COPY_SLOTS_MAX` slots from one source. Slots that requests
+    /// wait for come first.
     fn batches(&self, copies: Copies) -> Vec<Batch> {
         let mut batches = Vec::new();
         let table = self.poller.slots.table();

@@ -99,8 +99,8 @@ impl Slots {
         self.change(|table| table.set_ring(ring));
     }
 
-    /// Sets the present members, or `None` if one of them does not support gradual moves, which change the owners of a
-    /// slot in several steps.
+    /// Sets the members that are alive or suspect, or `None` if one of them does not support gradual moves, which
+    /// change the owners of a slot in several steps.
     pub fn set_present_members(&self, present: Option<BTreeSet<RingMember>>) {
         // This method is called after every change of the member view. If the present members are still the same, the
         // tasks that ask peers must not wake up.
@@ -302,7 +302,7 @@ impl Slots {
         self.forget_hints(&slots);
     }
 
-    /// Drops hints for slots whose root has changed, because their targets would refuse the records.
+    /// Drops hints for slots whose root has changed, because the owners would reject these records of the old root.
     fn forget_hints(&self, slots: &SlotSet) {
         let snapshot = self.map.snapshot.load();
         self.hints.forget(|key| slots.contains(snapshot.slot(key)));
@@ -360,7 +360,7 @@ impl Slots {
         copies
     }
 
-    /// Counts answers to pulls whose data has been copied.
+    /// Counts a peer's answers to pulls towards making this node full. Call this after the peer's data has been copied.
     pub(super) fn count_copied(&self, peer: RingMember, replies: &[Reply]) {
         self.change(|table| {
             for reply in replies {

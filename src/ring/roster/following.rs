@@ -1,4 +1,8 @@
 //! The roster of a node with a ring: adds and removes members as the views change.
+//!
+//! A member is *present* if it is alive or suspect under the boot id that the ring names. Otherwise it is *absent*. An
+//! absent member stays in the ring for the *grace period*, `cluster.ring_down_grace`. A *bootstrap* says when and by
+//! which node the cluster's first ring was formed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -174,7 +178,7 @@ impl Following {
         chosen > self.entries.values().filter(present).count() && others > chosen
     }
 
-    /// The members as other nodes adopt them.
+    /// The members in the form in which this node sends them to nodes that adopt its ring.
     pub(super) fn state_members(&self, now: Monotonic) -> Vec<StateMember> {
         let state_of = |(&node_id, entry): (&NodeId, &Entry)| StateMember {
             member: entry.zoned(node_id).member,
@@ -208,7 +212,7 @@ impl Following {
         self.entries.insert(member.node_id, Entry::present(zoned));
     }
 
-    /// Forgets the dropped member that has been absent longest. Returns false if there is none.
+    /// Removes the entry of the dropped member that has been absent longest. Returns false if there is none.
     fn make_room(&mut self) -> bool {
         let dismissed = self.entries.iter().filter(|(_, entry)| entry.is_dismissed);
         let longest = dismissed

@@ -1,6 +1,8 @@
-//! The roster of a node without a ring. The roster decides which members are in the ring. This part selects the member
-//! whose ring this node adopts, or decides when to form the first ring. A node obtains a member's ring with a
-//! push-pull, an exchange of the full member state.
+//! The roster of a node without a ring.
+//!
+//! The roster decides which members are in the ring. This part selects the member whose ring this node adopts, or
+//! decides when to form the first ring. A node obtains a member's ring with a push-pull, an exchange of the complete
+//! member lists.
 
 use shard_cache_membership::{identity::NodeId, record::Phase, view::View};
 
@@ -110,8 +112,9 @@ fn oldest_holders(view: &View, own: NodeId) -> Vec<NodeId> {
 
 /// The members that a first ring would have: all that are present and not leaving. `None` if no ring may be formed yet:
 /// - This node would not be a member of the ring, for example because it is leaving.
-/// - A present member has not announced a record yet. It may have a ring.
-/// - Another member is joining a ring, which may still have members.
+/// - A present member has not announced its gossip record yet, so this node cannot tell whether it has a ring.
+/// - Another member is joining an existing ring. That ring may still have members with data, which this node has not
+///   seen yet.
 fn candidates(view: &View, own: RingMember) -> Option<Vec<ZonedMember>> {
     let mut found = Vec::new();
     for member in view.present() {

@@ -748,7 +748,7 @@ fn zones_come_from_records_and_travel_with_the_state() {
     founder.update(&all, seconds(2), WALL);
     assert_eq!(zones(&founder), [east, None, west]);
 
-    // The adopter knows member 3 only from the state.
+    // The adopting node has an empty view, so it learns the zones only from the founder's state.
     let state = founder.state(seconds(3)).expect("a ring");
     let state = RosterState::decode(&state.encode()).expect("what was encoded");
     let mut adopter = roster(2, 1);

@@ -3,7 +3,7 @@
 //! and *pull*.
 //!
 //! This module has no I/O and no clock. The caller exchanges the messages, stores the data, and knows which owners the
-//! ring wants and which nodes have lost their memory.
+//! ring wants and which nodes have lost their memory, for example by a restart.
 //!
 //! Invariants:
 //! - The configuration only rises, and never names an earlier boot id of this node.
@@ -37,8 +37,8 @@ struct TransitionState {
     predecessors: Vec<Configuration>,
     /// The configuration that this node left as a full owner. Reset to `None` when another predecessor is added.
     carry: Option<Configuration>,
-    /// The predecessors that this node had until it became full. Joining nodes need them until the configuration is
-    /// settled.
+    /// The predecessors that this node had until it became full. Until the configuration is settled, a joining node
+    /// takes them over as its own predecessors (rule 13).
     covered: Vec<Configuration>,
     /// Answers to this node's pulls in the present configuration.
     answers: Vec<PullReply>,
@@ -93,9 +93,10 @@ pub enum OnSettled {
 
 /// What a node knows when it declares a slot lost (rule 16).
 pub struct LossEvidence<'a> {
-    /// Number of nodes that must have answered, including this one. The slot table requires all members of the ring.
+    /// Number of nodes that must have answered, including this one. `SlotTable` sets it to the number of ring members.
     pub replies_needed: usize,
-    /// Whether a member's memory under this boot id is lost, because it has restarted or an operator has forgotten it.
+    /// Whether a member's memory under this boot id is lost, because it has restarted or an operator has removed it
+    /// with `cluster forget`.
     pub is_gone: &'a dyn Fn(RingMember) -> bool,
 }
 

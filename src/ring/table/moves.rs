@@ -6,7 +6,7 @@
 //! faster than their data is copied. A leaving node remains an owner until other owners have copied the data. Moves do
 //! not wait for owners that are offline.
 //!
-//! Gradual moves need the support of all members. While a member is present whose version does not support them, slots
+//! Gradual moves need the support of all members. While a member is present whose release does not support them, slots
 //! move directly to the wanted owners.
 //!
 //! A node that is not full in its configuration *carries* the earlier one that it left, if it was full there.

@@ -86,7 +86,8 @@ impl SlotTable {
         self.cells.iter_mut().for_each(|cell| cell.idle_rounds = 0);
     }
 
-    /// Slots to recheck before all others, because requests wait for them; at most [`EXCHANGE_SLOTS_MAX`].
+    /// Slots to ask peers about at once, outside the rounds, because requests wait for them; at most
+    /// [`EXCHANGE_SLOTS_MAX`].
     pub fn rechecks(&self) -> SlotSet {
         self.rechecks.iter().take(EXCHANGE_SLOTS_MAX).collect()
     }
