@@ -35,7 +35,7 @@ pub enum Access {
     /// No authentication is required. The client may use all keys. It may run operator commands if it is on the node's
     /// own machine.
     Open,
-    /// The client lacks a required token or certificate. Only probes are served.
+    /// The client lacks a required token or certificate. Only health probes are served.
     Unauthenticated(Denied),
     User(Arc<User>),
 }
@@ -124,8 +124,8 @@ pub(super) struct AccountSettings {
     users: Option<Users>,
     /// Whether clients need a certificate (`client_ca_file` is set).
     asks_certificate: bool,
-    /// Whether clients without valid credentials are rejected. Otherwise they are served as if no credentials were
-    /// required.
+    /// Whether clients without valid credentials are rejected (`security.mode` is `require`). Otherwise they are served
+    /// as if no credentials were required.
     is_required: bool,
 }
 
@@ -195,7 +195,7 @@ impl Accounts {
         settings.users.is_some() || settings.asks_certificate
     }
 
-    /// Whether a client lacks expected credentials, but is served because they are not required yet.
+    /// Whether a client lacks expected credentials, but is served because `security.mode` is not `require`.
     pub fn tolerates(&self, is_certified: bool, access: &Access) -> bool {
         let settings = self.settings.load();
         let lacks_token = settings.users.is_some() && matches!(access, Access::Open);

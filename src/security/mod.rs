@@ -85,7 +85,8 @@ fn read_file(
     })
 }
 
-/// A change in the contents of the security files, for the log and the answer to a reload.
+/// A change in the contents of the security files, for the log and for the response to a request to reload the
+/// settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileChange {
     /// `secrets`, `certificate` or `users`.

@@ -21,7 +21,8 @@ use crate::{
 
 /// First byte of a TLS handshake record. Neither an unencrypted link nor HTTP/2 begins with it.
 const HANDSHAKE: u8 = 0x16;
-/// Longest time that the rate limit may delay a handshake. If the delay would be longer, the connection is rejected.
+/// Longest time that `security.max_handshakes_per_second` may delay a TLS handshake. If the delay would be longer, the
+/// connection is rejected.
 const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a connection stays open after new settings disallow it, so that the peer can reconnect first.
 const GRACE: Duration = Duration::from_secs(10);

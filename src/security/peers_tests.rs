@@ -100,7 +100,8 @@ async fn nodes_without_a_common_secret_do_not_connect() {
     assert!(matches!(accepted, Err(AcceptError::Untrusted(_))) && !answered);
 }
 
-/// Nodes can connect if their security modes are at most one step of the rollout apart.
+/// Nodes can connect if their security modes are at most one step apart in the order `off`, `accept`, `send`,
+/// `require`.
 #[tokio::test]
 async fn a_secret_is_rolled_out_in_steps() {
     use SecurityMode::{Accept, Require, Send};

@@ -1,8 +1,8 @@
 //! TLS 1.2 and 1.3 on the client ports.
 //!
-//! The first byte of a connection shows whether the client uses TLS. Unencrypted connections are accepted unless TLS is
-//! required. From loopback addresses, they are always accepted, because this traffic does not leave the machine.
-//! Clients without TLS still need a token if users are configured.
+//! The first byte of a connection shows whether the client uses TLS. Unencrypted connections are accepted unless
+//! `security.mode` is `require`. From loopback addresses, they are always accepted, because this traffic does not leave
+//! the machine. Clients without TLS still need a token if users are configured.
 //!
 //! If `client_ca_file` is set, a client without a certificate can still connect, because health probes have no
 //! certificate. The module `access` then rejects all requests of this client except probes.

@@ -253,7 +253,7 @@ labels! {
         Right = "right",
         /// The connection did not use TLS, although this is required.
         Plain = "plain",
-        /// Not rejected: the request had no token or client certificate, but these are not required yet.
+        /// Not rejected: the request had no token or client certificate, but `security.mode` is not `require`.
         Tolerated = "tolerated",
     }
 
@@ -264,7 +264,7 @@ labels! {
     OperationOutcome = "outcome" {
         /// At least as many owners took part as the consistency level requires.
         Ok = "ok",
-        /// Fewer owners took part than the consistency level requires, which the client or the configuration had
+        /// Fewer owners took part than the consistency level requires, which the request or the node's settings had
         /// permitted.
         Degraded = "degraded",
         /// Too few owners were reachable. The operation was not executed.
@@ -279,7 +279,7 @@ labels! {
     ReplicaOp = "op" {
         /// Reads a record or its version.
         Read = "read",
-        /// Writes a record for a client, an update or the write-back of a read.
+        /// Writes a record: for a client's write, for an atomic update, or for a read that repairs an outdated owner.
         Write = "write",
         /// Forwards atomic updates to the node that executes them, or sends their results back to the node that
         /// forwarded them.

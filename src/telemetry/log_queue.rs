@@ -37,7 +37,8 @@ struct Waiting {
 }
 
 impl LogQueue {
-    /// Starts a thread that writes the lines to `sink`. It calls `report` with the number of dropped lines.
+    /// Starts a thread that writes the lines to `sink`. If lines were dropped, the thread calls `report` with their
+    /// number once the queue is empty again.
     ///
     /// # Errors
     /// The thread could not be created.

@@ -267,7 +267,7 @@ fn parse(filter: &str) -> Result<EnvFilter, LogsError> {
         .map_err(|error| refused(error.to_string()))
 }
 
-/// Replaces former module names in directives by the current ones, so that existing configurations keep working.
+/// Replaces former module names in directives by the current ones, so that existing log filters keep working.
 fn with_present_names(filter: &str) -> String {
     const FORMER: &str = "shard_cache::handoff";
     let present = filter.split(',').map(|directive| {
