@@ -1,4 +1,4 @@
-//! Measures the resident memory of an entry, without its key and value.
+//! Measures the resident memory that the store needs per entry, in addition to the key and the value.
 //!
 //! Writes a million entries with keys of 32 bytes and values of 100 bytes, and then overwrites them. Runs once for
 //! entries without an expiry, and once for entries with an expiry. Uses the same allocator as a node.

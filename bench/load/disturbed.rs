@@ -1,4 +1,5 @@
-//! Latency and errors at two of three nodes while the third one is slow, and after it is killed.
+//! Measures the latency and errors of requests to two of three nodes while the third one is slow, and after it is
+//! killed.
 
 use std::time::{Duration, Instant};
 
@@ -35,7 +36,7 @@ const TRY_TIME: Duration = Duration::from_secs(2);
 const TRIES_MAX: usize = 12;
 /// Highest p99 of a sustained rate, in microseconds.
 const P99_MAX_US: f64 = 1e4;
-/// Length of the intervals in which latency is compared.
+/// Length of the intervals for which the p99 is computed, to find out when latency is normal again after the kill.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Number of consecutive normal intervals after which latency counts as normal again. The p99 of a normal interval is
 /// at most twice the median p99 of the intervals before the kill, plus 1 ms.
@@ -118,7 +119,7 @@ async fn killed(testbed: &Testbed<'_>, time: Duration) -> Result<[f64; 2]> {
     let begun = Instant::now();
     let kill = async {
         sleep(open.warm_up + time / 2).await;
-        // Does not wait for the process to exit, because that would block the generator's thread.
+        // Does not wait for the process to exit, because that would block this thread, which also sends the load.
         third.signal(Signal::KILL).ok();
         begun.elapsed().saturating_sub(open.warm_up).as_secs_f64()
     };

@@ -1,5 +1,7 @@
-//! The baseline: a single-threaded tonic server with the gRPC service of a node, but without a cache. It
-//! answers writes with a fixed version, and reads with a value of a fixed size.
+//! The baseline that nodes are compared with: a single-threaded tonic server with the gRPC service of a node, but
+//! without a cache.
+//!
+//! It answers writes with a fixed version, and reads with a value of a fixed size.
 
 use std::net::SocketAddr;
 
@@ -58,7 +60,7 @@ fn version() -> Version {
 /// Prints the address, and serves until the process is killed.
 pub(crate) async fn serve(value_bytes: usize) -> Result<()> {
     let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await?;
-    // The format of `shard-cache serve --print-addresses`.
+    // Uses the format of `shard-cache serve --print-addresses`, so that the same code can start this server and nodes.
     let at = listener.local_addr()?;
     println!("{}", json!({ "grpc": at, "http": at, "peer": at }));
     let echo = Echo {

@@ -54,7 +54,8 @@ pub(crate) struct Outcome {
 
 /// Name of the result: bytes of memory per entry, without key and value.
 pub(crate) const ENTRY_BYTES: &str = "bytes per entry";
-/// Name of the result: (peak memory - 64 MiB) / `max_memory`, while clients write more keys than fit into memory.
+/// Name of the result: (peak memory - 64 MiB) / `max_memory`, while clients write more keys than fit into memory. The
+/// 64 MiB are what a node may use in addition to `max_memory`.
 pub(crate) const CHURN: &str = "memory under churn";
 
 /// Name of the result: nanoseconds to look up the owners of a key.

@@ -10,9 +10,10 @@ use shard_cache_placement::{Candidate, Slot, SlotTable, key_hash};
 const MEMBERS: u64 = 1000;
 const SLOTS: u16 = 16384;
 const OWNERS: u8 = 3;
-/// Number of distinct keys, to cover many slots.
+/// Number of distinct keys, so that the lookups spread over many slots.
 const KEYS: u32 = 1024;
-/// Number of rounds. The result is the median, so that interrupted rounds do not count.
+/// Number of rounds, each of which looks up all keys. The result is the median, so that rounds which the scheduler
+/// interrupts do not distort it.
 const ROUNDS: u32 = 10_000;
 
 /// Nanoseconds to find the owners of a key among 1000 nodes. Excludes the time to hash the key.

@@ -11,7 +11,8 @@ use crate::{results::Sample, rows::Row, systems::System};
 /// Number of requests to each node in a trial run, which estimates the throughput.
 const ESTIMATE_REQUESTS: f64 = 20_000.0;
 
-/// Measures a command for about `duration`. The row's connections are spread evenly over the nodes.
+/// Measures a command for about `duration`. `row` describes the load, whose connections are spread evenly over the
+/// nodes.
 pub(crate) async fn measure(
     row: &Row,
     words: &[&str],

@@ -129,7 +129,8 @@ impl Document<'_> {
                 let _ = writeln!(text, "| {row} | not measured: {reason} |{empty}");
                 continue;
             };
-            // The last metric, the time of the fixed computation, is shown as the relative speed of the machine.
+            // Omits the last metric, `machine_us`: the time of a fixed computation, which rises if other programs use
+            // the processors. The last column shows it as the speed of the machine, relative to the fastest run.
             let medians = METRICS[..METRICS.len() - 1].iter();
             let medians = medians.map(|(_, metric)| shown(self.results.median(&row, *metric)));
             let mut columns: Vec<String> = medians.collect();
@@ -164,7 +165,8 @@ impl Document<'_> {
     }
 }
 
-/// Formats a JSON document with one line for each member of a top-level object, so that `diff` compares row by row.
+/// Formats a JSON document with one line for each member of a top-level object, so that `diff` shows which rows of the
+/// results have changed.
 fn by_line(document: &Value) -> String {
     let named =
         |indent: &str, (name, value): (&String, String)| format!("{indent}{name:?}: {value}");

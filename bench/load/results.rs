@@ -6,7 +6,8 @@ use anyhow::Result;
 use serde::Serialize;
 use shard_cache_bench::Report;
 
-/// One measurement of a row. Figures that the load generator never reports are NaN. An unknown server CPU time is 0.
+/// One measurement of a row. A figure is NaN if the measuring tool does not report it, such as the p99.9 with
+/// `redis-benchmark`. An unknown server CPU time is 0.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize)]
 pub(crate) struct Sample {
     pub(crate) throughput: f64,
@@ -19,8 +20,8 @@ pub(crate) struct Sample {
     pub(crate) client_us_per_op: f64,
     /// Share of the requests that failed, had an unknown outcome or returned a corrupt value, from 0 to 1.
     pub(crate) error_ratio: f64,
-    /// Duration of a fixed computation, as the mean of one run before and one run after the measurement. It rises if
-    /// other programs use the processors. See `machine::load_loop`.
+    /// Duration of a fixed computation in microseconds, as the mean of one run before and one run after the
+    /// measurement. It rises if other programs use the processors. See `machine::load_loop`.
     pub(crate) machine_us: f64,
 }
 
@@ -62,7 +63,7 @@ pub(crate) const METRICS: [(&str, Metric); 10] = [
 pub(crate) struct Results {
     /// One entry for each repetition, by the row's id. `None` if the measurement failed.
     samples: BTreeMap<String, Vec<Option<Sample>>>,
-    /// The reason for each missing result. The key is the id of a row, or a name as in `single`.
+    /// The reason for each missing result. The key is the id of a row, or the name of a measurement that is not a row.
     pub(crate) missing: BTreeMap<String, String>,
     /// Results of measurements that are not rows (such as memory per entry), by name.
     pub(crate) single: BTreeMap<&'static str, f64>,

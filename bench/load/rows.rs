@@ -6,7 +6,7 @@ use shard_cache_bench::{LoadLoop, Mix, Plan, SizeRange};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Name {
-    /// A bare tonic server.
+    /// A gRPC server (tonic) without a cache, which returns fixed responses.
     Echo,
     Single,
     Cluster,
@@ -32,7 +32,7 @@ impl Name {
         }
     }
 
-    /// The program to start. `None` for shard-cache and the bare server.
+    /// The program to start. `None` for shard-cache and `Echo`.
     pub(crate) const fn program(self) -> Option<&'static str> {
         match self {
             Self::Echo | Self::Single | Self::Cluster | Self::Six => None,
@@ -149,8 +149,8 @@ const fn hash_set(system: Name) -> Row {
     }
 }
 
-/// A row with an open loop at `rate` requests per second. Its limit of 1024 outstanding requests per connection should
-/// never be reached.
+/// A row with an open loop at `rate` requests per second. Its limit of 1024 outstanding requests per connection is
+/// high, so that it does not delay requests.
 const fn open(system: Name, connections: usize, rate: f64) -> Row {
     Row {
         rate: Some(rate),
@@ -158,7 +158,8 @@ const fn open(system: Name, connections: usize, rate: f64) -> Row {
     }
 }
 
-/// All rows, in the order of their measurement. Rows that a ratio compares are close together.
+/// All rows, in the order of their measurement. Rows that `goals.rs` compares with each other are close together, so
+/// that they are measured under similar conditions.
 pub(crate) const ROWS: [Row; 57] = [
     row(Name::Echo, false, MANY),
     row(Name::Cluster, false, MANY),
@@ -265,7 +266,7 @@ impl Row {
         )
     }
 
-    /// The plan of one measurement, without endpoints.
+    /// The parameters of the load generator for one measurement. The caller must add the endpoints.
     pub(crate) fn plan(&self, effort: RunSize) -> Plan {
         Plan {
             mix: if self.reads { Mix::Get } else { Mix::Set },

@@ -1,4 +1,5 @@
-//! The `client` generator: sends requests through the Rust client, with one future for each outstanding request.
+//! The load generator `client`: sends requests through this project's Rust client library, with one future for each
+//! outstanding request.
 
 use std::{
     future::{Future, poll_fn},
@@ -37,7 +38,7 @@ struct RequestOptions {
     is_adding: bool,
 }
 
-/// Sends the requests of one worker until the run is over.
+/// Sends the requests of one connection (`worker`) until the run is over.
 pub(crate) async fn drive(
     shared: Rc<Shared>,
     mut worker: Worker,
@@ -129,7 +130,8 @@ impl ClientWorker<'_> {
                 return Poll::Ready(Ok(()));
             }
             if self.worker.sweep_is_due(now) {
-                // Only schedules the next check of deadlines, because the Rust client enforces deadlines itself.
+                // Skips the worker's periodic check for timed-out requests, because the Rust client enforces deadlines
+                // itself.
                 self.worker.put_off_sweep(now);
             }
             let wake = self.worker.wakes_at(shared, now, true);

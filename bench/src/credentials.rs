@@ -47,7 +47,8 @@ impl Credentials {
         Ok(client)
     }
 
-    /// The TLS connector of the `wire` generator. `None` without TLS.
+    /// The TLS connector for the load generator `wire`, which opens its own sockets instead of using the Rust client.
+    /// `None` without TLS.
     pub(crate) fn connector(&self) -> Result<Option<TlsConnector>, PlanError> {
         let Some(tls) = &self.tls else {
             return Ok(None);

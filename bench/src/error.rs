@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-/// The plan is invalid. Nothing was sent.
+/// The plan (the parameters of the run) is invalid. Nothing was sent.
 #[derive(Clone, PartialEq, Debug, Error)]
 pub enum PlanError {
     #[error("{name} is {value}, expected {least} to {most}{unit}")]
@@ -48,7 +48,7 @@ pub enum PlanError {
     #[error("invalid TLS credentials: {message}")]
     Tls { message: String },
     /// An endpoint cannot be parsed or resolved. With `--to-owners`, this is also the error if no member advertises the
-    /// endpoint, or if its node is the first owner of no key.
+    /// endpoint, or if its node is not the highest-ranked owner of any key.
     #[error("invalid endpoint `{endpoint}`: {message}")]
     Endpoint { endpoint: String, message: String },
 }

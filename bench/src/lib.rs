@@ -7,9 +7,10 @@
 //!           └─► cpu (CPU time of this process and of the servers)
 //! ```
 //!
-//! Latency counts from the time at which a request was *due*. In a closed loop, a request is due when it is sent. In an
-//! open loop, it is due at its scheduled time, even if it is sent later. This avoids coordinated omission. The results
-//! include the requests that were due during the measurement.
+//! Latency counts from the time at which a request was *due*. In a closed loop (each answer triggers the next request),
+//! a request is due when it is sent. In an open loop (a fixed request rate), it is due at its scheduled time, even if
+//! it is sent later. This avoids coordinated omission. The results include the requests that were due during the
+//! measurement.
 //!
 //! Everything runs on the caller's current-thread runtime.
 

@@ -20,8 +20,8 @@ pub(crate) enum Schedule {
 }
 
 impl Schedule {
-    /// The schedule of one worker. In an open loop, the workers take turns: request `k` of the run is due `k / rate`
-    /// seconds after `start`, and worker `k mod workers` sends it.
+    /// The schedule of the worker (connection) with this index. In an open loop, the workers take turns: request `k` of
+    /// the run is due `k / rate` seconds after `start`, and worker `k mod workers` sends it.
     pub(crate) fn new(plan: &Plan, worker: usize, start: Instant) -> Self {
         match plan.load_loop {
             LoadLoop::Closed => Self::Closed,

@@ -128,7 +128,7 @@ fn cause(error: &ClientError) -> FailureCause {
         ClientError::Unknown { code, .. } => of(*code, "unknown"),
         ClientError::Interrupted { code, .. } => of(*code, "interrupted"),
         ClientError::BadAnswer { .. } => of(Code::Ok, "bad_answer"),
-        // `ClientError` is non-exhaustive.
+        // `ClientError` is non-exhaustive, so variants that are added later end up here.
         other => FailureCause::new(other.code(), "other"),
     }
 }

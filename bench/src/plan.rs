@@ -37,7 +37,8 @@ pub enum System {
     /// shard-cache, or another server with the same gRPC service.
     #[default]
     ShardCache,
-    /// etcd: puts and linearizable reads. etcd, Redis and memcached always use the `wire` generator.
+    /// etcd: puts and linearizable reads. etcd, Redis and memcached always use the built-in minimal clients, whatever
+    /// `Plan::generator` is.
     Etcd,
     /// Redis: GET, and SET followed by WAIT if `replicas` is not 0.
     Redis {

@@ -16,13 +16,13 @@ use crate::{
 const NANOS_MAX: u64 = 600 * 1_000_000_000;
 /// Significant digits of a recorded latency.
 const DIGITS: u8 = 3;
-/// Maximum number of distinct causes of failures. Further ones are counted as `OTHER`.
+/// Maximum number of distinct causes of failures. Further ones are counted under the code `OTHER`.
 const CAUSES_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
     pub(crate) kind: Kind,
-    /// The scheduled time.
+    /// When the request should have been sent. Its latency counts from this time.
     pub(crate) due: Instant,
     pub(crate) sent: Instant,
     pub(crate) ended: Instant,

@@ -27,7 +27,7 @@ pub struct Latency {
 
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize)]
 pub struct Operations {
-    /// All requests that were due within the measurement.
+    /// All requests that were due (scheduled to be sent) within the measurement.
     pub ended: u64,
     /// Hits, misses and acknowledged writes.
     pub ok: u64,
@@ -44,7 +44,7 @@ pub struct Operations {
     pub corrupt: u64,
     /// `ok` per second.
     pub throughput: f64,
-    /// Latency from the time at which a request was due.
+    /// Latency from the time at which a request was scheduled to be sent, even if it was sent later.
     pub latency: Latency,
 }
 
@@ -113,7 +113,7 @@ pub struct Cpu {
 
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Report {
-    /// The plan as JSON.
+    /// The parameters of the run, as JSON.
     pub plan: serde_json::Value,
     pub seconds: f64,
     /// Whether the caller ended the run early.

@@ -220,7 +220,7 @@ fn workers(
     workers
 }
 
-/// A worker of the `wire` generator.
+/// A worker that encodes its requests itself and writes them to a socket, without the Rust client.
 fn wire<S: Session + 'static>(
     shared: Rc<Shared>,
     worker: Worker,

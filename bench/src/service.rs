@@ -1,7 +1,7 @@
-//! gRPC messages of the `wire` generator.
+//! gRPC messages of the load generator `wire`, which sends requests without the Rust client.
 //!
-//! This module encodes requests without a protobuf library, which takes tens of nanoseconds. In an answer, it decodes
-//! only the fields that determine the result.
+//! This module uses no protobuf library, and encodes a request in tens of nanoseconds. In an answer, it decodes only
+//! the fields that determine the result.
 
 use shard_cache_client::{Consistency, Ttl};
 

@@ -2,7 +2,8 @@
 //!
 //! A value has three parts: the write's sequence number, a checksum, and filler derived from the checksum. The checksum
 //! covers the sequence number, the key and the value's length. A value below 16 bytes consists only of filler derived
-//! from the key and the length. A run can therefore verify the values of earlier runs.
+//! from the key and the length. No part depends on the state of a run, so a run can also verify the values of earlier
+//! runs.
 
 use xxhash_rust::xxh3::xxh3_64;
 

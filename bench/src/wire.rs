@@ -1,5 +1,5 @@
-//! The `wire` generator: drives a protocol's state machine on a socket. It sends all due requests in one write, and
-//! reads all available answers in one read.
+//! The load generator `wire`: drives a protocol's state machine on a socket. It sends all due requests in one write,
+//! and reads all available answers in one read.
 
 use std::{
     future::poll_fn,
@@ -55,7 +55,7 @@ pub(crate) trait Session {
     fn receive(&mut self, input: &[u8], done: &mut Vec<Completed>) -> Result<usize, ProtocolError>;
 }
 
-/// Sends the requests of one worker until the run is over. Reconnects if the connection breaks.
+/// Sends the requests of one connection (`worker`) until the run is over. Reconnects if the connection breaks.
 pub(crate) async fn drive<S: Session>(
     shared: Rc<Shared>,
     mut worker: Worker,
@@ -265,8 +265,8 @@ impl<'a, S: Session> Connection<'a, S> {
         }
     }
 
-    /// Ends timed-out requests if a check of deadlines is due. Then waits until the next request or check is due. When
-    /// this returns `Ready`, the caller repeats its loop.
+    /// Ends timed-out requests if the periodic check for them is due. Then waits until the next request or check is
+    /// due. When this returns `Ready`, the caller repeats its loop.
     fn wait(
         &mut self,
         shared: &Shared,

@@ -1,5 +1,5 @@
-//! The requests of one connection: which are due, which are outstanding, and their outcomes. The `wire` and `client`
-//! generators both use this module.
+//! The requests of one connection: which are due to be sent, which are outstanding, and their outcomes. Both load
+//! generators (`wire.rs` and `client.rs`) use this module.
 
 use std::{
     cell::{Cell, RefCell},
@@ -19,7 +19,7 @@ use crate::{
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after a failed connection attempt.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Pause of a connection after a write failed while keys are loaded.
+/// Pause of a connection before it retries a failed write, while the run writes all keys before the measurement.
 const RELOAD_PAUSE: Duration = Duration::from_millis(5);
 /// How often deadlines are checked within one request timeout. The interval between two checks is clamped to the range
 /// from `SWEEP_MIN` to `SWEEP_MAX`.
@@ -58,7 +58,7 @@ impl Shared {
         self.abandon.get() || self.end.get().is_some_and(|end| now >= end)
     }
 
-    /// Counts an event on a connection for the report.
+    /// Counts a problem, such as a protocol error, under this text in `Report::notes`.
     pub(crate) fn note(&self, text: &str) {
         let mut notes = self.notes.borrow_mut();
         if notes.len() < NOTES_MAX || notes.contains_key(text) {
@@ -202,7 +202,8 @@ impl Worker {
         expired
     }
 
-    /// The next time at which a request is due or deadlines must be checked.
+    /// The next time at which a request is due or deadlines must be checked. `room` is whether the connection can take
+    /// another request now.
     pub(crate) fn wakes_at(&self, shared: &Shared, now: Instant, room: bool) -> Instant {
         let due = self.schedule.due(now);
         let may_begin = room && !self.exhausted && !self.free.is_empty() && !shared.is_over(due);
@@ -237,7 +238,8 @@ impl Worker {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 
-    /// Ends the worker: outstanding requests get an unknown outcome, and overdue ones fail as not sent.
+    /// Ends the worker: outstanding requests get an unknown outcome, and requests that were due but have not been sent
+    /// count as failed.
     pub(crate) fn give_up(&mut self, shared: &Shared) {
         let Some(end) = shared.end.get() else {
             return;

@@ -10,12 +10,13 @@ use crate::{
     value::{Keys, Random},
 };
 
-/// Retry budget while keys are loaded. A worker may retry this many times per key on average.
+/// Retry budget while keys are *loaded*: written once before the measurement. A worker (one connection) may retry this
+/// many times per key on average.
 const LOAD_RETRIES: u64 = 10;
 /// Maximum number of keys to try when looking for a key whose first owner is a given node. The limit ends the search if
 /// there is no such key.
 const TRIES_MAX: u32 = 10_000;
-/// A write's sequence number has a counter in this many low bits. The higher bits identify the worker and the phase of
+/// A write's sequence number has a counter in this many low bits. The higher bits identify the worker and the stage of
 /// the run (loading keys or measuring).
 const COUNTER_BITS: u32 = 44;
 

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use super::huffman::Huffman;
 use crate::wire::ProtocolError;
 
-/// Initial and maximum size of the decoder's dynamic table, in bytes. Each entry counts with its overhead.
+/// Initial and maximum size of the decoder's dynamic table, in bytes. Each entry counts with `ENTRY_OVERHEAD_BYTES` of
+/// overhead.
 const TABLE_BYTES_MAX: usize = 4096;
 /// Overhead that the standard adds to the size of each entry, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 32;

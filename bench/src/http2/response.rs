@@ -65,7 +65,7 @@ impl Answers {
             (Some(b"0"), _) => ResponseState::Done,
             (Some(_), _) => ResponseState::Failed(self.failure(headers)),
             (None, Some(b"200")) => ResponseState::Begins,
-            // The server does not use gRPC, so the outcome is unknown.
+            // The block has neither a gRPC status nor the HTTP status 200, so the outcome is unknown.
             (None, _) => ResponseState::Failed(Outcome::interrupted("no_grpc_status")),
         }
     }

@@ -27,7 +27,7 @@ const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 const BLOCK_BYTES_MAX: usize = 64 * 1024;
 /// Size of the prefix of a gRPC message: a compression flag and the length.
 const PREFIX_BYTES: usize = 5;
-/// The connection closes after this stream id. The standard's limit is 2^31.
+/// After this stream id, the connection starts no further requests and closes. HTTP/2 allows ids below 2^31.
 const STREAM_MAX: u32 = 0x7fff_0000;
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Http2<S> {
     ready: bool,
     /// Whether the connection accepts no further requests.
     closing: bool,
-    /// Received data that no WINDOW_UPDATE has acknowledged yet, in bytes.
+    /// Bytes of data received since the last WINDOW_UPDATE that this client sent.
     unacknowledged: u32,
     /// An incomplete header block, with the frame header of its first frame.
     block: Option<(Head, Vec<u8>)>,
@@ -160,7 +160,7 @@ impl<S: Service> Http2<S> {
         }
         let content = content(head, payload)?;
         let Some(stream) = self.streams.get_mut(&head.stream) else {
-            // The request was abandoned.
+            // The request has already ended, for example by a timeout.
             return Ok(());
         };
         let message = if stream.partial.is_empty() && message(content)?.is_some() {
