@@ -33,7 +33,8 @@ pub(crate) struct Arguments {
     #[arg(long)]
     pub(crate) retry_elsewhere: bool,
     /// A fault: a shell command that causes it and reverts it. Faults run one after another. Each starts when the nodes
-    /// agree and have no pending hints. Exit code 77 means that a tool or a privilege is missing.
+    /// agree on members and ring and have no pending hints. The command exits with 77 if a tool or a privilege is
+    /// missing.
     #[arg(long = "fault", value_name = "NAME: COMMAND")]
     faults: Vec<Fault>,
     /// A fault that runs after those of --fault, and is skipped if a tool or a privilege is missing.
@@ -82,7 +83,7 @@ pub(crate) struct Arguments {
     /// Write the verdict to this file, as JSON.
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
-    /// Judge the history in this file, without a run.
+    /// Check the operations in this file, which --history wrote, instead of starting a run.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["faults", "optional_faults", "history"])]
     pub(crate) judge: Option<PathBuf>,
 }

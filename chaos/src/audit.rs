@@ -50,8 +50,8 @@ async fn read(session: &Session, node: usize, key: &str) {
     }
 }
 
-/// Deletes all keys after the last read, without recording the deletes in the history. Returns how many were certainly
-/// deleted.
+/// Deletes all keys after the last read. Does not record the deletes, so the checker does not see them. Returns how
+/// many were certainly deleted.
 pub(crate) async fn remove(
     session: &Session,
     keys: &[String],

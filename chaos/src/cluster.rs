@@ -1,4 +1,5 @@
-//! Polls the status of the nodes: whether they agree, have pending hints or unsettled slots, and how much they evicted.
+//! Polls the status of the nodes: whether they agree on members and ring, have pending hints or unsettled slots, and
+//! how many entries they have evicted.
 
 use std::time::Duration;
 
@@ -48,7 +49,8 @@ pub(crate) async fn watch(session: Session) {
     }
 }
 
-/// Polls every node once, and records its eviction count. Returns an error unless the nodes have settled.
+/// Polls every node once, and records its eviction count. Returns an error unless all nodes agree and are healthy,
+/// without pending hints or unsettled slots.
 pub(crate) async fn poll(nodes: &[String], recorder: &Recorder) -> Result<(), String> {
     let mut missing = Ok(());
     for node in nodes {
@@ -90,7 +92,7 @@ fn has_left(node: &NodeStatus) -> bool {
 }
 
 fn complete(status: &StatusResponse, nodes: usize) -> Result<(), String> {
-    // Members that left gracefully stay in the list for a while.
+    // Ignores members that left gracefully, which the status still lists for a while.
     let there: Vec<&NodeStatus> = status.nodes.iter().filter(|node| !has_left(node)).collect();
     if there.len() != nodes {
         return Err(format!("sees {} nodes of {nodes}", there.len()));

@@ -91,7 +91,8 @@ impl Fault {
         };
         let status = status.context("cannot wait for the command")?;
         let state = self.state(status);
-        // Records the states that the command did not report.
+        // If the command did not print `chaos: on` or `chaos: off`, the fault lasted from its start or until its end.
+        // Also records if the command failed or was skipped.
         if state == FaultState::Off && !marks.on {
             recorder.mark_at(&self.name, FaultState::On, begun_us);
         }
@@ -132,7 +133,8 @@ struct Marks {
     off: bool,
 }
 
-/// Terminates a process group with SIGTERM, so that traps run, and with SIGKILL after a timeout.
+/// Terminates a process group with SIGTERM, so that the shell's traps can revert the fault. Sends SIGKILL after
+/// `UNDO_TIME`.
 async fn end<T>(group: Option<u32>, mut work: impl Future<Output = T> + Unpin) {
     let group = group.and_then(|id| i32::try_from(id).ok());
     let Some(group) = group.and_then(Pid::from_raw) else {

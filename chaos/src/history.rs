@@ -1,10 +1,11 @@
-//! The parts of a recorded history that reports need. [`shard_cache_checker::history`] defines the format, and
-//! [`shard_cache_checker::check`] judges the history.
+//! The parts of a *history* (the record of all requests and events of a run) that reports need.
 //!
-//! This tool sends all requests at QUORUM and does not accept degraded service. Its faults normally erase the memory of
-//! only one node at a time, which must not lose data. The tool records no [`Event::Crash`] for these faults, so the
-//! checker cannot excuse a lost write with them. It records this event only for a fault that kills all nodes on
-//! purpose, and then once for each node.
+//! [`shard_cache_checker::history`] defines the format, and [`shard_cache_checker::check`] judges the history.
+//!
+//! This tool assumes that the nodes use the consistency level QUORUM by default, and never reply with fewer owners than
+//! a quorum (degraded service). Its faults normally erase the memory of only one node at a time, which must not lose
+//! data. The checker accepts a lost write if enough crashes are recorded, so the tool records no [`Event::Crash`] for
+//! these faults. It records this event only for a fault that kills all nodes on purpose, and then once for each node.
 //!
 //! Times are microseconds since the start of the run, on one monotonic clock. An operation is one attempt of a request.
 //! A retry is another operation.
@@ -170,7 +171,7 @@ impl History {
         replay.strip_prefix(RUN_OF).unwrap_or(replay)
     }
 
-    /// The requests of the load.
+    /// The requests of the writers that run throughout the faults. Excludes probes and the final reads of all keys.
     pub(crate) fn load(&self) -> impl Iterator<Item = &Operation> {
         let all = self.recorded.operations.iter();
         all.filter(|operation| operation.purpose == Some(Purpose::Load))

@@ -32,7 +32,7 @@ pub(crate) struct LoadOptions {
     /// Prefix of all keys.
     pub(crate) run: String,
     pub(crate) writers: usize,
-    /// Steps of `Writer::run` per second, over all writers.
+    /// Steps per second, over all writers. A step writes a new key, or overwrites or deletes an earlier one.
     pub(crate) rate: u32,
     pub(crate) retry: Retry,
     /// Whether to run atomic updates (counters and a lock) in addition to the writers.
@@ -190,7 +190,8 @@ impl Writer {
             return first;
         }
         let other = self.session.pick_other(self.round, node);
-        // Uses a different value, because a value must identify the write.
+        // The retry writes a different value, because the checker uses the value to tell which write a read has
+        // returned.
         let value = round.map(|round| filled(key, &format!("{round} again")));
         let second = self.write_at(other, key, value, life, 2).await;
         match effect {

@@ -11,7 +11,8 @@
 //! figures ─► nodes, load
 //! ```
 //!
-//! [`verdict`] depends only on the [`history`], so a recorded history can be judged again.
+//! [`verdict`] depends only on the [`history`], the record of all requests and events. `--judge` can therefore check a
+//! saved history again.
 
 #![expect(
     clippy::disallowed_methods,

@@ -97,7 +97,7 @@ impl Recorder {
         id
     }
 
-    /// Records something that only this tool reads.
+    /// Records a note: a line of the history that this tool reads and the checker ignores.
     pub(crate) fn note(&self, note: &Note) {
         let note = json!(note);
         let mut log = self.log();

@@ -16,7 +16,7 @@ use crate::{
 /// Maximum number of violations that are listed individually.
 const SHOWN: usize = 10;
 
-/// Results of the load in one phase of a run, such as before, during or after a fault.
+/// Results of the load in one phase of a run: a time span such as before, during or after a fault.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub(crate) struct Phase {
     pub(crate) name: String,

@@ -20,13 +20,13 @@ use crate::{
     updates, views,
 };
 
-/// Duration of the load after a fault has settled and before the next one starts.
+/// Duration of the load after the nodes have recovered from a fault and before the next one starts.
 const BETWEEN: Duration = Duration::from_secs(2);
 
 /// Why a run could not start.
 #[derive(Debug)]
 pub(crate) enum StartError {
-    /// A node is unreachable, or the nodes do not agree before the first fault.
+    /// A node is unreachable, or the nodes do not agree on members and ring before the first fault.
     Unreachable(String),
     Failed(anyhow::Error),
 }
@@ -46,7 +46,7 @@ impl From<ClientError> for StartError {
 /// Runs until done or cancelled. After a cancellation, the history is incomplete.
 ///
 /// # Errors
-/// See [`StartError`]. Once the load has started, there is always a history.
+/// See [`StartError`]. A failed request or fault command is not an error, but is recorded in the history.
 pub(crate) async fn run(
     arguments: &Arguments,
     name: &str,

@@ -20,10 +20,11 @@ use crate::{
     recorder::Recorder,
 };
 
-/// How long a node gets no requests after a failure, in microseconds. Then a single request tests whether it responds.
+/// How long the writers avoid a node after a request to it has failed, in microseconds. Then a single request tests
+/// whether it responds.
 const REST_US: u64 = 200_000;
 /// Maximum number of concurrent requests to one node. The limit keeps an unresponsive node from blocking all writers.
-/// It is ignored if all responding nodes have reached it.
+/// The limit is ignored if all responding nodes have reached it.
 const AT_ONE_NODE_MAX: usize = 3;
 
 /// Connections to all current nodes. Clones share them.
@@ -129,7 +130,7 @@ impl Session {
         self.nodes[index].set_client(None);
     }
 
-    /// A session with the same connections for another purpose.
+    /// A session with the same connections, whose requests are recorded with another purpose, such as `Purpose::Probe`.
     pub(crate) fn for_purpose(&self, purpose: Purpose) -> Self {
         Self {
             purpose,

@@ -82,7 +82,7 @@ pub(crate) struct Timing {
     pub(crate) settled_ms: Option<f64>,
     /// Share of requests that succeeded at the first try during the fault.
     pub(crate) first_try: Option<f64>,
-    /// Like `first_try`, for requests at nodes that responded throughout.
+    /// Like `first_try`, for requests to nodes that answered every health poll during the fault.
     pub(crate) first_try_survivors: Option<f64>,
     /// Longest time without an acknowledged write during the fault.
     pub(crate) gap_ms: f64,
@@ -180,8 +180,8 @@ fn first(
     to_us: u64,
     holds: impl Fn(&BTreeMap<usize, &View>) -> bool,
 ) -> Option<u64> {
-    // The views must be sorted by time first. A poll without a response is recorded only when it times out, but with
-    // the time at which it started.
+    // The views are not recorded in the order of their times: a poll without a response is recorded only when it times
+    // out, but with the time at which it started.
     let mut changes: Vec<&View> = history.views.iter().collect();
     changes.sort_by_key(|view| view.at_us);
     let mut changes = changes.into_iter().peekable();

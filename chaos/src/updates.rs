@@ -1,5 +1,6 @@
-//! Atomic updates in addition to the ordinary load: shared counters, and a lock that several clients compete for. The
-//! results become a note in the history, which [`shard_cache_checker`] judges.
+//! Atomic updates in addition to the ordinary load: shared counters, and a lock that several clients compete for.
+//!
+//! The results are added to the recorded history of the run, and [`shard_cache_checker`] checks them.
 
 mod contest;
 mod counters;

@@ -116,7 +116,7 @@ fn an_incomplete_run_is_inconclusive() {
     let half = "on; set a@1; off; set b@2; get b@2; get b@2 at 1";
     assert_eq!(reasons(half, (2, 0.5)), 0);
     assert_eq!(reasons(half, (3, 0.6)), 2);
-    // A node that has left need not answer.
+    // The run is inconclusive without a final read at node 1, unless this node has left.
     assert_eq!(reasons("set a@1; get a@1", NO_FLOORS), 1);
     assert_eq!(reasons("set a@1; get a@1; leave", NO_FLOORS), 0);
     let evicted = "failed; evict; set a@1; get -; get - at 1";

@@ -54,7 +54,7 @@ fn the_final_reads_determine_the_exit_code() {
     for (name, reads, code, verdict) in [
         ("whole", vec![&*hit, &*other_hit], 0, "0 lost"),
         ("lost", vec![&*hit, &*other_miss], 1, "1 lost"),
-        // One of the nodes was never asked.
+        // There is no final read at node 1, so the run is inconclusive.
         ("vacuous", vec![&*hit], 5, "INCONCLUSIVE"),
     ] {
         let judged = judge(

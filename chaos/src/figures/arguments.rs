@@ -44,13 +44,13 @@ pub(crate) struct FigureArguments {
     /// Size of the values that a node holds when it is killed, in MiB.
     #[arg(long, value_name = "MIB", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) data_mib: u32,
-    /// Client requests per second during a copy.
+    /// Client requests per second while a restarted node copies its data.
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) rate: u32,
     /// Maximum time for the nodes to agree, settle all slots and deliver all hints.
     #[arg(long, value_name = "TIME", default_value = "3m", value_parser = humantime::parse_duration)]
     pub(crate) settle: Duration,
-    /// Write the table into this document, between its markers.
+    /// Write the table into this Markdown file, between the HTML comments "figures: begin" and "figures: end".
     #[arg(long, value_name = "FILE")]
     pub(crate) write: Option<PathBuf>,
     /// Keep the nodes' logs in this directory.

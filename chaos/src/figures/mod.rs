@@ -88,8 +88,8 @@ fn publish(arguments: &FigureArguments, rows: &[String]) -> anyhow::Result<()> {
     std::fs::write(path, document).with_context(|| format!("cannot write {shown}"))
 }
 
-/// Creates a cluster of up to `most` nodes, starts `first` of them, and waits until they have settled. `special` is an
-/// additional setting for the nodes.
+/// Creates a cluster of up to `most` nodes, starts `first` of them, and waits until they agree and all slots are
+/// settled. `special` is an additional setting for the nodes.
 async fn start(
     arguments: &FigureArguments,
     name: &str,

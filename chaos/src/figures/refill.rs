@@ -158,7 +158,7 @@ async fn sample_node(nodes: &Nodes, index: usize) -> anyhow::Result<NodeSample> 
 }
 
 /// Number of pages (responses with records of a slot) that the node has copied, both before and after it entered the
-/// ring.
+/// ring. Two separate metrics count them.
 fn pages(sample: &NodeSample) -> anyhow::Result<f64> {
     let joining = sample.sum("shardcache_pull_pages_total")?;
     Ok(joining + sample.sum("shardcache_slot_handoff_pages_total")?)
@@ -182,7 +182,8 @@ async fn first_page(
     anyhow::bail!("the node did not start to copy data")
 }
 
-/// Waits until the node is in a ring, has copied all its slots, and holds about `held` bytes of data again.
+/// Waits until the node is in a ring, has copied all its slots, and again holds about `held` bytes of data, the amount
+/// that it had before the kill.
 async fn full(nodes: &Nodes, index: usize, held: f64) -> anyhow::Result<()> {
     let begun = Instant::now();
     let mut why = String::new();

@@ -16,10 +16,10 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 const NOTICE_TIME: Duration = Duration::from_secs(30);
 /// Maximum time until each side of a partition has its own ring.
 const PARTED_TIME: Duration = Duration::from_secs(40);
-/// Maximum time to agree after a partition.
+/// Maximum time after a partition until all nodes agree on members and ring.
 const HEAL_TIME: Duration = Duration::from_secs(60);
-/// `cluster.ring_down_grace` in seconds. Shorter than the default, so that each side of a partition soon has its own
-/// ring.
+/// `cluster.ring_down_grace` in seconds: how long a member that is down stays in the ring. Shorter than the default, so
+/// that each side of a partition soon has its own ring.
 const GRACE_SECONDS: u32 = 5;
 
 /// Time from `kill -9` until every other node reports the member as down.

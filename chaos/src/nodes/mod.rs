@@ -2,7 +2,8 @@
 //!
 //! - [`process`]: starts, kills, pauses and gracefully stops one node.
 //! - [`network`]: network namespaces, so that nodes can be partitioned.
-//! - [`sample`]: reads the state of nodes, and checks whether all have settled.
+//! - [`sample`]: reads the state of nodes, and checks whether all have *settled*: they are healthy, agree on members
+//!   and ring, and have neither unsettled slots nor pending hints.
 
 pub(crate) mod network;
 pub(crate) mod process;
@@ -33,7 +34,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// change may not have reached all nodes yet.
 const AGREEMENTS: u32 = 3;
 
-/// Configuration of a cluster.
+/// Parameters of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterSpec {
     pub(crate) binary: PathBuf,

@@ -43,7 +43,8 @@ impl NodeProcess {
             }
             None => launcher::command(&self.binary),
         };
-        // Ctrl-C at the terminal must reach only this tool, which then stops the nodes.
+        // The node gets its own process group, so that Ctrl-C at the terminal reaches only this tool, which then stops
+        // the nodes.
         command.args(&self.arguments).process_group(0);
         self.process = Some(Process::start(&self.name, command, &self.log)?);
         Ok(())

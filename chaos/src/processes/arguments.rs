@@ -51,9 +51,10 @@ impl Scenario {
         matches!(self, Self::Split | Self::EvenSplit)
     }
 
-    /// Whether atomic updates run in addition to the load. They do not run in the upgrade scenarios, because nodes of
-    /// earlier releases reject them. They do not run in `away` and `away-overflow`, because these scenarios check only
-    /// values that the load has written.
+    /// Whether atomic updates run in addition to plain reads and writes.
+    ///
+    /// They do not run in the upgrade scenarios, because nodes of earlier releases reject them. They do not run in
+    /// `away` and `away-overflow`, because these scenarios check only values from plain writes.
     pub(crate) const fn has_updates(self) -> bool {
         match self {
             Self::RollingRestart

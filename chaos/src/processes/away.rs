@@ -25,7 +25,7 @@ const AWAY: usize = 2;
 /// every `LIFE_PAUSE`.
 const FIRST_LIVES: u64 = 300;
 const LIFE_PAUSE: Duration = Duration::from_millis(100);
-/// Number of different times to live: 2 s, 3 s and so on.
+/// Number of different times to live that the written values have: 2 s, 3 s and so on.
 const LIVES_SPREAD: u64 = 40;
 /// Maximum time for which a value may be served after its expiry.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
@@ -37,8 +37,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 const CATCH_UP_BY_HINTS: Duration = Duration::from_secs(15);
 /// Default limit for the hints that a node keeps for one other node, in bytes.
 const HINT_BYTES_MAX: f64 = 64.0 * 1024.0 * 1024.0;
-/// Limit on a node's resident memory in bytes. The records need far less, so a node exceeds it only if its overhead is
-/// too large.
+/// Limit on a node's resident memory in bytes. The stored data needs far less, so a node exceeds the limit only if
+/// hints or other overhead take too much memory.
 const RESIDENT_MAX: f64 = 256.0 * 1024.0 * 1024.0;
 const GIVE_UP: Duration = Duration::from_secs(180);
 /// Minimum time for which latency is measured after the pause.

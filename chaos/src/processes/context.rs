@@ -35,14 +35,14 @@ pub(super) const PROBED_SLOTS: u16 = 256;
 pub(super) const SLOTS: f64 = 16_384.0;
 /// Limit in bytes for the hints that a node keeps for one other node, in the scenario `away-overflow`.
 pub(super) const OVERFLOWING_HINT_BYTES: u32 = 64 * 1024;
-/// Maximum number of entries per node. It is large enough for all keys, because a legal eviction looks like a lost
-/// write.
+/// Maximum number of entries per node. It is large enough for all keys, because the check cannot tell an evicted value
+/// from a lost write.
 const CAPACITY: usize = 1_000_000;
 
 /// A guarantee, and whether it held.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Check {
-    /// What was observed. The text is neutral, because it is shown both if the guarantee held and if it was broken.
+    /// What was observed. The text must not imply success or failure, because it is shown in both cases.
     what: String,
     held: bool,
 }
@@ -132,7 +132,7 @@ impl<'a> ScenarioContext<'a> {
         Ok((history?, self.checks))
     }
 
-    /// Changes the cluster under load, and reads everything back.
+    /// Starts the nodes and the load, injects the scenario's faults, and reads all keys back.
     pub(super) async fn play(&mut self, scenario: Scenario) -> anyhow::Result<()> {
         self.nodes.start(self.first, self.arguments.settle).await?;
         for index in 0..self.first {
@@ -203,7 +203,8 @@ impl<'a> ScenarioContext<'a> {
         self.recorder.mark(fault, FaultState::Off);
     }
 
-    /// Waits until the nodes have settled after a fault, so that the next one can start.
+    /// Waits until the nodes have settled after a fault: they agree on members and ring, and have neither unsettled
+    /// slots nor pending hints. The next fault can then start.
     ///
     /// # Errors
     /// Returns an error if a node has exited unexpectedly, or if the nodes do not settle in time. The timeout is also
@@ -247,7 +248,8 @@ fn settings(scenario: Scenario) -> Vec<(&'static str, String)> {
     let mut settings = vec![
         ("server.threads", "1".to_owned()),
         ("server.cache.capacity", CAPACITY.to_string()),
-        // All nodes and the load share this machine, so load shedding would distort the results.
+        // Disables load shedding by CPU usage. All nodes and the load share this machine, so shedding would distort the
+        // results.
         ("server.limits.cpu_threshold", "1".to_owned()),
         ("telemetry.log_format", "json".to_owned()),
     ];

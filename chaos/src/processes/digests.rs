@@ -1,4 +1,5 @@
-//! Checks that the nodes' own anti-entropy finds equal digests for all slots.
+//! Checks that all nodes hold the same data. The nodes' anti-entropy compares a digest (hash) of each slot's records
+//! between owners, and this module reads the results from their metrics.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -6,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::nodes::sample::samples;
 
-/// Default interval within which two nodes compare every slot that both own.
+/// Default of `repair.interval`, within which two nodes compare every slot that both own.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Pause between two polls.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -14,7 +15,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Results of the nodes' digest comparisons since the first poll.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Digests {
-    /// Number of slots that differed in two consecutive comparisons, over all pairs of nodes.
+    /// Number of slots that differed in two consecutive comparisons, over all pairs of nodes. Nodes ignore a single
+    /// difference, which a write in flight can cause.
     pub(super) differing: f64,
     /// Time from the first poll to the last difference.
     pub(super) last: Duration,

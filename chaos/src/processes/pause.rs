@@ -1,4 +1,5 @@
-//! Pauses nodes for less than `cluster.ring_down_grace`, so they stay in the ring. No slot may change its owners.
+//! Pauses nodes for less than `cluster.ring_down_grace`, the time for which a member that is down stays in the ring. No
+//! slot may change its owners.
 
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
@@ -9,7 +10,7 @@ use crate::nodes::sample::{NodeSample, sample};
 /// Indexes of the nodes that are paused.
 const PAUSED: std::ops::Range<usize> = 0..3;
 const SAMPLE_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
-/// Metrics that count slot copies and changes of configurations.
+/// Metrics that count slot copies, lost slots and changes of the ring. A pause must not increase any of them.
 const COUNTERS: [&str; 4] = [
     "shardcache_slot_handoff_records_total",
     "shardcache_slot_handoff_pages_total",

@@ -12,7 +12,8 @@ pub(super) const LEAVE_TIME: Duration = Duration::from_secs(75);
 /// index restart immediately.
 const AWAY: Duration = Duration::from_secs(6);
 
-/// Stops every node gracefully and restarts it, once it is safe to stop.
+/// Stops every node gracefully and restarts it. Before each stop, waits until the node reports that it is *safe to
+/// stop*, which means that stopping it loses no data.
 pub(super) async fn rolling(context: &mut ScenarioContext<'_>) -> anyhow::Result<()> {
     let mut ordered = 0;
     let indices = context.nodes.running();

@@ -53,7 +53,7 @@ async fn read_at_joined(context: &mut ScenarioContext<'_>) {
     let session = &context.session.for_purpose(Purpose::Probe);
     let read = async |key: &String| {
         for index in PASSING {
-            // The checker judges the result.
+            // Ignores the result here. `attempt` records it, and the checker verifies it after the run.
             session.attempt(index, key, Action::Get, 1).await.ok();
         }
     };

@@ -30,7 +30,8 @@ const CANDIDATES_MAX: usize = 20_000;
 const PROBERS: usize = 16;
 /// Pause between two rounds over all slots.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
-/// Time that is reserved for one round. If less time is left until the partition ends, no further round starts.
+/// Time that is reserved for one round of reads and writes on all slots. If less time is left until the partition ends,
+/// no further round starts.
 const ROUND_TIME: Duration = Duration::from_secs(15);
 /// Maximum time after a partition until all nodes see each other again.
 const MEMBERS_TIME: Duration = Duration::from_secs(6);
@@ -234,7 +235,7 @@ async fn rings(context: &ScenarioContext<'_>) -> anyhow::Result<usize> {
     Ok(rings.len())
 }
 
-/// Polls members and rings until all nodes agree.
+/// Polls members and rings until all nodes agree, and checks how long that took after the end of the partition.
 async fn judge_heal(
     context: &mut ScenarioContext<'_>,
     healed: Instant,

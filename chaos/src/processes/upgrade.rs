@@ -74,7 +74,9 @@ pub(super) fn cast(
 }
 
 /// Upgrades the nodes one by one to the current release, and then downgrades them one by one, all with graceful stops.
-/// Before it stops the next node, it waits only for the conditions that the documentation tells users to wait for.
+///
+/// Before it stops the next node, it waits only as an operator would: until `cluster health` and `cluster status`
+/// report a healthy cluster, and the next node reports that it is safe to stop.
 pub(super) async fn rolling(context: &mut ScenarioContext<'_>) -> anyhow::Result<()> {
     let indices = context.nodes.running();
     let mut ordered = 0;
@@ -135,7 +137,7 @@ async fn leave(
     Ok(ordered)
 }
 
-/// Selects the release for a node's next start, and returns the name of the change.
+/// Selects the release for a node's next start, and returns a label for reports, such as `upgrade n1`.
 fn replace(
     context: &mut ScenarioContext<'_>,
     index: usize,
