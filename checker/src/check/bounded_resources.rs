@@ -1,9 +1,10 @@
 //! Resource usage is bounded: memory, entries, tombstones, hints, pending requests to owners, queues, tasks, gossip.
 //!
-//! **Violation**: a sample exceeds its limit. It is also a violation if a resource without a limit, such as tasks,
-//! grows without end. To detect this growth, the check divides a node's samples between two restarts into four
-//! quarters, and takes the minimum of each quarter. It reports a violation if there are at least 20 samples, the
-//! minimum rises from each quarter to the next, and the last minimum is greater than 2 * (first minimum) + 64.
+//! **Violation**: a sample (a recorded measurement of one resource on one node) exceeds the limit recorded with it. It
+//! is also a violation if a resource without a limit, such as tasks, grows without end. To detect this growth, the
+//! check divides a node's samples between two restarts into four quarters, and takes the minimum of each quarter. It
+//! reports a violation if there are at least 20 samples, the minimum rises from each quarter to the next, and the last
+//! minimum is greater than 2 * (first minimum) + 64.
 //!
 //! **Not checked**: the check does not see the usage between two samples. The recorded limit must include tolerances
 //! such as the allocator's overhead. At most one violation is reported per node and resource.

@@ -75,9 +75,10 @@ impl ClusterEvents {
         self.evicted_since_ns.is_some_and(|since| since <= by_ns)
     }
 
-    /// Highest version that a write may have. For an acknowledged write, this is the version in the reply. For any
-    /// other write, it is the highest timestamp that a clock within bounds can have assigned before the coordinator
-    /// stopped retrying.
+    /// Highest version that a write may have. For an acknowledged write, this is the version in the reply.
+    ///
+    /// For any other write, it is the highest timestamp that a clock within bounds can have assigned before the
+    /// coordinator stopped retrying. If the history does not limit this timestamp, returns `Version::MAX`.
     pub(super) fn version_bound(&self, write: &Operation) -> Version {
         if let Some(version) = write.written_version() {
             return version;
@@ -171,8 +172,10 @@ impl ClusterEvents {
     }
 }
 
-/// Earliest time at which any node may have evicted an entry. For each node that has evicted, this is the time of its
-/// last sample without evictions, or time 0 if it has no such sample. `None` if no node has evicted anything.
+/// Earliest time at which any node may have evicted an entry. `None` if no node has evicted anything.
+///
+/// For each node that has evicted, this is the time of its last recorded eviction count of 0, or time 0 if there is no
+/// such count.
 fn evicted_since(marks: &[&Mark]) -> Option<u64> {
     let mut lives: BTreeMap<(u32, u64), (u64, u64)> = BTreeMap::new();
     let mut since: Option<u64> = None;

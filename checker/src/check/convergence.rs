@@ -67,7 +67,8 @@ fn last_heal<'a>(case: &Case<'a>, before_ns: u64) -> Option<(u64, &'a [u32])> {
     }
 }
 
-/// Whether an event starts or ends an interval in which nodes must agree.
+/// Whether an event starts (a heal) or ends (a fault, start, crash, join or leave) an interval in which nodes must
+/// converge.
 pub(super) const fn ends_or_begins_peace(event: &Event) -> bool {
     matches!(
         event,
@@ -88,7 +89,8 @@ fn agree(log: &KeyLog<'_, '_>, copy: &OwnerCopy, newest: &OwnerCopy, version: Ve
     let newer_may_have_expired = || log.may_have_expired_above(version, copy.at_ns);
     let may_have_expired = match newest.held {
         StoredRecord::Value { value, .. } => log.may_have_expired(value, copy.at_ns),
-        // The copy does not say which value was removed, so any value with at least this version counts.
+        // The copy does not say which value was removed, so the possible expiry of any value with at least this version
+        // explains it.
         StoredRecord::Removed { .. } | StoredRecord::Nothing => newer_may_have_expired(),
     };
     let may_be_gone = may_have_expired || log.case.cluster_events.may_be_evicted(copy.at_ns);

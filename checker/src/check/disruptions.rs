@@ -1,8 +1,9 @@
 //! Finds the losses of memory and changes of owners that may have destroyed acknowledged writes.
 //!
 //! A *cover* is enough owners of a configuration to intersect every write quorum and every other cover. An acknowledged
-//! write survives if a cover of each configuration keeps its memory until a later configuration is settled. Losses are
-//! therefore counted per *period*, from one [`Event::Settled`] to the next.
+//! write survives if a cover of each configuration keeps its memory until the slot is settled in a later configuration.
+//! A *loss* is a crash or restart, which erases a node's memory. Losses are counted per *period*, from one
+//! [`Event::Settled`] to the next.
 //!
 //! With three owners, the first loss in a period is harmless, but the loss of a second node is not. If one node is lost
 //! twice in a period, this counts as one loss, because the other owners remain a cover of every configuration in the
@@ -30,7 +31,7 @@ pub(super) struct Disruptions {
 /// A node discarded its data to join an older ring.
 struct Discard {
     node: u32,
-    /// Time of the first sample with the boot id that the node had before it discarded its data.
+    /// Time of the first event that shows the boot id that the node had before it discarded its data.
     begun_ns: u64,
     /// Interval in which the node discarded its data.
     since_ns: u64,
@@ -55,7 +56,7 @@ pub(super) struct Disruption {
 }
 
 impl Disruptions {
-    /// Derives the disruptions from marks, which are sorted by time.
+    /// Derives the disruptions from the recorded events (`marks`), which are sorted by time.
     pub(super) fn of(cluster: &Cluster, promises: &Promises, marks: &[&Mark]) -> Self {
         let mut members = cluster.nodes.len().saturating_sub(newcomers(marks));
         let mut sizes = vec![(0, members)];
@@ -89,7 +90,8 @@ impl Disruptions {
                     if members > factor {
                         period.change_owners(mark.at_ns);
                     }
-                    // After a fault, failures may already have shrunk a larger ring to N (`replication_factor`) nodes.
+                    // After a fault, nodes that were down may have been removed from the ring without a recorded leave.
+                    // The ring may therefore have had only N (`replication_factor`) nodes before this leave.
                     let most = if is_disturbed { factor } else { members };
                     let fewest = members.min(most).saturating_sub(1);
                     sizes.push((mark.at_ns, fewest));
@@ -246,7 +248,8 @@ pub(super) fn life_samples(marks: &[&Mark]) -> impl Iterator<Item = LifeSample> 
     })
 }
 
-/// Finds where a node's boot id changed between two samples without a restart, which means that it discarded its data.
+/// Finds where a node's boot id changed between two recorded events without a restart, which means that it discarded
+/// its data.
 fn discards(marks: &[&Mark]) -> Vec<Discard> {
     // For each node: its boot id, and the times of its first and last samples with this boot id.
     let mut seen: BTreeMap<u32, (u64, u64, u64)> = BTreeMap::new();

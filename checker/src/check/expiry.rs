@@ -7,7 +7,8 @@
 //! The check counts the time to live of a set from its acknowledgement, or from the timestamp in the value's version if
 //! that is earlier. It uses the timestamp only if the history can convert versions to times (`Clocks::epoch_millis`).
 //!
-//! **Excused**: the node that coordinated the set or the read had a clock error of more than `Clocks::bound_ns`.
+//! **Excused**: the node that coordinated the set or the read had a clock error of more than `Clocks::bound_ns`, the
+//! tolerance in the header of the history.
 //!
 //! **Not checked**: the check skips a value if its set has an unknown outcome and versions cannot be converted to
 //! times. It also skips values with a default time to live that was not recorded. Early expiry is not a violation of

@@ -1,8 +1,8 @@
 //! All events of one key, sorted once, so that each query is a binary search.
 //!
-//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded. It *proves* the version that it
-//! wrote or returned: later covered reads must not return an older one. A *copy* is the record that one owner holds of
-//! the key at the end of the history.
+//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded (answered by fewer owners than its
+//! level requires). It *proves* the version that it wrote or returned: later covered reads must not return an older
+//! one. A *copy* is the record that one owner holds of the key at the end of the history.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -300,7 +300,8 @@ impl<'a, 'c> KeyLog<'a, 'c> {
     /// reads into violations.
     ///
     /// The second is a miss whose version may be the slot's floor (the version up to which all records of the slot
-    /// count as deleted). Deletes of other keys raise the floor, so the floor need not be a version of this key.
+    /// count as deleted). Deletes of other keys raise the floor, so the floor need not be a version of this key. After
+    /// a possible eviction, this applies to every miss whose version is not that of an acknowledged write of this key.
     fn vouches_for(&self, operation: &Operation) -> Option<(Version, Option<ValueId>)> {
         let over_ns = self.case.cluster_events.over_ns(operation);
         match operation.answered()?.answer {

@@ -2,13 +2,13 @@
 //! ring contains a node that left gracefully. A *heal* is the moment from which a set of nodes is up and connected
 //! again.
 //!
-//! The check uses the samples of members and rings that were taken after these time limits, and before the next fault,
-//! start, crash, join or leave.
+//! A *sample* records the members and the ring that one node sees at one time. The check uses the samples that were
+//! taken after these time limits, and before the next fault, start, crash, join or leave.
 //!
 //! **Violations**:
 //! - The latest samples of two connected nodes differ.
 //! - A ring contains a node that has reported a clean graceful shutdown, and has not started since.
-//! - The history records that the nodes did not settle after a fault.
+//! - The history records that the nodes did not recover from a fault within the time limit (`Event::Unsettled`).
 //!
 //! **Not checked**: the check ignores samples from other times, and nodes without a sample. After any crash, it ignores
 //! earlier graceful shutdowns, because the crashed node may have been the only one that knew of them. For each heal, it

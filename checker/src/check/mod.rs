@@ -1,5 +1,7 @@
-//! Judges a history, with one file per invariant. The comment at the top of each file says what violates the invariant,
-//! which events make such a result legal (*excuse* it), and what the file does not check.
+//! Checks a *history*, the recorded requests and events of a run, with one file per invariant.
+//!
+//! The comment at the top of each file says what violates the invariant, which events make such a result legal
+//! (*excuse* it), and what the file does not check.
 //!
 //! The history contains the versions of writes, which determine their order. For a key without atomic updates, the
 //! checks sort the operations once, and compute the highest version that was known at each time. Binary searches in
@@ -12,18 +14,18 @@
 //!   after its start, or never. Any result that such a write can explain is legal. Once a covered read (see the next
 //!   rule) has returned its value, later covered reads must return this value or a newer one.
 //! - **Only covered operations restrict the results of later ones.** An operation is *covered* if it succeeded at
-//!   QUORUM or ALL without degraded service. If a write is not covered, later reads may or may not return its value. If
-//!   a read is not covered, later reads may return an older value. After a covered read, later covered reads must not
-//!   return an older value, even if the write was not covered. The reason is that a covered read stores the value on a
-//!   write quorum before it responds.
+//!   QUORUM or ALL and was not *degraded* (answered by fewer owners than its level requires). If a write is not
+//!   covered, later reads may or may not return its value. If a read is not covered, later reads may return an older
+//!   value. After a covered read, later covered reads must not return an older value, even if the write was not
+//!   covered. The reason is that a covered read stores the value on a write quorum before it responds.
 //! - **Recorded times are inexact.** One operation precedes another only if it completed before the other started, by
 //!   more than twice the maximum error of recorded times.
 //!
-//! A miss is legal if a delete, an expiry, an eviction or the loss of too many owners may have caused it before the end
-//! of the read. A history does not say which keys were evicted, so one eviction excuses every later miss. To test
-//! [`durability`], give the cluster enough memory. The report counts the excused reads, so that you notice a run in
-//! which no read could have failed the check. [`Floors::judged_min`] sets the minimum number of reads that must be
-//! judged without an excuse.
+//! A miss is legal if a delete, an expiry, an eviction or the loss of too many owners' memory (such as two of three)
+//! may have caused it before the end of the read. A history does not say which keys were evicted, so one eviction
+//! excuses every later miss. To test [`durability`], give the cluster enough memory. The report counts the excused
+//! reads, so that you notice a run in which no read could have failed the check. [`Floors::judged_min`] sets the
+//! minimum number of reads that need no excuse and whose result an earlier covered operation restricts.
 
 mod bounded_resources;
 mod cluster_events;

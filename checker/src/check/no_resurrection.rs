@@ -1,19 +1,22 @@
 //! G3: an acknowledged delete is never undone. Only a later set replaces it.
 //!
-//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded.
+//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded (answered by fewer owners than its
+//! level requires).
 //!
 //! **Violations**:
 //! - A covered read returns a value with a lower version than a covered delete that was acknowledged before the read
 //!   started.
-//! - At the end of the history, such a value is the newest record of the inspected owners, and these owners intersect
-//!   every write quorum.
+//! - At the end of the history, such a value is the newest record of the owners whose records were saved, and these
+//!   owners intersect every write quorum.
 //! - A covered read returns a value that was acknowledged before all nodes lost their memory together.
 //!
-//! **Excused**: by default, neither an eviction nor the loss of owners allows a deleted value to return. But a slot
-//! that lost too many owners starts empty, so a value that is written afterwards may have a lower version than the
-//! delete. After such a loss, a value from before the delete is also legal if nodes have discarded their data to join
-//! an older ring, because that ring keeps its data. If `Promises::gone_leaves_a_trace` is false, evictions and expiries
-//! are excuses. If `Promises::owners_change_safely` is false, changes of owners are excuses.
+//! **Excused**: by default, neither an eviction nor the loss of owners allows a deleted value to return. But if too
+//! many owners of a slot lose their memory (such as two of three), the slot starts empty, so a value that is written
+//! afterwards may have a lower version than the delete. After such a loss, a value from before the delete is also legal
+//! if two independently formed rings have met: the nodes of the younger ring discard their data, and the older ring may
+//! still have the value. If owners keep no ghosts (`Promises::gone_leaves_a_trace` is false), a deleted value may also
+//! return after an eviction or expiry. If `Promises::owners_change_safely` is false, it may return after a change of
+//! owners.
 //!
 //! **Allowed**: a set that started before the delete was acknowledged may have a higher version, so reads may return
 //! its value. A value may also return after a delete that is not covered.

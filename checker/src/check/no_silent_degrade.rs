@@ -1,12 +1,13 @@
-//! G8: a quorum is never silently reduced.
+//! G8: a quorum is never silently reduced. A reply from fewer owners than its consistency level requires must be marked
+//! as *degraded*.
 //!
 //! **Violation**: a reply is not marked as degraded, although fewer owners took part than its consistency level
-//! requires. It is also a violation if a reply is marked as degraded, although neither the request nor the
-//! configuration accepts degraded replies.
+//! requires. It is also a violation if a reply is marked as degraded, although neither the request nor the node's
+//! settings accept degraded replies.
 //!
-//! **Not checked**: the check cannot count the owners if the reply does not say how many took part. It also skips the
-//! count if the reply may come from a separately formed ring, whose nodes later discarded their data to join an older
-//! ring. Such a separate ring may have had fewer members, and therefore smaller quorums.
+//! **Not checked**: the check skips the number of owners if the reply does not say how many took part. It also skips
+//! this number if the reply may come from a separately formed ring, whose nodes later discarded their data to join an
+//! older ring. Such a separate ring may have had fewer members, and therefore smaller quorums.
 //!
 //! The required quorum depends on how many owners the key has. If the reply does not include this number, the check
 //! derives it from the smallest size that the ring had before the reply. The result is exact if all nodes have been

@@ -1,4 +1,6 @@
-//! Classifies the result of each *covered* read, which is one that succeeded at QUORUM or ALL and was not degraded.
+//! Classifies the result of each *covered* read, which is one that succeeded at QUORUM or ALL with as many owners as
+//! this level requires.
+//!
 //! Each class of wrong results belongs to one invariant, so that a wrong read is reported only once: as a lost write
 //! (G1), an undone delete (G3), a stale read (G4), or the effect of a failed delete (G7).
 //!
@@ -14,7 +16,7 @@
 //! - The miss has the expected version: the value must have had time to expire.
 //! - The miss has a lower version or none, so the owners that responded no longer know the expected value. Then this
 //!   value or a newer one must have had time to expire, or a newer tombstone must have been purged.
-//! - In all cases, an earlier eviction or the loss of too many owners explains the miss.
+//! - In all cases, an earlier eviction or the loss of too many owners' memory (such as two of three) explains the miss.
 
 use super::{
     floors::ProvenVersion,
@@ -35,7 +37,7 @@ struct Observation {
 
 #[derive(Clone, Copy)]
 pub(super) enum ReadVerdict<'a> {
-    /// No covered operation preceded the read.
+    /// No covered operation preceded the read, so there is no expected version to compare with.
     Unjudged,
     /// The read returned a value that cannot have been written. `no_invention` or `failed_means_failed` reports it.
     NotWritten,
@@ -51,9 +53,10 @@ pub(super) enum ReadVerdict<'a> {
     Stale { newer: ProvenVersion<'a> },
     /// The read returned a miss, although a set was acknowledged.
     Lost { set: &'a Operation },
-    /// The read returned a miss, although an earlier read returned a value from a set that was not acknowledged. This
-    /// does not prove that an acknowledged write was lost, because the miss may have a higher version than all
-    /// acknowledged writes.
+    /// The read returned a miss, although an earlier read returned a value from a set that was not acknowledged.
+    ///
+    /// This violates monotonic reads (G4). It is not reported as a lost write (G1), because the newest acknowledged
+    /// write, if there is one, is a delete or has a lower version than the miss.
     WentBack { known: ProvenVersion<'a> },
     /// The read returned a miss with a newer version that only a failed delete can have.
     DeletedByFailure { delete: &'a Operation },
@@ -121,7 +124,8 @@ fn has_survived(log: &KeyLog<'_, '_>, seen: &Observation, value: ValueId) -> boo
     log.case.promises.hold(Invariant::NoResurrection) && sets.peek().is_some() && sets.all(is_wiped)
 }
 
-/// Judges the newest copy like a read, if the copies include at least one from every write quorum.
+/// Judges the newest *copy* (an owner's record at the end of the history) like a read, if the copies include at least
+/// one from every write quorum.
 fn judge_copies<'a>(log: &KeyLog<'a, '_>) -> Option<(u64, ReadVerdict<'a>)> {
     let copies = &log.events.copies;
     let cluster = &log.case.history.header.cluster;

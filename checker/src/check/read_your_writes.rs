@@ -1,16 +1,18 @@
 //! G4: read your writes and monotonic reads, in real-time order across clients.
 //!
-//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded.
+//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded (answered by fewer owners than its
+//! level requires).
 //!
 //! **Violation**: a covered read returns a value with a lower version than a covered operation of any client that was
-//! acknowledged before the read started. It is also a violation if a covered read returns a miss without an excuse,
-//! although an earlier covered read returned a value from a set that was not acknowledged (see
+//! acknowledged before the read started. It is also a violation if a covered read returns a miss for none of the
+//! reasons below, although an earlier covered read returned a value from a set that was not acknowledged (see
 //! [`super::read_verdict`]).
 //!
-//! **Excused**: a miss is legal after a delete, an expiry, an eviction, or the loss of too many owners. By default, a
-//! *value* with a lower version is legal only after its slot has lost too many owners and started empty. The value must
-//! then have been written after this loss. A value from before the loss is legal only if nodes have discarded their
-//! data to join an older ring, because that ring keeps its data.
+//! **Excused**: a miss is legal after a delete, an expiry, an eviction, or the loss of too many owners' memory (such as
+//! two of three). By default, a *value* with a lower version is legal only after its slot has lost too many owners and
+//! started empty. The value must then have been written after this loss. A value from before the loss is legal only if
+//! two independently formed rings have met: the nodes of the younger ring discard their data, and the older ring may
+//! still have the value.
 //!
 //! **Allowed**: reads at ONE and degraded reads may return any older value. Operations that overlap in time may take
 //! effect in either order. [`super::durability`] reports a miss after an acknowledged set, and

@@ -4,7 +4,8 @@
 //! **Violation**: the history contains such an event.
 //!
 //! **Excused**: the event is about a write that may have been lost legally. That is the case if, after the write, too
-//! many owners lost their memory, or nodes discarded their data to join an older ring.
+//! many owners lost their memory (such as two of three). It is also the case if two independently formed rings met
+//! after the write, because the nodes of the younger ring then discard their data.
 //!
 //! **Not checked**: histories of real clusters never contain these events, because the chaos tool cannot inspect the
 //! internal state of the nodes.

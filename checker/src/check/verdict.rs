@@ -1,4 +1,5 @@
-//! The result of checking a history. An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded.
+//! The result of checking a history. An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded
+//! (answered by fewer owners than its level requires).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ pub enum DeviationReason {
     Deleted,
     Expired,
     Evicted,
-    /// Too many owners lost their memory before the cluster had settled.
+    /// Too many owners (such as two of three) lost their memory before all slots were settled again.
     Lost,
     /// The owners changed, and `Promises::owners_change_safely` is false.
     OwnersChanged,
@@ -80,7 +81,8 @@ pub struct Counts {
     /// Reads that found a value.
     pub hits: u64,
     pub misses: u64,
-    /// Covered reads that started after a covered operation on the key. Excused reads do not count.
+    /// Covered reads that started after a covered operation on the key, so that the checker had an expected version for
+    /// them. Reads in `excused` do not count.
     pub judged_reads: u64,
     /// Updates that were answered.
     pub updates: u64,
@@ -88,7 +90,7 @@ pub struct Counts {
     pub ordered_keys: u64,
     /// Keys with updates that were not judged, or only in part, because the search for an order ran out of steps.
     pub unordered_keys: u64,
-    /// Reads that deviate for a legal reason, by reason.
+    /// Reads that returned a miss or an older value for a legal reason, by reason.
     pub excused: BTreeMap<DeviationReason, u64>,
     /// Keys whose copies on the owners were compared after the faults had ended.
     pub compared_keys: u64,
@@ -100,7 +102,7 @@ pub struct Counts {
     /// Counts of the chaos tool's updates to its counters and its lock. `None` if the run had no such updates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recorded_updates: Option<UpdateCounts>,
-    /// Number of violations, including those that are not described.
+    /// Number of violations of each invariant, including those that `Verdict::violations` omits.
     pub violations: BTreeMap<Invariant, u64>,
 }
 

@@ -25,7 +25,7 @@ impl<'a> VerdictBuilder<'a> {
     }
 
     /// Records a violation, unless its invariant is disabled. `operations` are the operations that prove it. `explain`
-    /// is called only if the explanation is shown.
+    /// is called only for the first `described_max` violations of the invariant.
     pub(super) fn add(
         &mut self,
         key: Option<&str>,

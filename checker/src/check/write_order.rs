@@ -1,14 +1,15 @@
 //! G5: a write that starts after another was acknowledged gets a higher version.
 //!
-//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded.
+//! An operation is *covered* if it succeeded at QUORUM or ALL and was not degraded (answered by fewer owners than its
+//! level requires).
 //!
 //! **Violation**: the version of a covered write is not above that of a covered write or read that completed before the
 //! write started. (A version that a covered read returned counts like an acknowledged one, because the read stored it
 //! on a write quorum.) Two acknowledged writes at any level with the same version are a violation as well.
 //!
-//! **Excused**: too many owners lost their memory, and with it the earlier version. Their slot then starts empty, and
-//! later versions may be lower. If nodes forget the versions of removed values (`Promises::gone_leaves_a_trace` is
-//! false), the eviction or expiry of the earlier value is also an excuse.
+//! **Excused**: too many owners (such as two of three) lost their memory, and with it the earlier version. Their slot
+//! then starts empty, and later versions may be lower. If nodes forget the versions of removed values
+//! (`Promises::gone_leaves_a_trace` is false), the eviction or expiry of the earlier value is also an excuse.
 //!
 //! **Allowed**: writes that are not covered may have a lower version than earlier writes. Concurrent writes may have
 //! their versions in either order.

@@ -5,15 +5,17 @@
 //! if a Redis transaction succeeded although a watched key had changed (see `watch`).
 //!
 //! A write with an unknown outcome may take effect at any time after its start, or never. A plain set or delete may be
-//! visible several times before its reply, once for each version that it gets on retries. An update takes effect once.
+//! visible several times before its reply, because the coordinator may retry it with a higher version. An update takes
+//! effect once.
 //!
-//! **Excused**: the value may be missing at any time after a possible eviction or expiry. The check skips the time from
-//! the loss of too many owners until the cluster has settled. It also skips the time that a node spent in a ring whose
-//! data it later discarded to join an older ring. After such an interval, the key may have any value.
+//! **Excused**: the value may be missing at any time after a possible eviction or expiry. If too many owners lose their
+//! memory (such as two of three), the check skips the time until all slots are settled again. If two independently
+//! formed rings meet, the nodes of the younger ring discard their data, so the check also skips the time that they
+//! spent in this ring. After such an interval, the key may have any value.
 //!
 //! **Not checked**: the search for an order has a budget of steps (see `orders`). If the budget runs out, a new search
 //! starts at the time of the history that the previous search had reached. The new search assumes that the key may have
-//! any value at that time. The key then counts as not completely judged.
+//! any value at that time. The verdict then counts the key in `Counts::unordered_keys`, as only partly checked.
 
 pub(super) mod counters;
 mod orders;

@@ -174,7 +174,8 @@ impl Search<'_> {
                 }
             }
             if may_vanish && self.spans[index].shows_nothing() {
-                // The state stays possible after this miss, because another owner may still hold the value.
+                // Also keeps the state with the value. The owners that answered may have evicted or expired it, while
+                // another owner still holds it and a later read returns it.
                 found.insert(state.clone());
             }
             if may_vanish {
@@ -197,8 +198,8 @@ impl Search<'_> {
         } = self.spans[next];
         let is_plain = matches!(operation.request, Request::Set { .. } | Request::Delete);
         if is_plain || over_ns.is_none() {
-            // A plain write with an unknown outcome may be visible several times, once for each version that it gets on
-            // retries.
+            // A plain write may take effect several times before its reply, because the coordinator may retry it with a
+            // higher version. An update without a reply takes effect at most once.
             let after = state.register.after_unknown(operation);
             let is_done = (!is_plain).then_some(next);
             open.extend(after.map(|register| state.then(register, is_done)));

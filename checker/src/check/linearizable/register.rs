@@ -1,5 +1,7 @@
-//! The possible state of a key, and how operations change it. A value is modelled as a list of ids: a set replaces the
-//! list by one id, and an append adds an id.
+//! The possible state of a key, and how operations change it. A value is modelled as a list of ids, each of which
+//! stands for the data of one write.
+//!
+//! A set replaces the list by one id, and an append adds an id.
 
 use crate::history::{
     Change, Condition, Operation, RecordedResponse, Request, Response, ValueId, Version,
@@ -116,7 +118,8 @@ impl Register {
     /// Returns this state if the condition can be met in it, and `None` otherwise.
     fn meets(&self, condition: Option<Condition>) -> Option<Self> {
         match condition {
-            // `UnchangedSinceNs` always passes here, because [`super::watch`] checks it.
+            // `UnchangedSinceNs`, the condition of a Redis WATCH, always passes here, because [`super::watch`] checks
+            // it.
             None | Some(Condition::UnchangedSinceNs(_)) => Some(self.clone()),
             Some(Condition::Absent) => (self.is_empty() != Some(false)).then(|| Self {
                 ids: Some(Vec::new()),

@@ -1,8 +1,9 @@
 //! Redis transactions: EXEC succeeds only if no watched key has changed since WATCH.
 //!
 //! **Violation**: a change with the condition [`Condition::UnchangedSinceNs`] was applied, although another change of
-//! the key started after the time in this condition and was acknowledged before EXEC was sent. This check is separate
-//! because the search for a linearizable order misses the violation if the key has been changed back to its old value.
+//! the key started after WATCH (the time in this condition) and was acknowledged before EXEC was sent. This check is
+//! separate because the search for a linearizable order misses the violation if the key has been changed back to its
+//! old value.
 //!
 //! **Excused**: the check skips transactions after a possible eviction, because the owners may no longer know of the
 //! evicted change.

@@ -1,4 +1,4 @@
-//! Legal and illegal reasons for a miss.
+//! Legal and illegal reasons for a miss. `story.rs` explains the notation of the histories.
 
 use super::story::{breaks, breaks_by, judged_by, kept, kept_by};
 use crate::{
@@ -12,8 +12,8 @@ use crate::{
 #[test]
 fn a_value_may_be_missed_only_after_it_has_expired() {
     let story = |at: u64| format!("bound=100; 10 set a@1 lives=1000; {at} get -@1");
-    // The earliest expiry is at 10 + 1000 - 2 x 100 - 1 = 809 ms, if the coordinator's clock is behind and the owner's
-    // clock is ahead. A read takes 5 ms.
+    // The earliest expiry is at 10 (start of the set) + 1000 (time to live) - 2 x 100 (clock errors of coordinator and
+    // owner) - 1 (rounding) = 809 ms. A read takes 5 ms, so it may miss if it starts at 804 ms.
     kept(story(804));
     breaks(Durability, story(803));
     let verdict = judged_by(&Promises::full(), &story(2000));
@@ -108,7 +108,7 @@ fn the_loss_of_one_node_excuses_nothing_and_of_two_before_it_settled_a_miss() {
     // The same node is lost twice. The other two hold everything.
     let twice = "20 crash node=0; 30 boot node=0 boot_id=2; 40 crash node=0";
     breaks(Durability, story(twice));
-    // A restart without a preceding crash is a loss. The first start is not.
+    // A restart counts as a loss of memory even if no crash is recorded. A node's first start does not.
     let first = "1 boot node=0 boot_id=1";
     kept(story(&format!(
         "{first}; 20 boot node=0 boot_id=2; 30 crash node=1"
@@ -184,7 +184,7 @@ fn a_ring_that_is_discarded_later_may_have_had_fewer_owners() {
     };
     kept(story(8));
     breaks(NoSilentDegrade, story(7));
-    // Replies of other nodes are still judged.
+    // Only node 1 discards its data. A reply of node 2 from too few owners is still a violation.
     let other = "10 set a@1 node=2 by=1; 20 evictions node=1 boot_id=7 total=0;
                  60 evictions node=1 boot_id=8 total=0";
     breaks(NoSilentDegrade, other);

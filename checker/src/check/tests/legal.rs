@@ -1,4 +1,4 @@
-//! The checker reports no violations in legal histories, which the replicated register of `twin` generates.
+//! The checker reports no violations in legal histories, which `twin`, a small model of the cluster, generates.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +22,10 @@ pub(super) const PLAN: Plan = Plan {
     bug: None,
 };
 
-/// Asserts that the histories of many seeds have no violations. Returns the number of judged reads, and the number of
-/// excused reads by reason.
+/// Asserts that the histories of many seeds have no violations.
+///
+/// Returns the number of reads that the checker compared with an expected version. Also returns, by reason, the number
+/// of reads that returned a miss or an old value for a legal reason.
 #[track_caller]
 fn are_legal(promises: &Promises, plan: Plan) -> (u64, BTreeMap<DeviationReason, u64>) {
     let (mut judged, mut excused) = (0, BTreeMap::new());
@@ -128,7 +130,7 @@ fn a_verdict_depends_on_the_history_alone_not_on_its_order() {
     history.operations.reverse();
     history.marks.reverse();
     history.copies.reverse();
-    // Restores the order by time. Marks with equal times stay reversed, because the sort is stable.
+    // Restores the order by time. Events with equal times stay reversed, because the sort is stable.
     history.marks.sort_by_key(|mark| mark.at_ns);
     assert_eq!(check(&history, &Promises::full()), verdict);
 }

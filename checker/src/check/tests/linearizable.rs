@@ -99,8 +99,8 @@ fn has_order(
     if !open.iter().any(|index| must(&all[*index])) {
         return true;
     }
-    // An operation can be next only if all operations that completed before its start are placed. An unknown write
-    // never completes.
+    // An operation can be next only if all operations that completed before its start are placed. A write with an
+    // unknown outcome never completes.
     let is_next = |index: &usize| {
         let mut earlier = open.iter().filter(|other| must(&all[**other]));
         !earlier.any(|other| all[*other].completed_ns < all[*index].invoked_ns)

@@ -1,8 +1,10 @@
-//! Each *mutation* makes a random reply or copy in a legal history wrong, and the checker must report the matching
-//! invariant. A mutation skips histories that have no suitable operation.
+//! Each *mutation* makes a random reply or an owner's final record in a legal history wrong, and the checker must
+//! report the matching invariant.
+//!
+//! A mutation skips histories that have no suitable operation.
 //!
 //! Some invariants have no mutation here. `pairwise` tests those about lost and outdated values. Short histories in the
-//! other test files cover those about a single reply or about samples.
+//! other test files test those about a single reply, resource usage or membership.
 
 use super::{
     legal::PLAN,

@@ -1,4 +1,5 @@
-//! Data and views of nodes: convergence, bounded resources, membership agreement, vacuity.
+//! Tests of convergence, bounded resources, membership agreement, and histories in which too little happened for a
+//! verdict. `story.rs` explains the notation of the histories.
 
 use super::story::{breaks, judged_by, kept, kept_by};
 use crate::history::{
@@ -55,7 +56,8 @@ fn an_expired_value_without_a_ghost_lets_an_older_one_remain_at_other_owners() {
     let newer = "10 set a@1; 20 set b@2 lives=1000";
     kept_by(&traceless, story(newer, "a@1"));
     breaks(Convergence, story(newer, "a@1"));
-    // The expired value is older than the remaining ones, so it does not explain the difference.
+    // The expired value is older than the one that node 0 holds, so its expiry does not explain why node 1 holds
+    // nothing.
     let older = "10 set b@1 lives=1000; 20 set a@2";
     breaks(Convergence, story(older, "a@2"));
 }
@@ -130,7 +132,7 @@ fn a_ring_that_contains_a_departed_node_breaks_membership_agreement() {
     kept(story(clean, 20_000, "[0,1]"));
     // The shutdown was not clean, so other nodes may not know of it.
     kept(story("40 drained node=2 is_clean=false", 20_000, all));
-    // The time limit has not passed yet.
+    // Rings may contain the node until 10 s after the heal at 100 ms.
     kept(story(clean, 10_100, all));
     breaks(MembershipAgreement, story(clean, 10_101, all));
     // The node is back, or a node that knew of its departure may have lost its memory.

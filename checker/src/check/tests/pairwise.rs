@@ -1,6 +1,7 @@
-//! A reference checker that tests the invariants of reads and writes by comparing all pairs of operations. It takes
-//! quadratic time, but follows the promises literally. The real checker must agree with it on every operation of small
-//! random histories.
+//! A reference checker that tests the invariants of reads and writes by comparing all pairs of operations.
+//!
+//! It takes quadratic time, but follows the wording of the guarantees in `docs/consistency.md` directly. The real
+//! checker must agree with it on every operation of small random histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -152,7 +153,7 @@ fn is_credible(all: &[Operation], read: &Operation, value: ValueId, seen: Versio
     })
 }
 
-/// The version that an operation proves, and its value. The value is `None` for a delete or a miss.
+/// The version that a covered operation wrote or returned, and its value. The value is `None` for a delete or a miss.
 fn vouches(all: &[Operation], o: &Operation) -> Option<(Version, Option<ValueId>)> {
     if !o.is_covered() {
         return None;

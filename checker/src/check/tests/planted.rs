@@ -1,6 +1,8 @@
-//! For each planted bug, the replicated register of `twin` generates 20 histories with 1000 operations each. Each bug
-//! has a minimum number of histories in which the checker must report the matching invariant. `legal` checks that
-//! histories without a bug have no violations.
+//! Tests that the checker detects bugs that are deliberately added to `twin`, a small model of the cluster.
+//!
+//! For each bug, the model generates 20 histories with 1000 operations each. Each bug has a minimum number of histories
+//! in which the checker must report the matching invariant. `legal` checks that histories without a bug have no
+//! violations.
 
 use super::{
     legal::PLAN,

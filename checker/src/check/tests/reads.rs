@@ -1,5 +1,5 @@
 //! Tests which values a read may return. Covers the invariants `Durability`, `NoResurrection`, `ReadYourWrites`,
-//! `NoInvention` and `FailedMeansFailed`.
+//! `NoInvention` and `FailedMeansFailed`. `story.rs` explains the notation of the histories.
 
 use super::story::{breaks, breaks_by, kept};
 use crate::history::{
@@ -151,7 +151,7 @@ fn a_failed_set_that_appears_breaks_failed_means_failed() {
     for level in ["", "one", "all"] {
         let story = format!("10 set a failed; 20 get a@1 {level}");
         breaks(FailedMeansFailed, story);
-        // Another set of the same value may be visible.
+        // The read is legal if another set wrote the same value and succeeded.
         kept(format!(
             "10 set a failed; 16-18 set a@1; 20 get a@1 {level}"
         ));
@@ -172,7 +172,7 @@ fn a_failed_delete_that_takes_effect_breaks_failed_means_failed() {
 fn owners_that_hold_less_than_was_acknowledged_break_durability() {
     let story = |then| format!("10 set a@2; 5-8 set z; {then}");
     breaks(Durability, story("30 copy 0 -; 30 copy 1 -"));
-    // One owner of three proves nothing, because the write quorum is two.
+    // If only one owner of three is known to lack the value, the other two may be the write quorum that stored it.
     kept(story("30 copy 0 -"));
     kept(story("30 copy 0 -; 30 copy 1 a@2"));
     breaks(Durability, story("30 copy 0 z@1; 30 copy 1 z@1"));

@@ -1,4 +1,5 @@
-//! Keys with atomic updates: a history is legal only if some order of its operations explains all replies.
+//! Keys with atomic updates: a history is legal only if some order of its operations explains all replies. `story.rs`
+//! explains the notation of the histories.
 
 use std::fmt::Write as _;
 

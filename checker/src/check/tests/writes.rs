@@ -1,4 +1,5 @@
-//! Replies to writes, and how long values may be served: write order, expiry, no silent degrade.
+//! Tests of the invariants `WriteOrder`, `Expiry` and `NoSilentDegrade`. `story.rs` explains the notation of the
+//! histories.
 
 use super::story::{breaks, kept};
 use crate::history::Invariant::{Expiry, NoSilentDegrade, WriteOrder};

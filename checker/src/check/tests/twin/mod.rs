@@ -2,13 +2,15 @@
 //! of the checker.
 //!
 //! Three nodes own every key. Requests consist of messages with random delays and losses. The coordinator gives a write
-//! a version from its hybrid clock and sends it to all nodes. The write is acknowledged after W nodes have stored it,
-//! and retried with a higher version if a node holds a newer one. A read asks R nodes, and stores the newest answer on
-//! W nodes before it responds. Lost messages are delivered later, or only by the final repair.
+//! a version from its hybrid clock and sends it to all nodes. At QUORUM, the write is acknowledged after two nodes have
+//! stored it, and retried with a higher version if a node holds a newer one. A read asks all nodes, takes the newest of
+//! the first two answers, and makes sure that two nodes store it before it responds. A node that missed a write
+//! receives it later as a hint, or at the end of the history, when all nodes merge their data.
 //!
 //! In the histories, writes with an unknown outcome therefore appear late or never, ONE and degraded writes become
-//! visible gradually, and values are visible with the versions of earlier attempts. Nodes restart empty, one at a time,
-//! and copy from the others before they count in a quorum. Evicted values leave their versions behind.
+//! visible gradually, and values are visible with the versions of earlier attempts. Nodes restart empty, one at a time
+//! unless `Plan::in_pairs` is set, and copy from the others before they count in a quorum. Evicted values leave their
+//! versions behind.
 
 mod nodes;
 mod plan;
@@ -54,7 +56,7 @@ enum Step {
 
 enum ScheduledEvent {
     Operation(usize, Step),
-    /// A lost record arrives after all.
+    /// A record arrives at a node late, like a hint.
     Hint(usize, u64, Record),
     Evict,
     Crash(usize),

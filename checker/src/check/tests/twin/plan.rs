@@ -1,4 +1,5 @@
-//! Parameters and planted bugs of the replicated register.
+//! Parameters of the cluster model (a replicated register) that generates histories, and the bugs that tests can add to
+//! it.
 
 /// A small random number generator (splitmix64).
 pub(in crate::check::tests) struct TestRng(u64);

@@ -56,7 +56,7 @@ impl Twin {
         let off = self.plan.uncertainty_ns;
         for running in self.running {
             let mut operation = running.operation;
-            // Recorded times have an error up to the uncertainty, in both directions.
+            // Shifts each recorded time by a random error of up to `uncertainty_ns`, in either direction.
             let mut blur = |at: u64| (at + self.dice.below(2 * off + 1)).saturating_sub(off);
             operation.invoked_ns = blur(operation.invoked_ns);
             operation.completed_ns = blur(operation.completed_ns).max(operation.invoked_ns);

@@ -49,7 +49,9 @@ impl Twin {
     }
 
     /// Whether the node responds to the operation. The node must be up, and no node may have crashed since the
-    /// operation started. A crash stands for a change of the configuration.
+    /// operation started.
+    ///
+    /// In this model, every crash starts a new configuration, and answers to operations of an earlier one do not count.
     fn counts(&self, index: usize, node: usize) -> bool {
         self.nodes[node].is_up && self.running[index].epoch == self.epoch
     }
@@ -77,8 +79,8 @@ impl Twin {
         let (value, life) = match request {
             Request::Get => {
                 let first = self.dice.below(NODES as u64) as usize;
-                // All nodes are asked, so that a quorum responds in spite of losses. The result uses the first R
-                // answers.
+                // All nodes are asked, so that a quorum responds in spite of losses. The result uses the first answers,
+                // as many as the consistency level requires.
                 for offset in 0..NODES {
                     self.send(index, Step::Ask((first + offset) % NODES));
                 }
