@@ -32,8 +32,8 @@ impl RequestGuard {
                         .get(ConnectionEnd::Handshakes),
                 };
                 count.inc();
-                if let Some(before) = self.log_limiter.due(self.clock.monotonic()) {
-                    tracing::warn!(%refused, before, "rejected a client connection");
+                if let Some(suppressed) = self.log_limiter.due(self.clock.monotonic()) {
+                    tracing::warn!(%refused, suppressed, "rejected a client connection");
                 }
                 None
             }
@@ -94,8 +94,8 @@ impl RequestGuard {
             Denied::Key | Denied::Admin => AccessDenial::Right,
         };
         self.metrics.access_denied.get(reason).inc();
-        if let Some(before) = self.log_limiter.due(self.clock.monotonic()) {
-            tracing::warn!(%denied, before, "rejected a request: the client lacks access");
+        if let Some(suppressed) = self.log_limiter.due(self.clock.monotonic()) {
+            tracing::warn!(%denied, suppressed, "rejected a request: the client lacks access");
         }
         denied.into()
     }

@@ -80,8 +80,8 @@ async fn next(
                 return (connection, from.ip().to_canonical());
             }
             Err(error) => {
-                if let Some(before) = log_limiter.due(open.clock().monotonic()) {
-                    tracing::warn!(%error, before, "failed to accept a connection");
+                if let Some(suppressed) = log_limiter.due(open.clock().monotonic()) {
+                    tracing::warn!(%error, suppressed, "failed to accept a connection");
                 }
                 open.make_room();
                 open.clock().sleep(ACCEPT_PAUSE).await;

@@ -425,8 +425,8 @@ impl PeerParts {
     }
 
     fn log_malformed(&self, error: wire::Malformed, now: Now) {
-        if let Some(before) = self.log_limiter.due(now.monotonic) {
-            tracing::warn!(%error, before, "received an operation that cannot be decoded");
+        if let Some(suppressed) = self.log_limiter.due(now.monotonic) {
+            tracing::warn!(%error, suppressed, "received an operation that cannot be decoded");
         }
     }
 
@@ -440,8 +440,8 @@ impl PeerParts {
             }
         };
         self.metrics.peers_refused.get(reason).inc();
-        if let Some(before) = self.log_limiter.due(self.clock.monotonic()) {
-            tracing::warn!(?from, %refused, before, "rejected a connection to the peer port");
+        if let Some(suppressed) = self.log_limiter.due(self.clock.monotonic()) {
+            tracing::warn!(?from, %refused, suppressed, "rejected a connection to the peer port");
         }
     }
 

@@ -100,12 +100,12 @@ impl WallSteps {
         };
         let step_millis = wall.offset_millis.saturating_sub(last.offset_millis);
         if step_millis.abs() > FOLLOWED_MILLIS
-            && let Some(before) = self.log_limiter.due(now)
+            && let Some(suppressed) = self.log_limiter.due(now)
         {
             tracing::warn!(
                 step_millis,
                 ahead_millis = wall.ahead_millis,
-                before,
+                suppressed,
                 "the system's clock was stepped: this node's clock is slewed instead"
             );
         }

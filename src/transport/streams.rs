@@ -647,10 +647,10 @@ impl Shared {
         }
         let handled = self.take_replies(peer, batch);
         if let Err(error) = &handled
-            && let Some(before) = self.warnings.due(self.node.clock.monotonic())
+            && let Some(suppressed) = self.warnings.due(self.node.clock.monotonic())
         {
             let peer = peer.target.address;
-            tracing::warn!(%peer, %error, before, "closing the link to a peer after an invalid answer");
+            tracing::warn!(%peer, %error, suppressed, "closing the link to a peer after an invalid answer");
         }
         handled.is_ok()
     }

@@ -72,7 +72,11 @@ pub(super) fn shortfalls(counts: &Counts, floors: &Floors) -> Vec<Shortfall> {
             floors.acknowledged_min,
         ),
         ("reads that found a value", counts.hits, floors.hits_min),
-        ("reads checked for staleness", counts.judged_reads, floors.judged_min),
+        (
+            "reads checked for staleness",
+            counts.judged_reads,
+            floors.judged_min,
+        ),
         ("faults", counts.faults, floors.faults_min),
         (
             "operations during faults",

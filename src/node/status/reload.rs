@@ -141,8 +141,8 @@ impl NodeStatus {
             match self.reload_security_files() {
                 Ok(changes) => changes.iter().for_each(log_change),
                 Err(error) => {
-                    if let Some(before) = log_limiter.due(clock.monotonic()) {
-                        tracing::error!(%error, before, "cannot use a changed file, and its previous content stays in use");
+                    if let Some(suppressed) = log_limiter.due(clock.monotonic()) {
+                        tracing::error!(%error, suppressed, "cannot use a changed file, and its previous content stays in use");
                     }
                 }
             }
