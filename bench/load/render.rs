@@ -112,7 +112,7 @@ impl Document<'_> {
                   `redis-benchmark` measures `sadd`, `lpush`, `zadd`, `incr`, `eval` and `hset`, with one thread. It has no \
                   figures for the\nempty columns. Keys and elements are random, from 100000 each. `one key` is a single \
                   counter or hash. With three nodes,\none `redis-benchmark` with 10 connections runs for each node. The \
-                  throughput is three times that of the slowest. The\nload generator measures `hset 64x64`, because \
+                  throughput is all their requests, divided by the time until the last one ends. The\nload generator measures `hset 64x64`, because \
                   `redis-benchmark` cannot send `WAIT` after each write. Its connections are\nspread over the nodes. All \
                   keys are deleted before each of these measurements.\n\n\
                   | row | req/s | range | p50 µs | p95 | p99 | p99.9 | max | server CPU | client CPU | errors | machine |\n\

@@ -12,7 +12,7 @@
 //!   the largest possible difference is within `APART_MILLIS`. It is set forward only if the smallest possible
 //!   difference exceeds `APART_MILLIS`.
 //! - If a node has been more than [`OFFSET_MAX_MILLIS`] behind for [`OFF_FOR`], for example after a pause of its
-//!   machine, it catches up in one step. The difference must be confirmed either by most of its peers, or by both its
+//!   machine, it catches up in one step. The difference must be confirmed either by a majority of all nodes, or by both its
 //!   own system clock and one peer.
 //!
 //! These corrections move node time back only by slewing, never in a step. After a step back, the versions and expiries
@@ -98,7 +98,7 @@ impl Discipline {
 }
 
 /// How far this node is behind, in milliseconds. Returns `None` unless the lag exceeds [`OFFSET_MAX_MILLIS`] and is
-/// confirmed, either by most peers or by both the system clock and one peer.
+/// confirmed, either by a majority of all nodes or by both the system clock and one peer.
 fn behind(wall_ahead: i64, peers: &[Sample]) -> Option<i64> {
     let ahead = || {
         let off = peers.iter().copied().filter(|peer| peer.is_off());
