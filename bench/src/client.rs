@@ -66,7 +66,7 @@ pub(crate) async fn drive(
         is_adding: plan.mix == Mix::Add,
     };
     let (mut keys, mut timer) = (plan.keys(), Timer::new()?);
-    while !shared.is_over(Instant::now()) {
+    while worker.should_connect(&shared) {
         match plan
             .credentials
             .connect(std::slice::from_ref(&endpoint), options)

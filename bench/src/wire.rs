@@ -63,7 +63,7 @@ pub(crate) async fn drive<S: Session>(
     session: impl Fn() -> S,
 ) -> io::Result<()> {
     let mut timer = Timer::new()?;
-    while !shared.is_over(Instant::now()) {
+    while worker.should_connect(&shared) {
         match connector.connect().await {
             Ok(stream) => {
                 let mut conversation = Connection::new(stream, session(), &mut worker, &mut timer);

@@ -19,6 +19,8 @@ use crate::{
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after a failed connection attempt.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum number of failed connection attempts of one worker while the run writes all keys before the measurement.
+const LOAD_CONNECTS_MAX: u32 = 30;
 /// Pause of a connection before it retries a failed write, while the run writes all keys before the measurement.
 const RELOAD_PAUSE: Duration = Duration::from_millis(5);
 /// How often deadlines are checked within one request timeout. The interval between two checks is clamped to the range
@@ -80,6 +82,7 @@ pub(crate) struct Worker {
     outstanding: Vec<Option<Outstanding>>,
     free: Vec<Ticket>,
     exhausted: bool,
+    failed_connects: u32,
     /// No request starts before this time.
     paused: Option<Instant>,
     /// When deadlines are checked next.
@@ -110,6 +113,7 @@ impl Worker {
             outstanding: vec![None; outstanding],
             free: (0..tickets).rev().map(Ticket).collect(),
             exhausted: false,
+            failed_connects: 0,
             paused: None,
             next_sweep: now,
             sweep: (plan.timeout / SWEEPS_PER_TIMEOUT).clamp(SWEEP_MIN, SWEEP_MAX),
@@ -235,7 +239,15 @@ impl Worker {
             self.end(shared, ticket, Outcome::unreachable(), now);
             room = room.saturating_sub(1);
         }
+        self.failed_connects = self.failed_connects.saturating_add(1);
         tokio::time::sleep(RETRY_PAUSE).await;
+    }
+
+    /// Whether the worker should connect to its node. A measurement ends at a fixed time. The writing of all keys has
+    /// no such time, so the number of failed attempts limits it.
+    pub(crate) fn should_connect(&self, shared: &Shared) -> bool {
+        let may_retry = shared.end.get().is_some() || self.failed_connects < LOAD_CONNECTS_MAX;
+        may_retry && !shared.is_over(Instant::now())
     }
 
     /// Ends the worker: outstanding requests get an unknown outcome, and requests that were due but have not been sent

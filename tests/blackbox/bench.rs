@@ -148,6 +148,18 @@ async fn the_exit_code_reports_invalid_flags_and_unreachable_nodes() {
     }
 }
 
+#[tokio::test]
+async fn loading_keys_fails_if_one_of_the_nodes_is_unreachable() {
+    let cluster = Cluster::start(1, Options::default()).await;
+    let closed = closed_port();
+    let both = format!("{},{}", endpoints(&cluster)[0], closed.address);
+    for generator in ["wire", "client"] {
+        let flags = format!("--keys 100 --timeout 30s --generator {generator}");
+        let ended = bench("get", &both, &flags).await.exits(1);
+        assert!(ended.stderr.contains("UNREACHABLE"), "{ended:?}");
+    }
+}
+
 fn start(shape: &str, endpoint: &str, flags: &str) -> Running {
     let mut arguments = vec!["bench", shape, "--endpoint", endpoint, "-o", "json"];
     arguments.extend(flags.split_ascii_whitespace());
