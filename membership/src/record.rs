@@ -22,9 +22,9 @@ pub const ATTACHMENT_BYTES_MAX: usize = 64;
 /// The description that a node announces. Of two records of the same node, the one with the higher `(bump, sequence)`
 /// wins.
 ///
-/// Do not add or remove fields. Bincode encodes the fields by position, without names or lengths, and a push-pull
+/// Do not add or remove fields. Bincode encodes the fields by position, without a field count, and a push-pull
 /// contains many records in one vector. Nodes of other releases could therefore not decode the records. To add data,
-/// define a new format of the push-pull message (`state`) or a new kind of record, and send it only if all members can
+/// define a new format of the push-pull message in `state.rs`, or a new kind of record. Send it only if all members can
 /// read it.
 ///
 /// Do not put new data into `attachment` either. Nodes decode the attachment as a `Bootstrap`: 16 bytes that identify
@@ -36,8 +36,8 @@ pub struct NodeRecord {
     /// Boot id to which the record belongs.
     pub boot_id: BootId,
     /// Orders the records of a node across restarts. It is initially the start time of the process in milliseconds
-    /// since the Unix epoch, and always at least the [`bump`](crate::identity::NodeIdentity::bump) of the node's
-    /// identity. If the clock was set back before a restart, the node raises it above the value in its former record.
+    /// since the Unix epoch. It is never below the start time in the node's gossip identity, which rises with each
+    /// renewal. If the clock was set back before a restart, the node raises it above the value in its former record.
     pub bump: u64,
     /// Incremented with every change within one process.
     pub sequence: u64,

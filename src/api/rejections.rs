@@ -14,7 +14,7 @@ use crate::overload::Overloaded;
 /// responses, unless the node's load limits change.
 const RESPONSES_MAX: usize = 256;
 
-/// The headers of a response with a gRPC error and no message.
+/// The headers of a response with a gRPC error and no body ("trailers-only").
 #[derive(Debug)]
 struct EncodedRejection(HeaderMap);
 

@@ -30,7 +30,7 @@ pub(super) const OTHER_SERVICES: &[&str] = &[
     "grpc.reflection.v1.ServerReflection",
     "grpc.reflection.v1alpha.ServerReflection",
 ];
-/// The first this many services in [`OTHER_SERVICES`] exist even if reflection is disabled.
+/// Number of services at the start of [`OTHER_SERVICES`] that exist even if reflection is disabled.
 pub(super) const WITHOUT_REFLECTION: usize = 3;
 
 impl Router {

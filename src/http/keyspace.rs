@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_asked_for_by_parameters_that_mean_something() {
+    fn scan_parameters_are_parsed_and_invalid_ones_are_rejected() {
         let of = |query: &str| {
             let uri = format!("/v1/keys{query}").parse().unwrap();
             page_of(&uri).map(|(page, _)| (page.prefix, page.cursor, page.limit))

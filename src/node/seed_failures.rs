@@ -1,4 +1,5 @@
-//! Seeds at which no node of the cluster answers. `/health` shows them, and the node logs them.
+//! Seeds at which no node of the cluster answers. `/health` shows them, and the node logs them. A seed counts as
+//! working if a member advertises its address. The node probes all other seeds.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +16,8 @@ const LOG_AFTER: Duration = Duration::from_secs(4);
 const LOG_CHANGE_PAUSE: Duration = Duration::from_secs(60);
 /// Minimum time between two log lines about a seed if the reason for its failure is the same.
 const LOG_REPEAT_PAUSE: Duration = Duration::from_secs(600);
-/// A seed that has answered, but is not at the address of a member, is asked again after this time.
+/// Time after which a seed that has answered a probe is probed again. Such a seed leads to a node that advertises
+/// another address, for example through a load balancer.
 const RESPONSE_VALID: Duration = Duration::from_secs(60);
 
 /// The seeds that failed in the last check. Clones share the same state.
@@ -48,8 +50,8 @@ impl SeedFailures {
         self.0.store(Arc::new(failures));
     }
 
-    /// Describes the seeds and the reasons, such as `seed db7:7946: connection refused`. Omits seeds at which a member
-    /// has appeared since.
+    /// Describes the seeds and the reasons, such as `seed db7:7946: connection refused`. Omits seeds whose address a
+    /// member of `view` advertises.
     pub(super) fn describe(&self, view: &View) -> String {
         let failures = self.0.load();
         let lasting = failures.iter().filter(|it| !is_at_member(&it.lookup, view));

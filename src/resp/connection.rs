@@ -51,8 +51,8 @@ const PARSED_MAX: usize = 32;
 /// After this many consecutive timeouts or rejections, commands that have already arrived no longer get a new deadline
 /// when they start. A cluster without a quorum thus rejects a long pipeline quickly.
 const FAILURES_MAX: u32 = 16;
-/// Maximum size of a command in bytes, unless `server.limits.max_batch_bytes` or a single value may be larger. MSET can
-/// have many values.
+/// Maximum size of the values of one command, such as an MSET, in bytes. If `server.limits.max_batch_bytes` or
+/// `server.cache.max_value_size` is larger, the larger limit applies.
 const COMMAND_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum size of the keys, options and encoding of a command, in addition to its values, in bytes.
 const COMMAND_OVERHEAD_BYTES: usize = 64 * 1024;
@@ -354,8 +354,8 @@ impl Connection {
         None
     }
 
-    /// Starts consecutive commands on one key as a batch, which is executed as one function of the value. Returns
-    /// `false` if there are fewer than two.
+    /// Starts consecutive commands on one key as one atomic update, which applies them in order. Returns `false` if
+    /// there are fewer than two.
     fn change_batch(&mut self) -> bool {
         let Some(PendingCommand { step, .. }) = self.pending.front() else {
             return false;

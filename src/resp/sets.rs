@@ -254,8 +254,8 @@ fn difference(sets: &[Set]) -> Vec<Bytes> {
         .collect()
 }
 
-/// Keeps the first name in place. Sorts the remaining names and removes their duplicates, which cannot change the
-/// result.
+/// Removes repeated key names, which do not affect an intersection, union or difference. The first key stays in place,
+/// because SDIFF subtracts the others from it.
 fn distinct(mut names: Vec<Bytes>) -> Vec<Bytes> {
     let mut others = names.split_off(names.len().min(1));
     others.sort_unstable();

@@ -1,14 +1,14 @@
 //! The patterns of Lua 5.1.
 //!
-//! The functions of the standard library may take exponential time without an interruption, and a long pattern can
-//! overflow the stack. This matcher checks the script's time limit and has a maximum recursion depth.
+//! This matcher replaces the one in Lua's `string` library. That one can take exponential time, cannot be interrupted,
+//! and overflows the stack on long patterns. This one checks the script's time limit and has a maximum recursion depth.
 //!
 //! In this module, `at` is an index into the text, and `place` is an index into the pattern.
 
 use super::{call::Call, failure::Failure, state::BYTE};
 
 const CAPTURES_MAX: usize = 32;
-/// Maximum recursion depth. Each repetition and each capture in a pattern adds one level.
+/// Maximum recursion depth. Each repetition in a pattern adds one level, and each capture up to two.
 const DEPTH_MAX: usize = 200;
 const ESCAPE: u8 = b'%';
 

@@ -70,7 +70,7 @@ async fn a_long_pipeline_may_be_sent_before_any_response_is_read() {
 async fn a_client_that_reads_while_it_sends_gets_all_responses_in_order() {
     const ROUNDS: usize = 6_000;
     const GETS: usize = 4;
-    // All responses together are ten times the limit for unread responses of a connection.
+    // All responses together are more than ten times the limit for unread responses of a connection.
     let options = Options::default().setting("server.cache.max_memory", "64MiB");
     let cluster = Cluster::start(1, options).await;
     let (mut reader, mut writer) = Connection::to(&cluster[0]).await.0.into_split();

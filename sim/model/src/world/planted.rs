@@ -152,7 +152,10 @@ pub(super) fn take_reply(
     }
 }
 
-/// Whether the answers fulfil the additional condition of the bugs `NoBaseInNewRoot` and `EveryMentionCovered`.
+/// Whether the answers to a pull meet a needless condition that a planted bug adds.
+///
+/// `NoBaseInNewRoot` requires that one answer reports a top. `EveryMentionCovered` requires answers from a cover of each
+/// configuration that an answer names, unless that configuration is older than the highest top.
 fn is_enough(bug: Option<Bug>, reports: &[PullReply]) -> bool {
     let base = reports
         .iter()
