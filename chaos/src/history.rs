@@ -4,8 +4,9 @@
 //!
 //! This tool assumes that the nodes use the consistency level QUORUM by default, and never reply with fewer owners than
 //! a quorum (degraded service). Its faults normally erase the memory of only one node at a time, which must not lose
-//! data. The checker accepts a lost write if enough crashes are recorded, so the tool records no [`Event::Crash`] for
-//! these faults. It records this event only for a fault that kills all nodes on purpose, and then once for each node.
+//! data. Recorded crashes of several nodes could make the checker excuse a lost write, so the tool records no
+//! [`Event::Crash`] for these faults. It records this event only for a fault that kills all nodes on purpose, and then
+//! once for each node.
 //!
 //! Times are microseconds since the start of the run, on one monotonic clock. An operation is one attempt of a request.
 //! A retry is another operation.
@@ -69,17 +70,17 @@ pub(crate) struct FaultMark {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum FaultState {
-    /// The command has started.
+    /// The tool has started to inject the fault, for example by running the fault's shell command.
     Begun,
     /// The fault is in effect.
     On,
     /// The fault was reverted.
     Off,
-    /// The nodes agree again and have no pending hints.
+    /// The nodes agree on members and ring again, and have no pending hints.
     Settled,
     /// The nodes did not settle within the time limit.
     Unsettled,
-    /// The command needs a tool or a privilege that is missing.
+    /// The fault's command needs a tool or a privilege that is missing.
     Skipped,
     Failed,
 }
@@ -101,7 +102,7 @@ pub(crate) struct View {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct History {
     pub(crate) recorded: Recorded,
-    /// The states of all faults, by time.
+    /// The state changes of all faults, sorted by time.
     pub(crate) marks: Vec<FaultMark>,
     /// Indexes of the nodes that have left permanently.
     pub(crate) left: BTreeSet<usize>,
@@ -171,7 +172,8 @@ impl History {
         replay.strip_prefix(RUN_OF).unwrap_or(replay)
     }
 
-    /// The requests of the writers that run throughout the faults. Excludes probes and the final reads of all keys.
+    /// The requests of the writers that run throughout the faults. Excludes the extra requests with which a scenario
+    /// tests particular slots or nodes (`Purpose::Probe`), and the final reads of all keys.
     pub(crate) fn load(&self) -> impl Iterator<Item = &Operation> {
         let all = self.recorded.operations.iter();
         all.filter(|operation| operation.purpose == Some(Purpose::Load))

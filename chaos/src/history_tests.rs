@@ -7,7 +7,7 @@ use shard_cache_checker::history::{
 use super::*;
 use crate::recorder::Recorder;
 
-/// An operation of the load that is sent to node 0 and is not a retry.
+/// An operation of the background writers (`Purpose::Load`) that is sent to node 0 and is not a retry.
 pub(crate) fn operation(
     request: Request,
     outcome: Outcome,

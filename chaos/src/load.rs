@@ -17,8 +17,8 @@ use crate::{
     updates::UpdateLoad,
 };
 
-/// Number of keys per writer that wait to be deleted or overwritten. At the default rate, a key waits about 7 s,
-/// so that a fault often starts or ends between its two writes.
+/// Number of keys per writer that wait to be deleted or overwritten. With the defaults of `chaos/check`, a key waits
+/// about 7 s, so that a fault often starts or ends between its two writes.
 const WAITING_KEYS: usize = 40;
 /// Maximum number of attempts to write a new key, with `Retry::FreshKeys`. Each attempt uses a different key.
 const ATTEMPTS_MAX: u32 = 3;
@@ -217,8 +217,9 @@ impl Writer {
         Ok(value)
     }
 
-    /// Reads a key back at the next node in turn, which is usually not the node that received the write. Reports a
-    /// wrong value immediately. The final verdict comes from the checker.
+    /// Reads a key back at the next node in turn, which is usually not the node that received the write.
+    ///
+    /// Prints a wrong value to standard error immediately. Whether the run fails is decided afterwards, by the checker.
     async fn read_own(&mut self, key: &str, expected: Option<&str>) {
         let node = self.node();
         let mut read = self.session.attempt(node, key, Action::Get, 1).await;

@@ -149,7 +149,8 @@ async fn check(arguments: &Arguments, cancelled: &CancellationToken) -> Result<u
     Ok(verdict.code())
 }
 
-/// Cancels the run at the first signal. A fault in progress is reverted first.
+/// Awaits `run`, and cancels the token `cancelled` on SIGINT, SIGTERM or SIGHUP. The run then reverts the fault in
+/// progress and ends.
 async fn interruptible<T>(
     run: impl Future<Output = Result<T, StartError>>,
     cancelled: &CancellationToken,

@@ -1,4 +1,4 @@
-//! Shows progress on standard error: every second on a terminal, less often otherwise.
+//! Shows progress on standard error: every second on a terminal, every 10 s otherwise.
 
 use std::{
     io::IsTerminal as _,
@@ -18,7 +18,7 @@ fn pace() -> Duration {
     Duration::from_secs(if terminal { 1 } else { 10 })
 }
 
-/// Shows the number of acknowledged and other writes, until cancelled.
+/// Shows how many writes were acknowledged, and how many failed or have an unknown outcome. Runs until cancelled.
 pub(crate) async fn show_writes(recorder: Arc<Recorder>) {
     loop {
         sleep(pace()).await;
@@ -28,7 +28,7 @@ pub(crate) async fn show_writes(recorder: Arc<Recorder>) {
     }
 }
 
-/// Shows the number of keys that are done, until cancelled.
+/// Shows how many keys the caller has processed (`done`) out of the total (`keys`). Runs until cancelled.
 pub(crate) async fn show_share(done: &AtomicUsize, keys: usize) {
     loop {
         sleep(pace()).await;

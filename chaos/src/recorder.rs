@@ -33,7 +33,7 @@ pub(crate) struct Recorder {
 struct HistoryLog {
     history: recorded::History,
     values: HashMap<ValueId, String>,
-    /// Number of lines so far.
+    /// Number of lines in the history so far, counted even if there is no file.
     lines: u64,
     file: Option<BufWriter<File>>,
     /// The first error from writing the file. Later lines are not written.
@@ -151,8 +151,8 @@ impl Recorder {
         log.history.marks.push(mark);
     }
 
-    /// Records that a fault, which started at the given time, erased the memory of every node. Values written before it
-    /// must not reappear.
+    /// Records that a fault, which started at the given time, erased the memory of every node. The checker then reports
+    /// a violation if a value from before the fault reappears.
     pub(crate) fn wiped(&self, at_us: u64) {
         let nodes = self.log().history.header.cluster.nodes.len();
         for node in 0..nodes as u32 {

@@ -39,7 +39,7 @@ pub(crate) fn phases(history: &History) -> Vec<Phase> {
     for mark in &history.marks {
         let name = match mark.state {
             // The phase starts when the fault's command starts, because the fault may take effect before the command
-            // reports it.
+            // prints `chaos: on`.
             FaultState::Begun => mark.fault.clone(),
             FaultState::Off => format!("{}, settling", mark.fault),
             FaultState::Settled | FaultState::Skipped | FaultState::Failed => {
@@ -70,7 +70,7 @@ fn phase(history: &History, name: String, from: u64, to: u64) -> Phase {
     }
 }
 
-/// Formats the table and the verdict as text.
+/// Formats the report as text: a table of the phases, a table of the final reads at each node, and the verdict.
 pub(crate) fn render(history: &History, verdict: &Verdict) -> String {
     let mut text = String::new();
     // Writing to a String cannot fail.

@@ -120,7 +120,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Runs a fault. Returns whether the next one can start.
+    /// Runs a fault. Returns whether the next one can start, which is false if the fault's command failed, the nodes
+    /// did not settle afterwards, or the run was cancelled.
     async fn fault(&self, fault: &Fault) -> Result<bool, StartError> {
         let Fault { name, command, .. } = fault;
         eprintln!("fault {name}: {command}");

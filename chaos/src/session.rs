@@ -52,7 +52,8 @@ struct Endpoint {
     /// `None` before the node has joined and after it has left.
     client: Mutex<Option<Client>>,
     in_flight: AtomicUsize,
-    /// End of the pause after a failure, in microseconds. 0 if the node responds.
+    /// Time until which the writers avoid the node after a failed request, in microseconds since the start of the run.
+    /// 0 if the last request succeeded.
     rests_until: AtomicU64,
 }
 
@@ -71,8 +72,8 @@ impl Endpoint {
         self.rests_until.load(Ordering::Relaxed) == 0
     }
 
-    /// Whether the caller may send a request now. When the pause after a failure is over, only the first caller may
-    /// send one, to test the node.
+    /// Whether the caller may send a request now. After a failed request, no caller may for `REST_US`. Then only the
+    /// first caller may, to test the node.
     fn take(&self, now: u64) -> bool {
         let rests_until = self.rests_until.load(Ordering::Relaxed);
         if rests_until == 0 {
@@ -164,7 +165,7 @@ impl Session {
     }
 
     /// Selects the first node, starting at `index`, whose circuit breaker admits a request now. If there is no such
-    /// node, selects the first node that responds.
+    /// node, prefers the first node whose last request succeeded.
     pub(crate) fn pick(&self, index: usize) -> usize {
         let now = self.recorder.now_us();
         let indices = self.places_from(index);
@@ -175,8 +176,8 @@ impl Session {
         })
     }
 
-    /// Selects the node for a retry. Prefers a node that responds, and returns `excluded` only if there is no other
-    /// node.
+    /// Selects the node for a retry. Prefers a node whose last request succeeded, and returns `excluded` only if there
+    /// is no other node.
     pub(crate) fn pick_other(&self, index: usize, excluded: usize) -> usize {
         let mut indices = self.places_from(index);
         indices.retain(|node| *node != excluded);
@@ -261,7 +262,8 @@ impl Session {
         found
     }
 
-    /// Deletes a key through the first node that succeeds, and records nothing.
+    /// Tries to delete a key at one node after another, and returns whether any attempt succeeded. Records nothing in
+    /// the history.
     pub(crate) async fn delete(&self, key: &str) -> bool {
         for index in self.indices() {
             let client = self.nodes[index].client();

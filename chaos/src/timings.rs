@@ -84,9 +84,9 @@ pub(crate) struct Timing {
     pub(crate) first_try: Option<f64>,
     /// Like `first_try`, for requests to nodes that answered every health poll during the fault.
     pub(crate) first_try_survivors: Option<f64>,
-    /// Longest time without an acknowledged write during the fault.
+    /// Longest time between two consecutive acknowledgements of writes that started during the fault.
     pub(crate) gap_ms: f64,
-    /// Writes acknowledged during the fault.
+    /// Acknowledged writes that started during the fault.
     pub(crate) acked: usize,
 }
 
@@ -103,7 +103,7 @@ pub(crate) struct SecondStats {
     pub(crate) p99_ms: Option<f64>,
 }
 
-/// All faults that took effect and were reverted, in order.
+/// The measured effects of each fault that took effect and was reverted, in chronological order.
 pub(crate) fn timings(history: &History) -> Vec<Timing> {
     let on = history
         .marks
@@ -204,7 +204,8 @@ fn first(
     None
 }
 
-/// Whether a node responded throughout an interval. False if its view was not recorded.
+/// Whether a node answered every health poll in an interval. False if no poll of the node was recorded before the end
+/// of the interval.
 fn is_steady(history: &History, node: usize, from_us: u64, to_us: u64) -> bool {
     let is_down = |views: &BTreeMap<usize, &View>| {
         let view = views.get(&node);
@@ -249,7 +250,7 @@ pub(crate) fn seconds(history: &History) -> Vec<SecondStats> {
         .collect()
 }
 
-/// Describes the limits that were exceeded.
+/// Returns a message for each limit from the command line, such as `--known-within`, that a fault's timing violates.
 pub(crate) fn broken(timings: &[Timing], limits: &Limits) -> Vec<String> {
     let mut broken = Vec::new();
     for timing in timings {

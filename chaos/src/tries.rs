@@ -1,4 +1,5 @@
-//! Counts the requests of the load that succeeded at the first try, and with one retry at another node.
+//! Counts how many requests of the background writers (the *load*) succeeded at the first try, and how many with one
+//! retry at another node.
 
 use std::collections::HashMap;
 

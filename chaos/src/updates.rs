@@ -46,7 +46,7 @@ impl UpdateLoad {
     }
 }
 
-/// Reads every counter at every node after all faults, and records the results of the whole run.
+/// Reads every counter at every node after all faults, and adds the results of all atomic updates to the history.
 pub(crate) async fn read_back(session: &Session, mut updates: Updates) {
     counters::read_back(session, &mut updates.counters).await;
     session.recorder().updates(updates);

@@ -25,7 +25,7 @@ pub(crate) const KINDS: [&str; 6] = [
     "expired",
 ];
 
-/// An illegal read.
+/// An illegal read: a read whose result violates a guarantee.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub(crate) struct Violation {
     /// One of [`KINDS`].
@@ -73,7 +73,7 @@ pub(crate) struct Verdict {
     pub(crate) unsettled: Vec<String>,
     /// `None` if the run did not include atomic updates.
     pub(crate) updates: Option<UpdateCounts>,
-    /// Violations that are not about a read, and limits that were exceeded.
+    /// Violations that are not about a read, and exceeded limits from the command line, such as `--known-within`.
     pub(crate) broken: Vec<String>,
     /// Why the run is inconclusive. Empty if it is conclusive.
     pub(crate) vacuous: Vec<String>,
@@ -107,8 +107,10 @@ impl Verdict {
     }
 }
 
-/// Judges a history by all guarantees. The run is inconclusive if it has fewer than `acked_min` acknowledged writes. It
-/// is also inconclusive if the share of these writes that started during a fault is below `during_min`.
+/// Checks a history against all guarantees.
+///
+/// The run is inconclusive if it has fewer than `acked_min` acknowledged writes. It is also inconclusive if the share
+/// of these writes that started during a fault is below `during_min`.
 pub(crate) fn judge(history: &History, acked_min: usize, during_min: f64) -> Verdict {
     let recorded = &history.recorded;
     let found = check_describing(recorded, &Promises::default(), u64::MAX);
@@ -154,7 +156,8 @@ pub(crate) fn judge(history: &History, acked_min: usize, during_min: f64) -> Ver
                 found: read.found().map(text),
             });
         } else if violation.invariant != Invariant::MembershipAgreement {
-            // Violations of `MembershipAgreement` are left out, because `unsettled` already lists them.
+            // Violations of `MembershipAgreement` are left out. They mean that the nodes did not settle after a fault,
+            // which `Verdict::unsettled` already lists.
             let key = violation.key.as_deref().unwrap_or("the lock");
             let what = format!("{}: {key}: {}", violation.invariant, violation.explanation);
             verdict.broken.push(what);

@@ -8,9 +8,11 @@ use crate::{
     recorder::Recorder,
 };
 
-/// Judges a run on two nodes. `steps` lists operations on one key and states of a fault, ten microseconds apart. In a
-/// step, `a@1` is the value `a` with version 1, and `-` is no value. A write without a version has an unknown outcome.
-/// Steps that end with `at 1` use node 1, and all others use node 0.
+/// Judges a run on two nodes.
+///
+/// `steps` lists operations on one key and states of a fault, ten microseconds apart. In a step, `a@1` is the value `a`
+/// with version 1, and `-` is no value, so `get -` is a miss. A write without a version has an unknown outcome. Steps
+/// that end with `at 1` use node 1, and all others use node 0.
 fn judge_steps(steps: &str, (acked_min, during_min): (usize, f64)) -> Verdict {
     let nodes = vec!["n".to_owned(), "m".to_owned()];
     let recorder = Recorder::begin(header("r", nodes), None).unwrap();

@@ -12,11 +12,11 @@ use crate::nodes::{Nodes, name, network::Namespaces};
 
 /// Pause between two polls of a node's members.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum time to detect a crash.
+/// Maximum time from a crash until all other nodes report the member as down. Then the measurement fails.
 const NOTICE_TIME: Duration = Duration::from_secs(30);
-/// Maximum time until each side of a partition has its own ring.
+/// Maximum time from the start of a partition until each side has its own ring.
 const PARTED_TIME: Duration = Duration::from_secs(40);
-/// Maximum time after a partition until all nodes agree on members and ring.
+/// Maximum time from the end of a partition until all nodes agree on members and ring.
 const HEAL_TIME: Duration = Duration::from_secs(60);
 /// `cluster.ring_down_grace` in seconds: how long a member that is down stays in the ring. Shorter than the default, so
 /// that each side of a partition soon has its own ring.
@@ -77,7 +77,8 @@ async fn notices(client: &Client, lost: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Time from the end of a partition until all nodes see each other alive, and until they use the same ring.
+/// Time from the end of a partition until all nodes see each other alive, until they use the same ring, and until all
+/// slots have settled.
 pub(super) async fn heal(arguments: &FigureArguments) -> anyhow::Result<Vec<String>> {
     let labels = [
         format!(

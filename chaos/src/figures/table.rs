@@ -1,4 +1,4 @@
-//! Formats the results as a table, and inserts it into a document.
+//! Formats the measurements of `chaos/figures` as a Markdown table, and inserts the table into a document.
 
 /// Marks the start of the table in a document.
 pub(crate) const BEGIN: &str = "<!-- figures: begin -->";
@@ -41,7 +41,7 @@ pub(crate) fn render(rows: &[String]) -> String {
     )
 }
 
-/// The document with the table between its markers. `None` if the markers are missing.
+/// Returns `document` with `table` in place of the text between `BEGIN` and `END`. `None` if a marker is missing.
 pub(crate) fn insert(document: &str, table: &str) -> Option<String> {
     let (before, rest) = document.split_once(BEGIN)?;
     let (_, after) = rest.split_once(END)?;

@@ -131,7 +131,7 @@ impl Nodes {
             .collect()
     }
 
-    /// Starts the first nodes and waits until they have settled.
+    /// Starts the nodes with indexes below `first`, and waits until they have settled.
     pub(crate) async fn start(&mut self, first: usize, longest: Duration) -> anyhow::Result<()> {
         for node in &mut self.list[..first] {
             node.spawn()?;
@@ -148,8 +148,8 @@ impl Nodes {
         sample::samples(started.map(|node| node.addresses.http)).await
     }
 
-    /// Waits until all running nodes are healthy, agree, move no slots and have no pending hints. Returns the time at
-    /// which this state began.
+    /// Waits until all running nodes are healthy, agree on members and ring, and have neither unsettled slots nor
+    /// pending hints. Returns the time at which this state began.
     pub(crate) async fn at_rest(&self, longest: Duration) -> anyhow::Result<Instant> {
         let mut agreements = 0;
         let mut since = Instant::now();

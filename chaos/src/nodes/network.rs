@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use shard_cache_launcher::Addresses;
 
-/// Nodes in their own namespaces use the default ports.
+/// The default ports for gRPC, HTTP and peer traffic. Every node can use them, because it has its own namespace.
 const PORTS: [u16; 3] = [8080, 8081, 7946];
 /// Name of the nftables table in a node's namespace.
 const TABLE: &str = "inet shardcache_chaos";
@@ -155,7 +155,7 @@ impl Namespaces {
 impl Drop for Namespaces {
     fn drop(&mut self) {
         // Deletes the veth pair explicitly. The kernel would remove it together with the bridge's namespace, but only
-        // asynchronously.
+        // asynchronously, so its name could still be in use when the next network is created.
         ip(&format!("link del {}", self.prefix)).ok();
         let names = (0..self.nodes).map(|node| self.namespace(node));
         for name in names.chain([self.hub()]) {

@@ -61,7 +61,7 @@ pub(crate) async fn sample(address: SocketAddr) -> anyhow::Result<NodeSample> {
     Ok(NodeSample { health, metrics })
 }
 
-/// Parses series with a plain value, and ignores histograms.
+/// Parses the counters and gauges in a JSON response from `/metrics`, and ignores histograms.
 fn read_metrics(body: &[u8]) -> Result<BTreeMap<String, Vec<Series>>, serde_json::Error> {
     let all: BTreeMap<String, serde_json::Value> = serde_json::from_slice(body)?;
     let plain = |(name, value)| Some((name, serde_json::from_value(value).ok()?));

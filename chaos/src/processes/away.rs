@@ -29,9 +29,9 @@ const LIFE_PAUSE: Duration = Duration::from_millis(100);
 const LIVES_SPREAD: u64 = 40;
 /// Maximum time for which a value may be served after its expiry.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
-/// Number of concurrent readers.
+/// Number of concurrent reads that check whether the node has caught up.
 const READERS: usize = 8;
-/// Maximum time after the pause until the node has all acknowledged writes, if hints for it were dropped.
+/// Maximum time after the pause until the node has all acknowledged writes, if other nodes dropped hints for it.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 /// Maximum time after the pause until the node has all acknowledged writes, if no hints were dropped.
 const CATCH_UP_BY_HINTS: Duration = Duration::from_secs(15);
@@ -41,9 +41,9 @@ const HINT_BYTES_MAX: f64 = 64.0 * 1024.0 * 1024.0;
 /// hints or other overhead take too much memory.
 const RESIDENT_MAX: f64 = 256.0 * 1024.0 * 1024.0;
 const GIVE_UP: Duration = Duration::from_secs(180);
-/// Minimum time for which latency is measured after the pause.
+/// Minimum time for which latency is measured after the pause. The measurement continues while hints are pending.
 const WATCH_MIN: Duration = Duration::from_secs(5);
-/// Maximum factor by which latency may rise while the node catches up.
+/// Maximum ratio of the p99 latency while the node catches up to the p99 latency before the pause.
 const SLOWER_MAX: f64 = 2.0;
 
 /// Keys with a time to live, each with the time after which no node may serve its value.
@@ -235,8 +235,10 @@ async fn served_late(client: &Client, lives: &[(String, Instant)]) -> usize {
     late
 }
 
-/// Polls the node until it has all values that `written` returns. Skips keys that clients change again meanwhile.
-/// Returns how many keys the node still lacks when the polling ends, at the latest after `GIVE_UP`.
+/// Polls the resumed node until it has all values that `written` returns, which are those written during the pause.
+///
+/// Skips keys that clients change again after the pause. Returns how many keys the node still lacks when the polling
+/// ends, at the latest after `GIVE_UP`.
 async fn catch_up(
     client: &Client,
     written: impl Fn() -> BTreeMap<String, Option<ValueId>>,

@@ -26,10 +26,12 @@ use crate::{
 
 /// Duration of the load before the first fault, and minimum duration after the last.
 const QUIET: Duration = Duration::from_secs(3);
-/// Maximum extra time to reach the minimum number of acknowledged writes.
+/// Maximum duration of the load after the last fault, if fewer than `--min-acked` writes have been acknowledged.
 const LONGEST_AFTER: Duration = Duration::from_secs(90);
-/// Number of slots in the partition scenarios. It is small because these scenarios read and write every slot. The
-/// upgrade scenarios use it too, because unoptimised builds move slots slowly. Other scenarios use the default.
+/// Number of slots in the partition scenarios.
+///
+/// It is small because these scenarios read and write every slot. The upgrade scenarios use it too, because unoptimised
+/// builds move slots slowly. Other scenarios have 16384 slots, the default.
 pub(super) const PROBED_SLOTS: u16 = 256;
 /// Number of slots in the `away` scenarios, which wait until anti-entropy has compared all slots.
 pub(super) const SLOTS: f64 = 16_384.0;
@@ -158,7 +160,8 @@ impl<'a> ScenarioContext<'a> {
         self.read_back(updates).await
     }
 
-    /// Continues to write until enough writes are acknowledged.
+    /// Lets the load run for `QUIET` after the last fault, and then until `--min-acked` writes are acknowledged. Waits
+    /// at most `LONGEST_AFTER` in total.
     async fn after(&self) {
         let begun = Instant::now();
         let enough = || self.recorder.writes().0 >= self.arguments.min_acked;
@@ -184,8 +187,8 @@ impl<'a> ScenarioContext<'a> {
         if let Some(updates) = updates {
             updates::read_back(&session, updates).await;
         }
-        // Records any evictions that happened during the final read. Ignores whether the nodes are settled, which was
-        // checked above.
+        // The poll records any evictions that happened during the final read. Its result, whether the nodes are
+        // settled, is ignored because `rest` has checked this above.
         let polled = cluster::poll(&session.addresses(), &self.recorder).await;
         polled.ok();
         self.nodes.all_run()
@@ -207,8 +210,8 @@ impl<'a> ScenarioContext<'a> {
     /// slots nor pending hints. The next fault can then start.
     ///
     /// # Errors
-    /// Returns an error if a node has exited unexpectedly, or if the nodes do not settle in time. The timeout is also
-    /// recorded as a violation.
+    /// Returns an error if a node has exited unexpectedly, or if the nodes do not settle within `--settle`. The timeout
+    /// is also recorded as a violation.
     pub(super) async fn settled(&mut self, fault: &str) -> anyhow::Result<()> {
         self.rest(fault).await?;
         self.recorder.mark(fault, FaultState::Settled);

@@ -18,9 +18,9 @@ pub(super) struct Digests {
     /// Number of slots that differed in two consecutive comparisons, over all pairs of nodes. Nodes ignore a single
     /// difference, which a write in flight can cause.
     pub(super) differing: f64,
-    /// Time from the first poll to the last difference.
+    /// Time from the first poll until `differing` last increased. Zero if no slot differed.
     pub(super) last: Duration,
-    /// Number of slots that a node has compared since the last difference. This is the minimum over all nodes.
+    /// Number of slot comparisons since the last difference, at the node that has made the fewest.
     pub(super) compared: f64,
     /// Whether each node has compared all slots with every other node since the last difference.
     pub(super) agree: bool,

@@ -111,7 +111,7 @@ async fn one(
 
 fn remove_logs(logs: &Path) {
     std::fs::remove_dir_all(logs).ok();
-    // Fails if the directory still contains logs of another scenario.
+    // Removes the parent directory too. This fails harmlessly if it still contains logs of another scenario.
     logs.parent().map(std::fs::remove_dir);
 }
 

@@ -51,7 +51,7 @@ pub(super) fn check_order(context: &mut ScenarioContext<'_>, ordered: usize, of:
     );
 }
 
-/// Kills and restarts every node, once it is safe to stop.
+/// Kills and restarts the nodes one after another, each as soon as it reports that it is safe to stop.
 pub(super) async fn kills(context: &mut ScenarioContext<'_>) -> anyhow::Result<()> {
     for index in context.nodes.running() {
         let fault = format!("kill {}", context.nodes.node(index).name);

@@ -47,7 +47,8 @@ pub(super) async fn scale(context: &mut ScenarioContext<'_>) -> anyhow::Result<(
 /// Reads keys at the nodes that have joined, while the load continues.
 async fn read_at_joined(context: &mut ScenarioContext<'_>) {
     let keys = context.recorder.keys();
-    // Takes every n-th key to include keys of all writers, because the list is sorted by writer.
+    // Takes every n-th key to include keys of all writers, because the list is sorted and each key starts with the name
+    // of its writer.
     let keys = keys.iter().step_by(keys.len().div_ceil(KEYS_MAX).max(1));
     eprintln!("  reading {} keys at the nodes that joined", keys.len());
     let session = &context.session.for_purpose(Purpose::Probe);

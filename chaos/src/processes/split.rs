@@ -24,20 +24,20 @@ use crate::{
 
 /// Write quorum.
 const WRITE_QUORUM: usize = 2;
-/// Maximum number of keys to try when looking for keys in every slot.
+/// Maximum number of generated keys that the scenario looks up, to find one key per side in every slot.
 const CANDIDATES_MAX: usize = 20_000;
-/// Number of slots that are tried concurrently on one side.
+/// Number of slots that are read and written concurrently on one side.
 const PROBERS: usize = 16;
 /// Pause between two rounds over all slots.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 /// Time that is reserved for one round of reads and writes on all slots. If less time is left until the partition ends,
 /// no further round starts.
 const ROUND_TIME: Duration = Duration::from_secs(15);
-/// Maximum time after a partition until all nodes see each other again.
+/// Maximum time from the end of a partition until all nodes see each other again.
 const MEMBERS_TIME: Duration = Duration::from_secs(6);
-/// Maximum time after a partition until all nodes use the same ring again.
+/// Maximum time from the end of a partition until all nodes use the same ring again.
 const RING_TIME: Duration = Duration::from_secs(10);
-/// Time after a partition at which the scenario stops waiting for the nodes to agree on members and ring.
+/// Time after the end of a partition at which the scenario stops waiting for the nodes to agree on members and ring.
 const PATIENCE: Duration = Duration::from_secs(40);
 
 /// A slot to test, with the number of its owners on each side of the partition. Each side has its own key in the slot,
@@ -56,7 +56,7 @@ struct Round {
     slowest: Duration,
 }
 
-/// Partitions the nodes for the configured time.
+/// Partitions the nodes into `sides` for the duration given by `--split-for`.
 pub(super) async fn split(
     context: &mut ScenarioContext<'_>,
     sides: &[Vec<usize>],
@@ -142,7 +142,8 @@ async fn probe_rounds(
     rounds
 }
 
-/// Reads the previous value of every slot and writes a new one, once through each side.
+/// For every slot and every side, reads the side's key in this slot through a node of that side, and then writes a new
+/// value.
 async fn probe_once(
     context: &ScenarioContext<'_>,
     probes: &[Probe],

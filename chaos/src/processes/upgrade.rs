@@ -90,9 +90,11 @@ pub(super) async fn rolling(context: &mut ScenarioContext<'_>) -> anyhow::Result
     Ok(())
 }
 
-/// Kills nodes of a mixed cluster and restarts them with the other release. The nodes of the earlier release are killed
-/// first, so that for a while all nodes have the current release. Then the remaining nodes are downgraded. The first of
-/// them stops gracefully instead of being killed, so its slots change owners until it is back.
+/// Kills nodes of a mixed cluster and restarts them with the other release.
+///
+/// The nodes of the earlier release are killed first, so that for a while all nodes have the current release. Then the
+/// nodes that started with the current release are downgraded. The first of them stops gracefully instead of being
+/// killed, so its slots change owners until it is back.
 pub(super) async fn kills(context: &mut ScenarioContext<'_>) -> anyhow::Result<()> {
     let first = |index: &usize| Release::at_first(Scenario::UpgradeKills, *index);
     let (earlier, todays): (Vec<_>, Vec<_>) =
@@ -122,7 +124,7 @@ async fn kill(
     understood(context).await
 }
 
-/// Stops a node gracefully and restarts it. Returns whether the exit code was 0.
+/// Stops a node gracefully and restarts it with `release`. Returns whether the exit code was 0.
 async fn leave(
     context: &mut ScenarioContext<'_>,
     index: usize,
@@ -156,7 +158,8 @@ fn check_understood(context: &mut ScenarioContext<'_>) {
     );
 }
 
-/// Runs the status commands of both releases against every node, until each reports a healthy cluster with all nodes.
+/// Runs `cluster health` and `cluster status` of both releases against every node, until each command reports a healthy
+/// cluster with all nodes.
 async fn understood(context: &ScenarioContext<'_>) -> anyhow::Result<()> {
     let running = context.nodes.running();
     let longest = context.arguments.settle;

@@ -1,6 +1,8 @@
-//! Clients compete for one lock. The holder writes to a protected resource. Then it does one of three things: it
-//! releases the lock, it simulates a crash, or it lets the lock expire and continues to write with its old fencing
-//! token.
+//! Clients compete for one lock.
+//!
+//! The holder writes to a resource that the lock protects, which this process simulates in memory. Then it does one of
+//! three things: it releases the lock, it simulates a crash, or it lets the lock expire and continues to write with its
+//! old fencing token.
 
 use std::time::Duration;
 
@@ -72,7 +74,7 @@ impl Contender {
         }
     }
 
-    /// Tries once to acquire the lock, at the next node.
+    /// Tries once to acquire the lock, at the next node in round-robin order.
     async fn take(&self) -> Option<Lock> {
         let client = self.session.client(self.round)?;
         let key = self.key.clone();
@@ -127,7 +129,8 @@ impl Contender {
         let mut results = self.results.lock();
         let writes = &mut results.lock.writes;
         let taken = writes.iter().all(|write| write.token <= token);
-        // Checked after the write: a client that still holds the lock now also held it during the write.
+        // Calls `is_held` only after the resource has accepted or rejected the write. A client that still holds the
+        // lock now also held it during the write.
         let held = lock.is_held();
         writes.push(GuardedWrite { token, held, taken });
         taken

@@ -19,8 +19,8 @@ const ADDERS: usize = 4;
 const COUNTERS: usize = 4;
 /// Pause between two increments of a task.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Number of increments before a task moves to the next counter. Each increment goes to the next node, and the tasks
-/// start at different nodes.
+/// Number of increments before a task moves to the next counter. Each increment goes to the next node in round-robin
+/// order, and the tasks start at different nodes.
 const AT_ONE_COUNTER: usize = 7;
 /// Maximum attempts to read a counter at a node that does not respond.
 const READS_MAX: usize = 20;
