@@ -6,8 +6,9 @@
 //! reports a violation if there are at least 20 samples, the minimum rises from each quarter to the next, and the last
 //! minimum is greater than 2 * (first minimum) + 64.
 //!
-//! **Not checked**: the check does not see the usage between two samples. The recorded limit must include tolerances
-//! such as the allocator's overhead. At most one violation is reported per node and resource.
+//! **Not checked**: the check does not see the usage between two samples. The check adds no tolerance, so the recorded
+//! limit must already allow for overhead such as the allocator's. At most one violation is reported per node and
+//! resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ use crate::history::{Event, Invariant::BoundedResources, Resource};
 
 /// Minimum number of samples for the check of growth.
 const SAMPLES_MIN: usize = 20;
-/// Usage may grow to twice its initial minimum plus this amount, in the unit of the resource.
+/// The minimum usage in the last quarter of the samples may be twice that in the first quarter plus this amount, in the
+/// unit of the resource.
 const GROWTH_MIN: u64 = 64;
 
 pub(super) fn check(case: &Case<'_>, verdict_builder: &mut VerdictBuilder<'_>) {

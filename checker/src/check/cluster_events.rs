@@ -15,7 +15,7 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 /// hybrid clocks of other nodes by at most this much.
 const DRIFT_MAX_NS: u64 = 500 * NANOS_PER_MILLI;
 
-/// Events in the cluster that affect verdicts.
+/// Events in the cluster that the checks need in order to decide whether a result is legal.
 pub(super) struct ClusterEvents {
     clocks: Clocks,
     /// How long nodes keep tombstones. Zero if unknown.
@@ -78,7 +78,8 @@ impl ClusterEvents {
     /// Highest version that a write may have. For an acknowledged write, this is the version in the reply.
     ///
     /// For any other write, it is the highest timestamp that a clock within bounds can have assigned before the
-    /// coordinator stopped retrying. If the history does not limit this timestamp, returns `Version::MAX`.
+    /// coordinator stopped retrying. Returns `Version::MAX` if the coordinator's clock was out of bounds, or if the
+    /// header lacks `Clocks::epoch_millis` or `Clocks::stamps_within_ns`.
     pub(super) fn version_bound(&self, write: &Operation) -> Version {
         if let Some(version) = write.written_version() {
             return version;
@@ -122,8 +123,10 @@ impl ClusterEvents {
         Some(first_astray.map_or(within, |astray| within.min(astray.max(set.invoked_ns))))
     }
 
-    /// Latest time at which the value of a set expires, if a read returned it with `version`. Does not include the
-    /// 500 ms for which G6 allows nodes to serve an expired value. `None` if the history does not determine it.
+    /// Latest time at which the value of a set expires, if a read returned it with `version`.
+    ///
+    /// Does not include the 500 ms for which guarantee G6 allows nodes to serve an expired value. `None` if the value
+    /// never expires, or if the history does not determine its expiry.
     pub(super) fn expires_latest_ns(&self, set: &Operation, version: Version) -> Option<u64> {
         let Request::Set { life, .. } = set.request else {
             return None;
@@ -147,7 +150,7 @@ impl ClusterEvents {
 
     /// Earliest time at which an owner may purge the tombstone of a delete.
     pub(super) fn forgotten_ns(&self, delete: &Operation) -> u64 {
-        // The purging node's clock may be ahead of the coordinator's clock by the maximum difference.
+        // The purging node's clock may be ahead of the coordinator's clock by up to `apart_clocks_ns`.
         let early = self.apart_ns + self.apart_clocks_ns + NANOS_PER_MILLI;
         let from = delete.invoked_ns.saturating_add(self.tombstone_life_ns);
         from.saturating_sub(early)
@@ -174,8 +177,8 @@ impl ClusterEvents {
 
 /// Earliest time at which any node may have evicted an entry. `None` if no node has evicted anything.
 ///
-/// For each node that has evicted, this is the time of its last recorded eviction count of 0, or time 0 if there is no
-/// such count.
+/// The history contains only samples of each node's eviction count. A node may have started to evict right after its
+/// last sample with a count of 0, or at time 0 if there is no such sample.
 fn evicted_since(marks: &[&Mark]) -> Option<u64> {
     let mut lives: BTreeMap<(u32, u64), (u64, u64)> = BTreeMap::new();
     let mut since: Option<u64> = None;
@@ -216,8 +219,10 @@ fn offsets(marks: &[&Mark]) -> impl Iterator<Item = (u64, u32, i64)> {
     })
 }
 
-/// Intervals in which each node's clock was out of bounds. If the clock was ahead, the interval extends beyond its
-/// correction, because the node's hybrid clock stays ahead until real time has caught up.
+/// Intervals in which each node's clock was out of bounds.
+///
+/// If the clock was ahead, the interval continues after the clock was corrected, because the node's hybrid clock stays
+/// ahead until real time has caught up.
 fn astray(marks: &[&Mark], bound_ns: u64) -> BTreeMap<u32, Vec<(u64, u64)>> {
     let mut astray: BTreeMap<u32, Vec<(u64, u64)>> = BTreeMap::new();
     let mut before: BTreeMap<u32, i64> = BTreeMap::new();

@@ -6,7 +6,7 @@
 //!
 //! **Excused**: an owner may hold no value if the newest value may have expired or been evicted, or if the newest
 //! record is a tombstone that may have been purged. An owner that holds an older *value* is not excused, unless
-//! `Promises::gone_leaves_a_trace` is false. With that setting, an owner forgets the version of an evicted or expired
+//! `Promises::gone_leaves_a_trace` is false. If it is false, an owner forgets the version of an evicted or expired
 //! value, and may then accept an older value again from another owner.
 //!
 //! **Not checked**: the check skips a key if it has no copies, or if they were not recorded at least 60 s after a heal.
@@ -89,8 +89,8 @@ fn agree(log: &KeyLog<'_, '_>, copy: &OwnerCopy, newest: &OwnerCopy, version: Ve
     let newer_may_have_expired = || log.may_have_expired_above(version, copy.at_ns);
     let may_have_expired = match newest.held {
         StoredRecord::Value { value, .. } => log.may_have_expired(value, copy.at_ns),
-        // The copy does not say which value was removed, so the possible expiry of any value with at least this version
-        // explains it.
+        // The newest copy does not say which value was removed. The difference between the copies is therefore excused
+        // if any value with at least `version` may have expired.
         StoredRecord::Removed { .. } | StoredRecord::Nothing => newer_may_have_expired(),
     };
     let may_be_gone = may_have_expired || log.case.cluster_events.may_be_evicted(copy.at_ns);
@@ -100,7 +100,8 @@ fn agree(log: &KeyLog<'_, '_>, copy: &OwnerCopy, newest: &OwnerCopy, version: Ve
     };
     let leaves_a_trace = log.case.promises.gone_leaves_a_trace;
     match (copy.held, newest.held) {
-        // Equal versions agree here even if the values differ, because [`super::no_invention`] reports that case.
+        // Equal versions agree here even if the values differ, because [`super::no_invention`] reports a version that
+        // has two values.
         (StoredRecord::Value { .. }, StoredRecord::Value { .. })
             if copy.held.version() == Some(version) =>
         {

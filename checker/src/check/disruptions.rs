@@ -3,7 +3,7 @@
 //! A *cover* is enough owners of a configuration to intersect every write quorum and every other cover. An acknowledged
 //! write survives if a cover of each configuration keeps its memory until the slot is settled in a later configuration.
 //! A *loss* is a crash or restart, which erases a node's memory. Losses are counted per *period*, from one
-//! [`Event::Settled`] to the next.
+//! [`Event::Settled`] (all slots are settled) to the next.
 //!
 //! With three owners, the first loss in a period is harmless, but the loss of a second node is not. If one node is lost
 //! twice in a period, this counts as one loss, because the other owners remain a cover of every configuration in the
@@ -33,7 +33,8 @@ struct Discard {
     node: u32,
     /// Time of the first event that shows the boot id that the node had before it discarded its data.
     begun_ns: u64,
-    /// Interval in which the node discarded its data.
+    /// The node discarded its data at some time between `since_ns`, the last event with the old boot id, and
+    /// `until_ns`, the first event with the new one.
     since_ns: u64,
     until_ns: u64,
 }
@@ -91,7 +92,7 @@ impl Disruptions {
                         period.change_owners(mark.at_ns);
                     }
                     // After a fault, nodes that were down may have been removed from the ring without a recorded leave.
-                    // The ring may therefore have had only N (`replication_factor`) nodes before this leave.
+                    // Such removals may have shrunk the ring to N (`replication_factor`) nodes before this leave.
                     let most = if is_disturbed { factor } else { members };
                     let fewest = members.min(most).saturating_sub(1);
                     sizes.push((mark.at_ns, fewest));
@@ -132,8 +133,9 @@ impl Disruptions {
     }
 
     /// The first loss or change of owners that may have destroyed a write between its start (`invoked_ns`) and `by_ns`.
-    /// A loss counts only if too many owners were lost by `by_ns`, in a period that had not ended when the write
-    /// started. `owners` is empty if the owners are unknown.
+    ///
+    /// Losses count only if, by `by_ns`, the owners without a loss in one period were no longer a cover. Periods that
+    /// ended before the write started are ignored. `owners` is empty if the owners are unknown.
     pub(super) fn between(
         &self,
         owners: &BTreeSet<u32>,

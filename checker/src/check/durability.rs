@@ -4,13 +4,13 @@
 //! level requires). A key has n owners, and W is the write quorum.
 //!
 //! **Violation**: a covered read returns a miss, although a covered set was acknowledged before the read started and
-//! nothing excuses the miss (see [`super::read_verdict`]). It is also a violation if at least n - W + 1 owners' records
-//! of the key were saved at the end of the history, and none of these owners holds the value or a newer version.
-//! Any n - W + 1 owners include at least one of the W owners that stored the value.
+//! nothing excuses the miss (see [`super::read_verdict`]). It is also a violation if the history records what at least
+//! n - W + 1 owners hold of the key at its end, and none of these owners holds the value of that set or a newer
+//! version. Any n - W + 1 owners include at least one of the W owners that stored the value.
 //!
-//! **Excused**: a miss is legal after an expiry, an eviction, or a delete that may be newer. It is also legal if too
-//! many owners lost their memory (such as two of three) before all slots were settled again. In a ring of fewer than
-//! three nodes, any loss is too many. A pause or a partition is not a loss.
+//! **Excused**: a miss is legal after an expiry, an eviction, or a delete that may be newer than the set. It is also
+//! legal if too many owners lost their memory (such as two of three) before all slots were settled again. In a ring of
+//! fewer than three nodes, any loss is too many. A pause or a partition is not a loss.
 //!
 //! **Not checked**: the check ignores reads without a reply. If a read returns an older value,
 //! [`super::read_your_writes`] or [`super::no_resurrection`] reports it.

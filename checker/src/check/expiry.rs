@@ -1,8 +1,8 @@
 //! G6: no value is served more than 500 ms after its expiry.
 //!
-//! **Violation**: a read at any level returned a value, although the read started after the latest time at which this
-//! value may be served. It is also a violation if the remaining time to live in a reply extends beyond that time, for
-//! example because the time to live started again when the value was copied.
+//! **Violation**: a read at any consistency level returned a value, although the read started more than 500 ms after
+//! this value's expiry. It is also a violation if the remaining time to live in a reply ends more than 500 ms after the
+//! expiry, for example because the time to live started again when the value was copied to another owner.
 //!
 //! The check counts the time to live of a set from its acknowledgement, or from the timestamp in the value's version if
 //! that is earlier. It uses the timestamp only if the history can convert versions to times (`Clocks::epoch_millis`).

@@ -1,10 +1,10 @@
 //! G7: a request that is reported as FAILED had no effect.
 //!
-//! **Violation**: a read at any consistency level, or an owner's record at the end of the history, has a value that
-//! only sets with the outcome FAILED wrote. It is also a violation if only a delete with the outcome FAILED can explain
-//! a miss. This applies to reads at QUORUM or ALL that are not degraded, if the miss has a higher version than the
-//! newest value that earlier QUORUM or ALL operations wrote or returned. (A miss has a version if it comes from a
-//! tombstone, for example.)
+//! **Violation**: a read at any consistency level, or an owner's record at the end of the history, has a value although
+//! every set of this value has the outcome FAILED. It is also a violation if only a delete with the outcome FAILED can
+//! explain a miss. This second rule applies only to reads at QUORUM or ALL that as many owners answered as the level
+//! requires. The miss must also have a higher version than the newest value that earlier QUORUM or ALL operations wrote
+//! or returned. (A miss has a version if it comes from a tombstone, for example.)
 //!
 //! **Not checked**: the check ignores operations with the outcome UNKNOWN, because they may take effect at any later
 //! time, or never. A miss without a higher version counts as a lost value (G1), not as the effect of a failed delete.

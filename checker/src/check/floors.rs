@@ -1,4 +1,5 @@
 //! Finds the highest version of a key that was known at a given time, by binary search in a list of running maxima.
+//! This module is unrelated to the floor of a slot.
 
 use crate::history::{Operation, ValueId, Version};
 

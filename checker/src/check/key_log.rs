@@ -63,7 +63,7 @@ pub(super) enum Origin<'a> {
     Written,
     /// No set wrote it.
     NeverWritten,
-    /// Only sets that failed wrote it.
+    /// All sets of this value were reported as failed.
     OnlyFailed(&'a Operation),
     /// All sets of this value started after the read.
     OnlyLater(&'a Operation),
@@ -133,7 +133,7 @@ impl<'a, 'c> KeyLog<'a, 'c> {
             } else {
                 return Origin::Written;
             };
-            // If several sets wrote this value, the reason for the last one is reported.
+            // If none of several sets can have written the value, the result says why the last one cannot.
             origin = found;
         }
         origin
@@ -296,12 +296,13 @@ impl<'a, 'c> KeyLog<'a, 'c> {
 
     /// The version and the value that an operation with a reply proves. Two kinds of reads prove nothing.
     ///
-    /// The first is a read of a value that cannot have been written. Otherwise, one wrong read would turn later correct
-    /// reads into violations.
+    /// The first is a read of a value that no set can have written. If such a read proved its version, later correct
+    /// reads of a lower version would count as violations.
     ///
     /// The second is a miss whose version may be the slot's floor (the version up to which all records of the slot
-    /// count as deleted). Deletes of other keys raise the floor, so the floor need not be a version of this key. After
-    /// a possible eviction, this applies to every miss whose version is not that of an acknowledged write of this key.
+    /// count as deleted). Deletes of other keys raise the floor, so the floor need not be a version of this key. The
+    /// history records a raised floor as an eviction. After a possible eviction, a miss therefore proves its version
+    /// only if an acknowledged write of this key has that version.
     fn vouches_for(&self, operation: &Operation) -> Option<(Version, Option<ValueId>)> {
         let over_ns = self.case.cluster_events.over_ns(operation);
         match operation.answered()?.answer {
@@ -316,7 +317,7 @@ impl<'a, 'c> KeyLog<'a, 'c> {
                 (is_of_this_key || !self.case.cluster_events.may_be_evicted(over_ns))
                     .then_some((version, None))
             }
-            // [`super::linearizable`] judges keys with updates.
+            // [`super::linearizable`] checks keys with atomic updates.
             Response::Updated { .. } => None,
         }
     }

@@ -1,5 +1,7 @@
-//! G9 (atomic updates are linearizable) for the counters and the lock that the chaos tool records in [`Updates`]. The
-//! tool does not record the times of the additions, so these checks do not search for an order.
+//! G9 (atomic updates are linearizable) for the counters and the lock that the chaos tool records in [`Updates`].
+//!
+//! The tool does not record the times of the additions, so these checks test the conditions below instead of searching
+//! for a linearizable order.
 //!
 //! **Violations**:
 //! - Two additions of 1 to a counter returned the same sum.

@@ -1,17 +1,18 @@
-//! G9: atomic updates are linearizable. Each operation on a key with updates takes effect at one moment between its
-//! start and its reply, and the reply shows the value of that moment.
+//! G9: atomic updates are linearizable. Each operation on a key with atomic updates takes effect at one moment between
+//! its start and its reply, and the reply shows the value of that moment.
 //!
-//! **Violation**: no order of the operations both explains all replies and has rising versions. It is also a violation
-//! if a Redis transaction succeeded although a watched key had changed (see `watch`).
+//! **Violation**: there is no order of the operations that explains all replies and in which each write has a higher
+//! version than the previous one. It is also a violation if a Redis transaction succeeded although a watched key had
+//! changed (see `watch`).
 //!
-//! A write with an unknown outcome may take effect at any time after its start, or never. A plain set or delete may be
-//! visible several times before its reply, because the coordinator may retry it with a higher version. An update takes
-//! effect once.
+//! A write with an unknown outcome may take effect at any time after its start, or never. A plain set or delete may
+//! take effect several times before its reply, because the coordinator may retry it with a higher version. An atomic
+//! update takes effect at most once.
 //!
 //! **Excused**: the value may be missing at any time after a possible eviction or expiry. If too many owners lose their
 //! memory (such as two of three), the check skips the time until all slots are settled again. If two independently
 //! formed rings meet, the nodes of the younger ring discard their data, so the check also skips the time that they
-//! spent in this ring. After such an interval, the key may have any value.
+//! spent in the younger ring. After such an interval, the key may have any value.
 //!
 //! **Not checked**: the search for an order has a budget of steps (see `orders`). If the budget runs out, a new search
 //! starts at the time of the history that the previous search had reached. The new search assumes that the key may have
@@ -38,7 +39,7 @@ use crate::history::{Change, Invariant::Linearizable, Operation, Request, ValueI
 /// How often the search may restart in one interval after it has run out of steps. If it runs out once more, the rest
 /// of the interval is not checked.
 const RESUMED_MAX: u32 = 5;
-/// Maximum number of operations that a violation lists. It lists the most recent ones.
+/// Maximum number of operations that the report of a violation lists. It lists those that completed last.
 const SHOWN_MAX: usize = 16;
 
 /// An interval in which the operations must be linearizable, and the key's state at its start.
@@ -78,10 +79,11 @@ pub(super) fn check(log: &KeyLog<'_, '_>, verdict_builder: &mut VerdictBuilder<'
     counts.unordered_keys += u64::from(!is_ordered);
 }
 
-/// Searches for an order up to three times, with the most likely assumptions first. The first search assumes that no
-/// value is evicted or expires, and that a write with an unknown outcome takes effect only if an operation observed it.
-/// If there is no such order, a second search allows evictions and expiries. A third search also allows the unobserved
-/// writes.
+/// Searches for an order up to three times, with the most likely assumptions first.
+///
+/// The first search assumes that no value is evicted or expires, and that a write with an unknown outcome takes effect
+/// only if some reply contains its value. If there is no such order, a second search allows evictions and expiries. A
+/// third search also lets the other writes with an unknown outcome take effect.
 fn find(
     log: &KeyLog<'_, '_>,
     interval: &Interval,
@@ -180,7 +182,7 @@ fn spans<'a>(
     log.events.operations.iter().filter_map(span).collect()
 }
 
-/// The id that a write sets or appends. The history represents each value as a list of such ids.
+/// The id of the data that a write sets or appends. The history represents each value as a list of such ids.
 const fn stored(operation: &Operation) -> Option<ValueId> {
     match operation.request {
         Request::Set { value, .. }
@@ -197,7 +199,7 @@ const fn stored(operation: &Operation) -> Option<ValueId> {
     }
 }
 
-/// All ids that any operation observed, with the time of the last observation.
+/// All ids that appear in any reply, each with the end time of the last operation that returned it.
 fn seen(log: &KeyLog<'_, '_>) -> BTreeMap<ValueId, u64> {
     let mut seen = BTreeMap::new();
     for operation in &log.events.operations {

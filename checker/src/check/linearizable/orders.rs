@@ -51,8 +51,8 @@ impl Span<'_> {
 
 pub(super) enum SearchResult {
     Order,
-    /// No order explains the reply of the span with the index `answer`. `before` has the states that were possible
-    /// before this reply.
+    /// No order explains the reply of the span with the index `answer`. `before` has the states of the key that were
+    /// possible before this reply.
     NoOrder {
         answer: usize,
         before: Vec<Register>,
@@ -63,12 +63,12 @@ pub(super) enum SearchResult {
     },
 }
 
-/// One possible state, and the operations that led to it.
+/// One possible state of the key (the *register*), and the pending operations that led to it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct State {
     register: Register,
-    /// Pending operations that have already taken effect, sorted. Operations with an unknown outcome stay pending
-    /// forever.
+    /// Indexes of the operations that have taken effect but whose reply the search has not reached, sorted. An
+    /// operation with an unknown outcome has no reply, so it is never removed.
     done: Vec<usize>,
 }
 

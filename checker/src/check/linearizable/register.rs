@@ -63,7 +63,8 @@ impl Register {
         }
     }
 
-    /// The state after a write with an unknown outcome. `None` if the write changes nothing.
+    /// The state if a write with an unknown outcome takes effect. `None` for a read, and for an update whose condition
+    /// cannot be met in the current state.
     pub(super) fn after_unknown(&self, operation: &Operation) -> Option<Self> {
         match operation.request {
             Request::Get => None,

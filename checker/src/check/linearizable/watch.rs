@@ -5,8 +5,8 @@
 //! separate because the search for a linearizable order misses the violation if the key has been changed back to its
 //! old value.
 //!
-//! **Excused**: the check skips transactions after a possible eviction, because the owners may no longer know of the
-//! evicted change.
+//! **Excused**: the check skips transactions after a possible eviction, because an owner that has evicted the key may
+//! no longer be able to tell that it changed after WATCH.
 
 use super::Interval;
 use crate::{
