@@ -28,7 +28,7 @@ mod inproc;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const KEYS: u64 = 100_000;
-/// Number of concurrent requests, and of operations in a batch.
+/// Number of concurrent Sets in `link`, and of operations in the message between nodes that `codec` encodes.
 const TOGETHER: u64 = 16;
 
 fn main() {

@@ -27,8 +27,10 @@ const RUNNING: Duration = Duration::from_millis(150);
 /// Request rate during the kill, as a share of the *sustained rate*: the highest fixed rate that the cluster serves
 /// without errors and with a p99 below `P99_MAX_US`.
 const LOAD: f64 = 0.7;
-/// Step of the search for the sustained rate. The search starts at the throughput of a closed loop. After each attempt
-/// with errors or too high a p99, it multiplies the rate by this factor.
+/// Step of the search for the sustained rate. The search starts at the throughput of a closed loop, in which each
+/// answer triggers the next request.
+///
+/// After each attempt with errors or too high a p99, the search multiplies the rate by this factor.
 const RATE_STEP: f64 = 0.85;
 /// Duration of one attempt to find the sustained rate.
 const TRY_TIME: Duration = Duration::from_secs(2);
@@ -141,7 +143,7 @@ async fn killed(testbed: &Testbed<'_>, time: Duration) -> Result<[f64; 2]> {
     Ok([failed, back])
 }
 
-/// The highest rate of an open loop, in requests per second, at which no request fails and p99 is below 10 ms.
+/// The highest fixed request rate, in requests per second, at which no request fails and p99 is below 10 ms.
 async fn sustained(nodes: &System) -> Result<f64> {
     let closed = Plan {
         load: true,

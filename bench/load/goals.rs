@@ -15,8 +15,8 @@ pub(crate) enum Goal {
 
 #[derive(Clone, Copy, Debug)]
 enum Source {
-    /// A metric of the first row divided by a metric of the second row. The strings are row ids. The result is the
-    /// median over all repetitions.
+    /// A metric of the first row divided by a metric of the second row. The strings are row ids. Each row is measured
+    /// several times, and the result is the median quotient of these repetitions.
     Rows((&'static str, Metric), (&'static str, Metric)),
     /// Compares a row that has a fixed request rate with its latency and error targets. The value is the largest of
     /// these quotients: p50 / 1 ms, p95 / 5 ms, p99 / 10 ms, share of errors / 0.1 %. A value above 1 means that the
@@ -52,7 +52,7 @@ pub(crate) struct Outcome {
     pub(crate) missing: Option<String>,
 }
 
-/// Name of the result: bytes of memory per entry, without key and value.
+/// Name of the result: bytes of memory that an entry needs in addition to its key and value.
 pub(crate) const ENTRY_BYTES: &str = "bytes per entry";
 /// Name of the result: (peak memory - 64 MiB) / `max_memory`, while clients write more keys than fit into memory. The
 /// 64 MiB are what a node may use in addition to `max_memory`.

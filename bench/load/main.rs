@@ -44,7 +44,8 @@ use results::{Results, Sample};
 use rows::{Name, ROWS, RedisCommand, Row, RunSize, VALUE_BYTES};
 use systems::{START_TIMEOUT, System, Testbed};
 
-/// A fast allocator, so that the bare server is a fair baseline.
+/// The bare tonic server (subcommand `echo`) runs in this program. It is the baseline for nodes, which use jemalloc, so
+/// it needs a similarly fast allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -258,9 +259,10 @@ async fn measure_rows(
     for repetition in 0..arguments.repetitions() {
         for row in &closed_loops {
             if let Some(system) = systems.get(&row.system) {
-                // Values written over gRPC have an expiry, and those written over the Redis protocol have none. The
-                // first overwrite after a change of protocol therefore costs more. To exclude this cost, write all keys
-                // before the measurement. Rows with reads always write all keys first.
+                // Values written over gRPC have an expiry, and those written over the Redis protocol have none. If the
+                // previous row of this system used the other protocol, the first overwrite of each key adds or removes
+                // an expiry, which costs extra time. To exclude this cost, write all keys before the measurement. Rows
+                // with reads always write all keys first.
                 let before = filled_as_redis.insert(row.system, row.as_redis);
                 if !row.reads
                     && before.is_some_and(|before| before != row.as_redis)
@@ -279,8 +281,8 @@ async fn measure_rows(
     }
     let mut commands = commands_of(&systems);
     systems.clear();
-    // The measurement of a Redis command other than GET and SET first deletes all keys, so these rows get systems of
-    // their own.
+    // The measurement of a Redis command other than GET and SET first deletes all keys, including those that rows with
+    // reads need. The rows with such commands therefore run on newly started systems.
     commands.extend(measure_group(arguments, testbed, &command_rows, effort, results).await);
     // Rows with a fixed rate measure latency, so no other system may run beside them.
     for row in &open_loops {
@@ -309,7 +311,7 @@ async fn measure_group(
     commands_of(&systems)
 }
 
-/// Runs the selected measurements that are not rows.
+/// Runs those of the measurements `memory`, `disturbed`, `lookup` and `observed` that `--only` selects.
 async fn measure_figures(arguments: &Measure, testbed: &Testbed<'_>, results: &mut Results) {
     let is_wanted = |name: &str| {
         let is_wanted = arguments.wants(name);

@@ -32,7 +32,7 @@ pub(crate) async fn measure(
     results.note(CHURN, under_churn(testbed, churn).await);
 }
 
-/// Growth of resident memory per entry, without key and value, in bytes.
+/// Growth of resident memory per entry, minus the size of its key and value, in bytes.
 async fn per_entry(testbed: &Testbed<'_>, entries: u64) -> Result<f64> {
     let settings = ["server.cache.max_memory=8GiB"];
     let node = testbed.nodes("entries", 1, &settings).await?;

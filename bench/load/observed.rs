@@ -9,8 +9,8 @@ use tokio::process::Command;
 /// Path of the script, relative to the root of the repository.
 const SCRIPT: &str = "bench/observed";
 
-/// CPU time per operation with traces and scrapes, divided by the CPU time without them. Returns the median ratio of
-/// `pairs` pairs of measurements.
+/// CPU time per operation with traces and scrapes, divided by the CPU time without them. Measures this ratio `pairs`
+/// times, and returns the median.
 ///
 /// If the caller drops the future, the script still completes its measurement, and then stops its nodes.
 pub(crate) async fn measure(binary: &Path, pairs: u32) -> Result<f64> {
@@ -23,7 +23,8 @@ pub(crate) async fn measure(binary: &Path, pairs: u32) -> Result<f64> {
         .output()
         .await
         .context("cannot start python3")?;
-    // The script exits with 0 if the ratio is within its limit, and with 1 if it is above.
+    // The script exits with 0 if the ratio is at most 1.05, and with 1 if it is higher. In both cases it prints the
+    // ratio.
     if !matches!(output.status.code(), Some(0 | 1)) {
         let errors = String::from_utf8_lossy(&output.stderr);
         bail!("{SCRIPT}: {}", errors.lines().last().unwrap_or_default());

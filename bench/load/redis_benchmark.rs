@@ -1,5 +1,5 @@
-//! Measures commands with `redis-benchmark`. Needs Redis 7.0 or later, whose `redis-benchmark` fails at the first error
-//! response.
+//! Measures commands with `redis-benchmark`. Needs Redis 7.0 or later, whose `redis-benchmark` exits at the first error
+//! response, so that errors cannot count as throughput.
 
 use std::{process::Stdio, time::Duration};
 

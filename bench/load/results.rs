@@ -110,7 +110,8 @@ impl Results {
         Some(best / self.median(row, |one| one.machine_us)?)
     }
 
-    /// The quotient of two metrics in each repetition that measured both rows.
+    /// Divides `over` by `under`, each of which is a row id and a metric. Returns one quotient for each repetition that
+    /// measured both rows.
     pub(crate) fn quotients(&self, over: (&str, Metric), under: (&str, Metric)) -> Vec<f64> {
         let pairs = self.samples(over.0).iter().zip(self.samples(under.0));
         pairs

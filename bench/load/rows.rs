@@ -59,7 +59,8 @@ pub(crate) struct Row {
     pub(crate) connections: usize,
     pub(crate) in_flight: usize,
     pub(crate) value_bytes: u32,
-    /// Requests per second of an open loop. `None` for a closed loop.
+    /// Requests per second of an open loop (a fixed rate). `None` for a closed loop, in which each answer triggers the
+    /// next request.
     pub(crate) rate: Option<f64>,
     /// Whether to send each request directly to the highest-ranked owner of its key.
     pub(crate) to_owners: bool,
@@ -231,8 +232,10 @@ pub(crate) struct RunSize {
 }
 
 impl Row {
-    /// The number of values that `redis-benchmark` chooses from for `__rand_int__`. The number is lower for the row
-    /// that writes to a single hash, because a hash with 100 000 fields would exceed the size limit of values.
+    /// The number of values that `redis-benchmark` chooses from for `__rand_int__`.
+    ///
+    /// The number is lower for the row that writes to a single hash, because a hash with 100 000 fields would exceed
+    /// `server.cache.max_value_size`, which limits the whole hash.
     pub(crate) fn random_numbers(&self) -> u32 {
         if self.command == Some(RedisCommand::RedisBenchmark(HSET_ONE_KEY)) {
             1000
@@ -286,7 +289,8 @@ impl Row {
             timeout: Duration::from_secs(5),
             // Writes all keys before reads are measured, because earlier rows may have left values of other sizes.
             load: self.reads && self.system != Name::Echo,
-            // The echo server returns a fixed value, which would count as corrupt.
+            // The echo server returns a fixed value instead of the written one, so verification would count every read
+            // as corrupt.
             verify: self.system != Name::Echo,
             ..Plan::default()
         }

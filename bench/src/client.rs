@@ -26,10 +26,11 @@ use crate::{
 
 /// Allowance for all fields except key and value, in bytes. It is added to the client's limit on the message size.
 const MESSAGE_SLACK_BYTES: usize = 64 * 1024;
-/// In a closed loop, how long a connection pauses after its node was unreachable.
+/// How long a connection pauses after its node was unreachable. Applies only to a closed loop, which would otherwise
+/// send the next request as soon as one fails.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Options that all requests of a plan share.
+/// Options that all requests of a run share.
 #[derive(Clone, Debug)]
 struct RequestOptions {
     ttl: Ttl,

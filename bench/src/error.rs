@@ -36,7 +36,8 @@ pub enum PlanError {
     SizeOrder { least: u32, most: u32 },
     #[error("no endpoint given")]
     NoEndpoint,
-    /// Some connections would never send a request.
+    /// The limit of outstanding requests is below the number of connections, so some connections would never send a
+    /// request.
     #[error(
         "a concurrency of {in_flight} requests is too small for {connections} connections, expected at least one each"
     )]
@@ -61,7 +62,8 @@ pub enum BenchError {
     /// No endpoint accepted a connection. Nothing was sent.
     #[error("cannot reach {endpoints}: {message}")]
     Unreachable { endpoints: String, message: String },
-    /// Too many keys could not be written before the measurement. Keys already written stay.
+    /// The run was to write all keys before the measurement, but more than 1 % of them were not acknowledged. Keys
+    /// already written stay.
     #[error(
         "{failed} of {keys} keys were not acknowledged while loading; most frequent cause: {cause}"
     )]

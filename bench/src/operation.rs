@@ -79,7 +79,8 @@ impl Outcome {
         Self::Failed(FailureCause::new("UNREACHABLE", "connect"))
     }
 
-    /// The request was due before the end of the run, but not sent, because earlier requests took too long.
+    /// The request was scheduled for a time before the end of the run, but was not sent, because earlier requests took
+    /// too long.
     pub(crate) const fn not_sent() -> Self {
         Self::Failed(FailureCause::new("NOT_SENT", "overdue"))
     }
@@ -99,7 +100,7 @@ impl Outcome {
         Self::Unknown(FailureCause::new("OK", "bad_answer"))
     }
 
-    /// Classifies an error in the same way as the Rust client.
+    /// `Failed` if the Rust client reports that the request was certainly not applied, otherwise `Unknown`.
     pub(crate) fn of_error(error: &ClientError) -> Self {
         let cause = cause(error);
         match error.outcome() {

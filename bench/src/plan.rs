@@ -16,7 +16,8 @@ pub const VALUE_BYTES_MAX: u32 = 8 * 1024 * 1024;
 /// Longest measurement, warm-up and reporting interval.
 const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const DURATION_MIN: Duration = Duration::from_millis(10);
-/// Longest timeout of a request. Also limits the wait for outstanding requests at the end of a run.
+/// Highest allowed value of `Plan::timeout`. At its end, a run waits for outstanding requests for about one timeout, so
+/// this also limits that wait.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 const EXPONENT_MAX: f64 = 10.0;

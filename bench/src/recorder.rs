@@ -45,8 +45,8 @@ pub(crate) struct Recorder {
 
 #[derive(Debug)]
 struct Tally {
-    /// Holds only the counters. The fields `ok`, `throughput` and `latency` stay 0 here, because [`Self::operations`]
-    /// computes them.
+    /// Numbers of requests by outcome. The fields `ok`, `throughput` and `latency` stay 0 here, because
+    /// [`Self::operations`] computes them.
     counts: Operations,
     latency: Histogram<u64>,
 }

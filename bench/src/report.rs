@@ -69,7 +69,8 @@ pub struct Failures {
     pub count: u64,
 }
 
-/// The requests that ended within one interval. The last interval may be shorter.
+/// The requests that ended within one reporting interval, whose length is `Plan::interval`. The last interval of a run
+/// may be shorter.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct IntervalStats {
     /// Start of the interval, in seconds since the start of the measurement.
@@ -121,9 +122,10 @@ pub struct Report {
     pub all: Operations,
     pub reads: Operations,
     pub writes: Operations,
-    /// Latency from the time at which a request was sent, as a closed loop measures it.
+    /// Latency from the time at which a request was actually sent. Unlike `Operations::latency`, it excludes
+    /// `lateness`.
     pub service: Latency,
-    /// Delay between a request's due time and sending it.
+    /// Delay between the time for which a request was scheduled and the time at which it was sent.
     pub lateness: Latency,
     /// Failed and unknown requests by outcome, code and reason.
     pub failures: Vec<Failures>,

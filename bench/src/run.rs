@@ -36,7 +36,7 @@ use crate::{
 const MOMENTS_MAX: usize = 100_000;
 /// Time to wait for outstanding requests at the end of a run, in addition to the request timeout.
 const GRACE: Duration = Duration::from_millis(200);
-/// Maximum of outstanding requests per connection while keys are loaded.
+/// Maximum of outstanding requests per connection while keys are *loaded*: written once before the measurement.
 const LOAD_OUTSTANDING_MAX: usize = 32;
 /// Share of keys that may fail to load. Above it, the run fails.
 const LOAD_FAILED_MAX: f64 = 0.01;
@@ -349,7 +349,8 @@ struct IntervalSampler<'a> {
 }
 
 impl IntervalSampler<'_> {
-    /// Reports each interval until the end of the measurement. Returns the CPU time at its start and at its end.
+    /// Reports each interval until the end of the measurement. Returns snapshots of the CPU time from the start and the
+    /// end of the measurement.
     async fn until_the_end(
         &mut self,
         servers: &[cpu::Server],
@@ -399,8 +400,8 @@ impl IntervalSampler<'_> {
         }
     }
 
-    /// Waits for outstanding requests until all have ended, the time limit is reached or `stop` returns. Then abandons
-    /// the rest.
+    /// Waits for outstanding requests until all have ended, `timeout` + `GRACE` has passed, or `stop` returns. Then
+    /// abandons the rest.
     async fn drain(&mut self, timeout: Duration, idle: &Notify, stop: &impl AsyncFn()) {
         let limit = Instant::now() + timeout + GRACE;
         tokio::select! {

@@ -1,7 +1,7 @@
 //! gRPC messages of the load generator `wire`, which sends requests without the Rust client.
 //!
 //! This module uses no protobuf library, and encodes a request in tens of nanoseconds. In an answer, it decodes only
-//! the fields that determine the result.
+//! the fields that show whether a write was stored, and which value a read found.
 
 use shard_cache_client::{Consistency, Ttl};
 
@@ -17,7 +17,8 @@ pub(crate) trait Service {
     fn path(&self, kind: Kind) -> &'static str;
     /// Appends the request's message.
     fn encode(&mut self, operation: &Operation, out: &mut Vec<u8>);
-    /// The result in the answer's message. `None` if the message is invalid.
+    /// Decodes an answer's message as a hit, a miss, a corrupt value or a stored write. `None` if the message is
+    /// invalid.
     fn judge(&mut self, operation: &Operation, message: &[u8]) -> Option<ResponseKind>;
 }
 

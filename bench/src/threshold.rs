@@ -90,7 +90,7 @@ fn names() -> String {
 
 impl Threshold {
     /// The measured value: in microseconds, requests, requests per second, or as a share from 0 to 1. Returns `None`
-    /// for a latency without samples, and for a share of zero requests.
+    /// for a latency without samples, and for `error-ratio` if there were no requests.
     pub fn measured(&self, report: &Report) -> Option<f64> {
         let operations = (self.requests)(report);
         let (_, unit, value) = self.metric;

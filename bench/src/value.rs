@@ -54,7 +54,7 @@ pub(crate) struct Keys {
     template: Vec<u8>,
     /// The last encoded key.
     last: Vec<u8>,
-    /// Whether [`Self::judge`] verifies values.
+    /// Whether [`Self::judge`] checks that a value was generated for its key. If not, every value counts as a hit.
     verify: bool,
 }
 

@@ -1,5 +1,7 @@
-//! The load generator `wire`: drives a protocol's state machine on a socket. It sends all due requests in one write,
-//! and reads all available answers in one read.
+//! The load generator `wire`: drives a protocol's state machine on a socket.
+//!
+//! It sends all requests whose scheduled time has come (*due* requests) in one write, and reads all available answers
+//! in one read.
 
 use std::{
     future::poll_fn,
@@ -48,7 +50,7 @@ pub(crate) trait Session {
     fn is_closing(&self) -> bool;
     /// Encodes a request and appends it to the bytes that `out` returns.
     fn start(&mut self, ticket: Ticket, operation: &Operation);
-    /// Ignores the answer to this request if it still arrives.
+    /// Gives up a request that has timed out. If its answer still arrives, `receive` ignores it.
     fn abandon(&mut self, ticket: Ticket);
     /// Processes the complete messages in `input`, and appends the requests that have ended to `done`. Returns the
     /// number of bytes consumed.

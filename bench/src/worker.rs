@@ -78,7 +78,7 @@ impl Shared {
 pub(crate) struct Worker {
     workload: Workload,
     schedule: Schedule,
-    /// Outstanding requests, indexed by ticket.
+    /// Outstanding requests. A request's `Ticket` is its index here.
     outstanding: Vec<Option<Outstanding>>,
     free: Vec<Ticket>,
     exhausted: bool,
@@ -228,8 +228,10 @@ impl Worker {
         }
     }
 
-    /// Records all due requests as failed, because the node is unreachable, and then pauses. In a closed loop, another
-    /// request is always due, so this call fails only as many requests as may be outstanding.
+    /// Records all due requests as failed, because the node is unreachable, and then pauses.
+    ///
+    /// In a closed loop, another request is due as soon as one ends. To avoid an endless loop, this call then fails
+    /// only as many requests as may be outstanding at once.
     pub(crate) async fn unreachable(&mut self, shared: &Shared) {
         let now = Instant::now();
         let mut room = self.outstanding.len();

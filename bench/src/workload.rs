@@ -107,7 +107,7 @@ impl Workload {
         }
     }
 
-    /// The next request. `None` after all keys are loaded.
+    /// The next request. `None` if the workload loads keys and has no key left to write. A mix never ends.
     pub(crate) fn next(&mut self) -> Option<Operation> {
         let (kind, key) = match &mut self.source {
             Source::Load { keys, retries, .. } => {
@@ -199,7 +199,8 @@ struct Zipf {
     /// Integral of the hat function (the continuous envelope of the distribution) at both ends of the range.
     from: f64,
     to: f64,
-    /// Distance from a rank within which a sample is accepted without computing the integral.
+    /// A continuous sample is rounded to a rank (`k + 1`). If it is at most this far below the rank, it is accepted
+    /// without computing the integral.
     near: f64,
 }
 

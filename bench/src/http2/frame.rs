@@ -2,7 +2,7 @@
 
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(super) const HEAD_BYTES: usize = 9;
-/// Largest payload of a frame, in bytes. This is the default of the standard, which the session does not change.
+/// Largest payload of a frame, in bytes. This is the default of the standard, and this client announces no other limit.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 16_384;
 
 pub(super) const DATA: u8 = 0;

@@ -12,7 +12,7 @@ const TABLE_BYTES_MAX: usize = 4096;
 const ENTRY_OVERHEAD_BYTES: usize = 32;
 /// Maximum size of a decoded header list, in bytes. Each header counts with `ENTRY_OVERHEAD_BYTES` of overhead.
 const LIST_BYTES_MAX: usize = 64 * 1024;
-/// Maximum length of an integer after its prefix, in bytes. Enough for 32 bits.
+/// Maximum number of bytes of an encoded integer that follow its first byte. Enough for 32 bits.
 const INTEGER_OCTETS_MAX: u32 = 5;
 
 /// The error for a header block that cannot be decoded. After this error, the decoder's dynamic table is invalid.
@@ -201,7 +201,7 @@ pub(super) fn encode_index(index: usize, block: &mut Vec<u8>) {
     block[at] |= 0x80;
 }
 
-/// Appends a header by its index in the static table, or in full if the table lacks it.
+/// Appends a header by its index in the static table, or as a literal name and value if the table lacks it.
 pub(super) fn encode_indexed(name: &str, value: &str, block: &mut Vec<u8>) {
     match STATIC.iter().position(|entry| *entry == (name, value)) {
         Some(position) => encode_index(position + 1, block),

@@ -18,7 +18,7 @@ const LENGTHS: [u8; 256] = [
     22, 25, 25, 24, 24, 26, 23, 26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26,
 ];
 const LENGTH_MAX: usize = 30;
-/// Maximum length of the padding, in bits.
+/// Maximum number of padding bits, which fill the last byte after the last code.
 const PADDING_BITS_MAX: u32 = 7;
 
 #[derive(Debug)]

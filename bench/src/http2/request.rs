@@ -87,7 +87,7 @@ impl RequestHeaders {
     }
 }
 
-/// Appends a header: by its index if it is in the dynamic table, otherwise in full.
+/// Appends a header: by its index if it is in the dynamic table, otherwise as a literal name and value.
 fn field(
     added: &mut Vec<(&'static str, String)>,
     table: bool,

@@ -70,7 +70,8 @@ impl Answers {
         }
     }
 
-    /// Classifies the error in the same way as the Rust client.
+    /// Decides whether the request was certainly not applied or has an unknown outcome, by the rules of this project's
+    /// Rust client.
     fn failure(&self, headers: Vec<Header>) -> Outcome {
         let mut map = HeaderMap::new();
         for (name, value) in headers {

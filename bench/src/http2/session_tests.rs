@@ -66,7 +66,7 @@ fn stored(stream: u32) -> Vec<u8> {
     let mut out = Vec::new();
     let begin = headers(&[(":status", "200")]);
     frame::write(frame::HEADERS, frame::END_HEADERS, stream, &begin, &mut out);
-    // A message with an empty version.
+    // The 5-byte gRPC prefix, and a `SetResponse` whose field `version` is an empty message.
     frame::write(frame::DATA, 0, stream, &[0, 0, 0, 0, 2, 0x0a, 0], &mut out);
     let flags = frame::END_HEADERS | frame::END_STREAM;
     let end = headers(&[("grpc-status", "0")]);

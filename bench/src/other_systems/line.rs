@@ -32,15 +32,18 @@ pub(crate) trait LineProtocol {
     ) -> Result<Parsed<'a>, ProtocolError>;
 }
 
-/// The result of parsing an answer, or `None` if the answer is incomplete. It consists of the input after the answer
-/// and the outcome of the request. The outcome is `None` if another answer to the same request follows.
+/// The result of parsing an answer, or `None` if the answer is incomplete.
+///
+/// It consists of the input after the answer and the outcome of the request. The outcome is `None` if another answer to
+/// the same request follows, as with a Redis SET and its WAIT.
 pub(super) type Parsed<'a> = Option<(&'a [u8], Option<Outcome>)>;
 
 /// A connection with pipelined requests.
 #[derive(Debug)]
 pub(crate) struct LineSession<P> {
     protocol: P,
-    /// Unanswered requests in the order in which they were sent. Those without a ticket are abandoned.
+    /// Unanswered requests in the order in which they were sent. The ticket, which identifies a request to the caller,
+    /// is `None` if the request has timed out.
     requests: VecDeque<(Option<Ticket>, Operation)>,
     keys: Keys,
     value: Vec<u8>,
