@@ -11,7 +11,7 @@ use clap::Args;
 
 use crate::fault::Fault;
 
-/// Exit codes of a check.
+/// The exit codes, as `--help` lists them.
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes: 0 no data loss, 1 violation, 2 invalid usage, 4 a node cannot be reached, 5 inconclusive (too few writes, a \
 fault without effect, evictions, or keys that could not be read back), 130 interrupted.";
@@ -46,7 +46,8 @@ pub(crate) struct Arguments {
     /// Number of concurrent writers.
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) writers: u16,
-    /// Steps per second, over all writers. A step is one write, or two for a fifth of the new keys.
+    /// Steps per second, over all writers. A step writes a new key, or overwrites or deletes an earlier one. For a
+    /// fifth of the new keys, the same step also overwrites or deletes the key.
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) rate: u32,
     /// Timeout of a request.
@@ -67,7 +68,7 @@ pub(crate) struct Arguments {
     /// Minimum number of acknowledged writes. With fewer, the run is inconclusive.
     #[arg(long, value_name = "N", default_value_t = 5000)]
     pub(crate) min_acked: usize,
-    /// Minimum share of the acknowledged writes that start during a fault.
+    /// Minimum share of the acknowledged writes that start during a fault. With a lower share, the run is inconclusive.
     #[arg(long, value_name = "0..1", default_value_t = 0.3)]
     pub(crate) min_during: f64,
     /// Also increment counters and compete for a lock. No acknowledged increment may be lost, and no write with an

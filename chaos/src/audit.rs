@@ -1,4 +1,5 @@
-//! Reads every key at every node after all faults.
+//! The last stage of a chaos run: after all faults have ended, reads every written key through every node, so that the
+//! checker can find lost writes.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},

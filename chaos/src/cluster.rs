@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Pause between two polls of evictions during the load.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
 /// Number of consecutive polls in which the nodes must agree. After a partition heals, its sides need a moment to
-/// notice each other.
+/// notice each other, so a single poll could report agreement too early.
 const AGREEMENTS: u32 = 3;
 
 /// Waits until all nodes agree, and each reports every node as healthy, without pending hints or unsettled slots.
@@ -42,6 +42,8 @@ pub(crate) async fn settled(
 
 /// Polls the session's nodes and records their eviction counts, until cancelled. Ignores errors, because faults make
 /// nodes unreachable.
+///
+/// An eviction makes the run inconclusive, because an evicted key looks like a lost write.
 pub(crate) async fn watch(session: Session) {
     loop {
         poll(&session.addresses(), session.recorder()).await.ok();

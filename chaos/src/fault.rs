@@ -30,7 +30,8 @@ pub(crate) struct Fault {
     /// Name of the fault in reports.
     pub(crate) name: String,
     pub(crate) command: String,
-    /// Whether the run is inconclusive without this fault.
+    /// Whether the run is inconclusive if the command exits with `SKIPPED`. If false, the run continues without this
+    /// fault.
     pub(crate) required: bool,
 }
 
@@ -91,8 +92,8 @@ impl Fault {
         };
         let status = status.context("cannot wait for the command")?;
         let state = self.state(status);
-        // If the command did not print `chaos: on` or `chaos: off`, the fault lasted from its start or until its end.
-        // Also records if the command failed or was skipped.
+        // Without a line `chaos: on`, the fault began when the command started. Without `chaos: off`, it ended when the
+        // command exited. The states `Failed` and `Skipped` are always recorded.
         if state == FaultState::Off && !marks.on {
             recorder.mark_at(&self.name, FaultState::On, begun_us);
         }

@@ -19,7 +19,8 @@ use crate::{
     nodes::{self, ClusterSpec, Nodes, network::Namespaces},
 };
 
-/// `server.cache.capacity` of the nodes, in entries. Large enough for all keys, because evicted values are not copied.
+/// `server.cache.capacity` of the nodes, in entries. Large enough for all keys, because evictions would reduce the data
+/// that a joining or restarted node copies, and thus the measured time.
 const CAPACITY: usize = 2_000_000;
 
 /// Runs all measurements, prints the table and returns the exit code.

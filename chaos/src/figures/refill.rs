@@ -30,10 +30,11 @@ const FILLERS: usize = 24;
 /// Timeout and maximum number of attempts of a write that fills the nodes with data.
 const FILL_TIMEOUT: Duration = Duration::from_secs(5);
 const FILL_ATTEMPTS_MAX: u32 = 5;
-/// How long the load is measured before each kill.
+/// How long clients send requests before each kill, to measure the latency without a copy in progress.
 const QUIET: Duration = Duration::from_secs(10);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum time until a node copies its first page, and until it has all its data again.
+/// Timeouts for a restarted node: until it has copied its first page of records, and from then until it has all its
+/// data again (`FULL_TIME`).
 const FIRST_PAGE_TIME: Duration = Duration::from_secs(60);
 const FULL_TIME: Duration = Duration::from_secs(300);
 const NODES: usize = 3;
