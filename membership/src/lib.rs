@@ -1,6 +1,7 @@
 //! SWIM membership for shard-cache: determines the members of the cluster, as one node sees them.
 //!
-//! This crate does not know of keys, slots or rings. Data flows from the socket to the consumer:
+//! This crate does not know of keys, slots or rings. The library foca implements SWIM itself. Data flows from the
+//! socket to the rest of the node:
 //!
 //! ```text
 //! UDP ─► driver ─► pump ─► protection ─► envelope ─► agent ─► foca ─► publication ─► View (watch) ─► handle ─► the node
@@ -18,10 +19,10 @@
 //! | [`pump`] | the event loop around the agent, over any socket and clock |
 //! | [`agent`] | the state machine: takes inputs with their time, returns datagrams, views and push-pull targets |
 //! | [`protection`], [`seal`], [`replay`] | encryption of datagrams, and protection against replays |
-//! | [`envelope`], `codec`, [`state`] | encodings: datagram frame, values of foca, state of a push-pull |
+//! | [`envelope`], `codec`, [`state`] | encodings: datagram frame, messages of foca, state of a push-pull |
 //! | [`inquiry`] | asks a node for its identity and members without joining |
 //! | `records`, [`seeds`], [`push_pull`], `health`, `publication`, `timers` | agent parts that do not use foca |
-//! | [`config`], [`counters`] | profiles with checked values; counters for metrics |
+//! | [`config`], [`counters`] | presets of timings and limits, and their validation; counters for metrics |
 //!
 //! Only `agent`, `codec` and `identity` use foca. Only `driver` and `resolver` use clocks and sockets. The simulator
 //! runs `pump` and `agent` with virtual time.

@@ -1,4 +1,4 @@
-//! Encrypts datagrams on their way out of the agent, and decrypts received ones.
+//! Encrypts the datagrams that the agent (the membership state machine) sends, and decrypts received ones.
 //!
 //! Senders number their encrypted datagrams. Datagrams of an unknown sender wait while this node asks the sender, over
 //! TCP, for its *introduction*: its boot id, and the sequence number above which its datagrams are recent. This node
@@ -226,7 +226,7 @@ impl DatagramGuard {
         Poll::Pending
     }
 
-    /// Registers a sender. Returns its waiting datagrams that are valid.
+    /// Registers a sender. Returns those of its waiting datagrams that pass the replay check.
     pub(crate) fn admit(&mut self, introduction: Introduction, now: Duration) -> Vec<Vec<u8>> {
         self.senders.admit(introduction, now);
         let asked = self.asked.remove(&introduction.boot);

@@ -83,9 +83,11 @@ impl Publication {
     }
 }
 
-/// Builds the members of a view, with one entry for each node id. If several identities have the same node id, the view
-/// prefers an identity that is alive or suspect over one that is down. Next, it prefers the higher bump, which usually
-/// belongs to the process that started later. For this node's id, it always shows this node.
+/// Builds the members of a view, with one entry for each node id.
+///
+/// If several identities have the same node id, the view prefers an identity that is alive or suspect over one that is
+/// down. Next, it prefers the higher `bump` (process start time, raised by each renewal). For this node's id, it always
+/// shows this node.
 pub(crate) fn members_of(
     own: (NodeIdentity, Liveness),
     others: impl Iterator<Item = (NodeIdentity, Liveness)>,
@@ -128,7 +130,8 @@ fn best_first(a: &(NodeIdentity, Liveness), b: &(NodeIdentity, Liveness)) -> Ord
     (b.1.is_present().cmp(&a.1.is_present())).then_with(by_rank)
 }
 
-/// Builds the entry of a member. A record with another boot id is not shown, because it describes an earlier run.
+/// Builds the entry of a member. Omits `record` if its boot id differs from that of `identity`, because it then
+/// describes the node before or after a loss of its data.
 fn member(identity: &NodeIdentity, liveness: Liveness, record: Option<&Arc<NodeRecord>>) -> Member {
     let record = record.filter(|record| record.boot_id == identity.boot_id);
     Member {

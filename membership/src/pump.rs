@@ -76,9 +76,10 @@ pub struct Setup {
     pub config: AgentConfig,
     /// This node's identity.
     pub identity: NodeIdentity,
-    /// This node's record.
+    /// The description of this node that it gossips to other members.
     pub record: NodeRecord,
-    /// The seeds as `host:port`. Only the first [`crate::seeds::SEEDS_MAX`] are used.
+    /// The nodes to contact for joining the cluster, as `host:port`. Only the first [`crate::seeds::SEEDS_MAX`] are
+    /// used.
     pub seeds: Vec<String>,
     /// Seed of the agent's random number generator. In production, it comes from the operating system.
     pub rng_seed: u64,

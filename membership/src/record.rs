@@ -35,9 +35,12 @@ pub struct NodeRecord {
     pub node_id: NodeId,
     /// Boot id to which the record belongs.
     pub boot_id: BootId,
-    /// Orders the records of a node across restarts. It is initially the start time of the process in milliseconds
-    /// since the Unix epoch. It is never below the start time in the node's gossip identity, which rises with each
-    /// renewal. If the clock was set back before a restart, the node raises it above the value in its former record.
+    /// Orders the records of a node across restarts.
+    ///
+    /// It is initially the start time of the process in milliseconds since the Unix epoch. It is never below the start
+    /// time in the node's gossip identity, which rises with each renewal. If the system clock was set back before a
+    /// restart, other members may have a record of this node with a higher `bump`. When the node receives that record,
+    /// it raises its own `bump` above that value.
     pub bump: u64,
     /// Incremented with every change within one process.
     pub sequence: u64,

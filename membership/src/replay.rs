@@ -14,13 +14,13 @@ use crate::seal::DatagramId;
 const SENDERS_MAX: usize = 4096;
 const WORD_BITS: u64 = 64;
 const WORDS: usize = 16;
-/// Datagrams whose sequence numbers are this far behind the newest one are rejected.
+/// Datagrams whose sequence numbers are at least this far behind the newest one are rejected.
 const SPAN: u64 = (WORDS as u64 - 1) * WORD_BITS;
 
 /// What a sender reports to a new receiver, so that the receiver can detect replays of the sender's datagrams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Introduction {
-    /// Identifies the sender: the boot id at the start of its process.
+    /// Identifies the sender: the boot id at the start of its process, even if the node has chosen a new one later.
     pub boot: u64,
     /// Datagrams up to this sequence number are rejected as too old. Unrelated to the *floor* of a slot.
     pub floor: u64,

@@ -91,7 +91,7 @@ impl SeedLookups {
         addresses.copied().collect()
     }
 
-    /// When the next lookup is due. `None` while all names are being looked up.
+    /// When the next lookup is due. `None` while all names are being looked up, or if all seeds are IP addresses.
     pub(crate) fn due(&self) -> Option<Duration> {
         let idle = self.names.iter().filter(|name| name.in_flight.is_none());
         idle.map(|name| name.next_lookup).min()

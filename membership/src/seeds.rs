@@ -5,7 +5,8 @@
 //!
 //! The announcements reconnect a cluster after a partition, which the SWIM library foca cannot always do. foca stops
 //! all timers when a node is alone, so two isolated nodes would never meet again. And if a partition lasts longer than
-//! `down_memory`, the members on each side forget those on the other side.
+//! `AgentConfig::down_memory` (how long nodes remember down members), the members on each side forget those on the
+//! other side.
 //!
 //! Invariants:
 //! - The announcements never end.
@@ -30,7 +31,7 @@ const SEEDS_PER_ROUND_MAX: usize = 16;
 /// Maximum number of last-known peers in one round.
 const PEERS_PER_ROUND_MAX: usize = 8;
 
-/// Seeds, last-known peers, and the positions of the rotation.
+/// Seeds, last-known peers, and the position in each list at which the next round of announcements continues.
 #[derive(Default, Debug)]
 pub(crate) struct SeedLoop {
     seeds: Vec<SocketAddr>,

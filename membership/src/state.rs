@@ -93,10 +93,11 @@ impl MemberState {
         }
     }
 
-    /// Whether this state is newer than `known`, the state that the receiving node has for the same address. The agent
-    /// uses this to skip updates that foca would ignore, because foca scans the member table for each update. If the
-    /// member is unknown and down, the state does not count as new. Otherwise nodes would send each other forgotten
-    /// members forever.
+    /// Whether this state is newer than `known`, the state that the receiving node has for the same address.
+    ///
+    /// The agent uses this to skip updates that the SWIM library foca would ignore, because foca scans the member table
+    /// for each update. If the member is unknown and down, the state does not count as new. Otherwise a node that has
+    /// removed a down member would add it again in the next push-pull, and the cluster would never forget that member.
     pub(crate) fn is_new_to(&self, known: Option<&Self>) -> bool {
         let (Some(liveness), Some(known)) = (self.liveness(), known) else {
             return known.is_none() && self.liveness().is_some_and(Liveness::is_present);

@@ -4,8 +4,9 @@
 //! Invariants:
 //! - Timers fire in the order of their deadlines. Ties are broken by the timer's `Ord`, and then by the order of
 //!   submission.
-//! - A timer with a key replaces the pending timer with the same key. If a member repeatedly goes down and returns, the
-//!   day-long timers that remove it therefore do not accumulate.
+//! - A timer with a key replaces the pending timer with the same key. The agent uses this for the timer that removes a
+//!   down member, by default after a day. These timers would otherwise accumulate if a member repeatedly goes down and
+//!   returns.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

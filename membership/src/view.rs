@@ -15,8 +15,8 @@ pub struct View {
     pub version: u64,
     /// The node that this view belongs to.
     pub own: NodeId,
-    /// One entry for each node id, sorted by node id. Includes members that are down or have left, until they are
-    /// forgotten.
+    /// One entry for each node id, sorted by node id. Includes members that are down or have left, for up to
+    /// `AgentConfig::down_memory`.
     pub members: Vec<Member>,
 }
 

@@ -105,6 +105,9 @@ fn sees(count: usize) -> impl Fn(&View) -> bool {
 
 /// The bumps (start times) in the identities are ahead of the system clock by more than `BUMP_AHEAD_MILLIS_MAX`, as if
 /// the clock had been set back.
+///
+/// Nodes reject identities that far in the future. These are accepted, because the driver's time never falls below its
+/// node's start time.
 #[tokio::test]
 async fn nodes_find_each_other_while_the_system_clock_is_far_behind() {
     let start = |name, boot, seeds| {
@@ -170,7 +173,8 @@ async fn three_nodes_find_each_other_and_see_one_leave() {
     }
 }
 
-/// The handles of all nodes by address. Lets nodes exchange their valid sequence numbers without a peer link.
+/// The handles of all nodes by address. Lets nodes exchange their valid sequence numbers by direct calls instead of
+/// TCP.
 #[derive(Clone, Default)]
 struct AddressBook(Arc<Mutex<BTreeMap<SocketAddr, Handle>>>);
 

@@ -107,7 +107,8 @@ fn mutate(rng: &mut SmallRng, datagram: &mut Vec<u8>) {
     }
 }
 
-/// The envelope's checksum of `payload`, so that mutated payloads reach the decoders.
+/// Computes the checksum that the envelope (the header of a datagram) needs for `payload`. Without it, the agent would
+/// reject a mutated payload before decoding it.
 fn checksum(payload: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let cluster = xxh3_64(config().cluster_id.as_bytes());
     let [.., a, b, c, d] = xxh3_64_with_seed(payload, cluster).to_be_bytes();
