@@ -15,7 +15,7 @@ pub enum Bug {
     PredsOfAnswerersIgnored,
     /// A node that leaves a configuration before it is full there forgets its earlier predecessors.
     OlderPredsForgotten,
-    /// A quorum needs neither a full owner nor a cover that carries the same configuration.
+    /// A quorum needs neither a full owner nor a cover whose owners all carry the same earlier configuration.
     NoFullNeeded,
     /// An owner that carries a configuration counts as full.
     CarryIsFull,
@@ -33,7 +33,7 @@ pub enum Bug {
     NoTombstones,
     /// A node that was full only in an earlier configuration sends no data with its answers to pulls.
     BlindDischarge,
-    /// Former owners delete their copies as soon as one new owner is full, instead of all.
+    /// Former owners delete their copies as soon as one new owner is full, instead of waiting until all are full.
     DroppedEarly,
     /// When the slot is declared lost, nodes keep their data although they may have missed a delete.
     RootKeepsData,

@@ -1,4 +1,7 @@
 //! The command line of the model.
+//!
+//! A *schedule* is a sequence of steps of the modelled nodes. A *mode* (`explore::MODES`) sets how often nodes restart
+//! with empty memory in a random schedule.
 
 use std::{
     process::ExitCode,

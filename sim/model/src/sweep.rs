@@ -1,4 +1,4 @@
-//! Runs many random schedules on several threads.
+//! Runs many random schedules (sequences of steps of the model) on several threads. Each seed yields one schedule.
 
 use crate::{
     bug::Bug,

@@ -1,4 +1,4 @@
-//! The last phase of a schedule: no further faults happen, and the cluster must recover.
+//! The last phase of a random schedule (sequence of steps): no further faults happen, and the cluster must recover.
 
 use super::{Explorer, letters};
 use shard_cache::ring::slot::Configuration;
@@ -42,7 +42,10 @@ impl Explorer {
         self.read_all();
     }
 
-    /// Repeats [`calm_round`](Self::calm_round) until all owners are full. Returns false if that fails.
+    /// Repeats [`calm_round`](Self::calm_round) until all owners are full.
+    ///
+    /// Between rounds, an owner may declare the slot lost. Returns false if an owner is still not full after
+    /// `CALM_ROUNDS` rounds, or no node has a configuration.
     fn become_full(&mut self, ring: &[NodeId]) -> bool {
         for _ in 1..CALM_ROUNDS {
             let Some(done) = self.calm_round(ring) else {

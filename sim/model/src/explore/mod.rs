@@ -110,8 +110,8 @@ struct Explorer {
 }
 
 impl Explorer {
-    /// The explorer of a seed, and its number of steps. The order of random choices must not change, because known
-    /// seeds would then produce other schedules.
+    /// Returns the explorer for a seed, and the number of steps to run. Do not reorder the random choices, or seeds
+    /// that have revealed a violation would no longer reproduce it.
     fn new(bug: Option<Bug>, mode: Mode, seed: u64, is_logged: bool) -> (Self, usize) {
         let seed = seed.wrapping_mul(8).wrapping_add(u64::from(mode.crashes));
         let mut random = Random::new(seed);
@@ -340,8 +340,10 @@ fn rings(random: &mut Random, nodes: usize, sizes_differ: bool) -> Vec<Vec<NodeI
     (0..count).map(|_| ring()).collect()
 }
 
-/// Whether the next restart is allowed in a mode with [`Mode::spaced`]. It is allowed if the newest configuration is
-/// settled, its owners still have their memory, and no node is in a configuration with outdated boot ids.
+/// Whether the next restart is allowed in a mode with [`Mode::spaced`].
+///
+/// The highest configuration in which any owner has become full must be settled, and its owners must still be full in
+/// it. Every node must be in a configuration without outdated boot ids.
 fn may_crash(world: &World) -> bool {
     let Some(newest) = world.full.iter().map(|(held, _)| held).max() else {
         return false;

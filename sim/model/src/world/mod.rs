@@ -1,6 +1,6 @@
 //! One slot on a few nodes, with two keys and a set of messages in flight. The state of each node is a production
 //! [`SlotState`], and production code counts the answers to each operation. Each public method that changes the state
-//! is one atomic step. If a rule forbids the step, the method changes nothing.
+//! is one atomic step. If a rule of `docs/internals/slots.md` forbids the step, the method changes nothing.
 //!
 //! - `change`: changes of configurations, and how owners become full
 //! - `operation`: reads and writes; `requests`: requests to owners, and their answers
@@ -183,7 +183,7 @@ impl World {
         Member { node, boot }.into()
     }
 
-    /// Whether the node still has this boot id, so that it has not restarted since.
+    /// Whether the node still has the boot id in `member`. A restart gives it a new one.
     pub fn is_alive(&self, member: RingMember) -> bool {
         self.member(Member::from(member).node) == member
     }

@@ -9,8 +9,10 @@ use shard_cache::ring::{
 use super::{Data, Node, QUORUMS};
 use crate::bug::Bug;
 
-/// The configuration in which a node handles a request. This is `asked`, except that with the bug `Unnumbered` the node
-/// uses its own configuration if that has the same root and owners.
+/// The configuration in which a node handles a request.
+///
+/// This is normally `asked`, which the request names. With the bug `Unnumbered`, the node uses its own configuration if
+/// that has the same root and owners.
 pub(super) fn understood(
     bug: Option<Bug>,
     state: &SlotState,
@@ -86,7 +88,8 @@ fn mentions(report: &PullReply) -> impl Iterator<Item = &Configuration> {
     report.predecessors.iter().chain(&report.top)
 }
 
-/// The answer of the node `source` to a pull. Some bugs change the answer, and some the data that is sent with it.
+/// The answer of the node `source` to a pull. Some bugs change the answer, and some change `data`, which is sent with
+/// the answer.
 pub(super) fn answer_pull(
     bug: Option<Bug>,
     state: &mut SlotState,
@@ -146,7 +149,8 @@ pub(super) fn take_reply(
     if bug == Some(Bug::SmallCover) && !is_full {
         report_for_two(state, own);
     }
-    // With these bugs the node needs more answers to become full. Restore its state from before this answer.
+    // With `EveryMentionCovered` or `NoBaseInNewRoot`, the node may become full only if `is_enough` holds too. If it
+    // does not hold, restore the node's state from before this answer.
     if let Some(before) = before.filter(|_| is_full && !is_enough(bug, &reports)) {
         *state = before;
     }
@@ -154,8 +158,8 @@ pub(super) fn take_reply(
 
 /// Whether the answers to a pull meet a needless condition that a planted bug adds.
 ///
-/// `NoBaseInNewRoot` requires that one answer reports a top. `EveryMentionCovered` requires answers from a cover of each
-/// configuration that an answer names, unless that configuration is older than the highest top.
+/// `NoBaseInNewRoot` requires that at least one answer reports a top. `EveryMentionCovered` requires answers from a
+/// cover of each configuration that an answer names, unless that configuration is older than the highest top.
 fn is_enough(bug: Option<Bug>, reports: &[PullReply]) -> bool {
     let base = reports
         .iter()

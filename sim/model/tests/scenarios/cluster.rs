@@ -47,11 +47,13 @@ pub(crate) enum Outcome {
 
 pub(crate) struct Cluster {
     pub(crate) world: World,
-    /// The owners that answered `WRONG_CONFIG` in the last step of an operation.
+    /// The letters of the owners that answered, during the last call of `deliver`, that they are in another
+    /// configuration than the request.
     pub(crate) refused: String,
 }
 
-/// Checks that a schedule passes, and that it fails with each of these planted bugs.
+/// Checks that the test steps in `schedule` pass without a bug, and fail with each of `bugs` (faults that the model
+/// adds on purpose).
 #[track_caller]
 pub(crate) fn expect_caught(bugs: &[Bug], nodes: usize, first: &str, schedule: fn(&mut Cluster)) {
     schedule(&mut Cluster::new(nodes, first));
@@ -169,7 +171,8 @@ impl Cluster {
         network.pop_if(|message| matches!(message, Message::Pulled { .. }))
     }
 
-    /// The node `by` coordinates a write, whose requests reach these owners; see [`deliver`](Self::deliver).
+    /// The node `by` coordinates a write, whose requests reach only `owners`. Checks that it has this `outcome`. See
+    /// [`deliver`](Self::deliver).
     #[track_caller]
     pub(crate) fn write(&mut self, by: NodeId, key: u8, owners: &str, outcome: Outcome) -> OpId {
         self.operate((by, Request::Write), key, owners, outcome)

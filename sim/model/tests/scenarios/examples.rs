@@ -16,7 +16,7 @@ fn a_leaving_owner_serves_as_a_source() {
     cluster.adopt("ABCD", "2 ABD");
     cluster.read(A, K1, "AB", Found(before));
 
-    // C and B together are a cover of 1 ABC.
+    // C and B together are a cover of 1 ABC, so D is full after it has pulled from both.
     cluster.fill(D, "CB");
     assert!(cluster.is_seen(C));
     assert!(!cluster.try_settle(C, "2 ABD"));
@@ -50,7 +50,8 @@ fn a_ring_grows_from_one_node_to_three() {
     assert!(cluster.is_empty(B));
     cluster.write(A, K1, "AB", Acknowledged);
 
-    // A cover of 2 AB needs both owners, but only A carries 2 AB.
+    // A cover of 2 AB needs both owners, but only A carries 2 AB, because B never became full there. Writes in 3 ABC
+    // therefore have no quorum until an owner is full.
     cluster.adopt("A", "3 ABC");
     assert!(!cluster.is_full(A));
     assert_eq!(cluster.carried(A), "2 AB");
