@@ -22,7 +22,8 @@ pub mod peer {
 
 pub mod profile;
 
-/// Stores the `Explain` message of a failed request in the details of its gRPC status, an encoded `google.rpc.Status`.
+/// Stores the `Explain` message, which describes how a node executed a failed request, in the details of its gRPC
+/// status, an encoded `google.rpc.Status`.
 pub mod explained {
     use prost::Message;
 
@@ -46,7 +47,8 @@ pub mod explained {
         value: Vec<u8>,
     }
 
-    /// Appends an explanation to the encoded details of a status. Protobuf decodes concatenated messages as one.
+    /// Appends an explanation to the encoded details of a status. Appending bytes suffices, because Protobuf merges
+    /// concatenated messages.
     #[must_use]
     pub fn with(details: &[u8], explain: &Explain) -> Vec<u8> {
         let one = Any {

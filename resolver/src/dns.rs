@@ -148,8 +148,8 @@ impl Dns {
     /// Asks the servers in order. The next one is asked when the previous one has failed or not answered in time.
     ///
     /// The lookup returns the first addresses that any server sends. If a server answers that the name does not exist,
-    /// the lookup keeps waiting for the servers that precede it in the list, because they may know private names. This
-    /// wait ends when `timeout` has passed since the start of the lookup.
+    /// the lookup keeps waiting for the servers that precede it in the list, because they may know internal names that
+    /// later servers do not. This wait ends when `timeout` has passed since the start of the lookup.
     async fn ask(&self, name: &Name) -> Result<Vec<IpAddr>, Failure> {
         let begun = Instant::now();
         let mut order = (0..self.servers.len()).cycle();

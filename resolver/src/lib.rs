@@ -1,9 +1,9 @@
 //! Resolves host names without the C library.
 //!
 //! To resolve names, a statically linked C library loads the NSS modules of the machine. The process crashes if these
-//! modules were built for another version of the library. Nodes and commands therefore do not call `getaddrinfo`. They
-//! use /etc/hosts and the name servers in /etc/resolv.conf. Both files are read for each lookup, so that changes apply
-//! at once. Nothing is cached.
+//! modules were built for another version of the library. Nodes and command-line tools therefore do not call
+//! `getaddrinfo`. They use /etc/hosts and the name servers in /etc/resolv.conf. Both files are read for each lookup, so
+//! that changes apply at once. Nothing is cached.
 //!
 //! | module | content |
 //! |---|---|
@@ -49,7 +49,7 @@ pub enum LookupError {
         /// The name.
         host: String,
     },
-    /// No name server has answered the query. A later lookup may succeed.
+    /// The name servers have not answered, or have returned an error. A later lookup may succeed.
     #[error("{host} is not in /etc/hosts, and DNS does not answer: {reason}")]
     NoAnswer {
         /// The name.
