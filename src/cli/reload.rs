@@ -5,8 +5,9 @@
 //! code, and the text to print.
 //!
 //! systemd runs the command with the current environment of the service, but the node still has the environment that it
-//! started with. The command therefore sends its own environment variables. The node uses them if both processes belong
-//! to the same run of a systemd service, which means that they have the same `INVOCATION_ID`.
+//! started with. The command therefore sends its own environment variables. The node loads its configuration with these
+//! variables if both processes belong to the same run of a systemd service, which means that they have the same
+//! `INVOCATION_ID`.
 
 use std::{
     collections::BTreeMap,
@@ -43,7 +44,7 @@ const REQUEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 const ROOT: u32 = 0;
 
-/// Request of the command.
+/// What `shard-cache reload` sends to the node, as JSON.
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
     /// `INVOCATION_ID` of the command.
@@ -133,7 +134,8 @@ impl ReloadRequests {
         Self(listener.ok())
     }
 
-    /// Waits for the next request of the node's user or root. Cancel-safe.
+    /// Waits for the next request from root or from the Unix user that runs the node. Closes the connections of other
+    /// users. Cancel-safe.
     pub(super) async fn next(&self, clock: &dyn Clock) -> ReloadRequest {
         let Some(listener) = &self.0 else {
             return std::future::pending().await;

@@ -1,4 +1,5 @@
-//! Sends requests for one key, and prints the response and its explanation.
+//! Sends requests for one key, and prints the response. With `--explain`, also prints an *explanation*: which owners
+//! were asked, what each answered, and how long each stage took.
 
 use clap::Args;
 use serde_json::{Value as Json, json};

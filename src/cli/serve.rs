@@ -83,7 +83,7 @@ pub(super) struct ServeArguments {
 }
 
 impl ServeArguments {
-    /// The given flags as values for configuration fields.
+    /// Converts the command-line flags to values that override configuration fields.
     fn flags(&self) -> Result<Vec<Override>, Failure> {
         let list = |list: &[String]| (!list.is_empty()).then(|| list.join(","));
         let named = [
@@ -128,7 +128,7 @@ pub(super) fn run(
     let Loaded {
         config, ignored, ..
     } = load()?;
-    // Raises the limit before the node starts, because the node derives its connection limit from it.
+    // Raises the limit on open files before the node starts, because the node derives its connection limit from it.
     let files_warning = raise_file_limit();
     init_logs(&config.telemetry)?;
     if let Some(name) = &config.node.name {
@@ -152,7 +152,8 @@ pub(super) fn run(
         Ok(loaded.config)
     };
     let io_threads = IoThreads::start(config.worker_threads())?;
-    // The main thread runs gossip and background work. With a single thread it also serves connections.
+    // The main thread runs gossip and background work. If `server.threads` results in one thread, the main thread also
+    // serves the connections.
     let runtime = yield_before_park::runtime()
         .map_err(|error| Failure::system("cannot start the runtime", &error))?;
     let dependencies = Dependencies {
@@ -201,7 +202,7 @@ fn warn(ignored: &[Problem]) {
 }
 
 /// Activates a planted bug: an intentional bug that tests must detect. A build with planted bugs does not start unless
-/// the environment variable `planted::VARIABLE` names one of them.
+/// the environment variable `SHARD_CACHE_PLANT` names one of them.
 #[cfg(feature = "planted-bugs")]
 fn plant() -> Result<(), Failure> {
     let name = config::environment::variable(planted::VARIABLE);

@@ -38,7 +38,8 @@ impl Supervisor {
         }
     }
 
-    /// Sends watchdog messages as long as all `io_threads` respond. Never completes.
+    /// Sends watchdog messages to systemd. Before each message, waits until each of the `io_threads` has run an empty
+    /// task, so a thread that hangs stops the messages. Never completes.
     pub(super) async fn send_watchdog(&self, io_threads: &[Handle], clock: &dyn Clock) {
         let Some(watchdog_timeout) = self.watchdog_timeout else {
             return std::future::pending().await;

@@ -82,8 +82,8 @@ pub(super) fn execute(
     Ok(Exit::Absent)
 }
 
-/// Describes why an update was not applied. A newer node may send an unknown reason. That reason is returned as it is,
-/// except that control characters are escaped.
+/// Describes why an update was not applied. A node of a newer release may send a reason that this program does not
+/// know. That reason is returned as it is, except that control characters are escaped.
 fn reason(updated: &Updated) -> String {
     let reason = match updated.reason.as_str() {
         "condition" if !updated.found => "the key has no value",

@@ -34,7 +34,8 @@ pub(super) fn describe(value: &Value, document: &mut Json) {
     }
 }
 
-/// A version as JSON. `writer` is a string, because many JSON parsers lose the precision of 64-bit numbers.
+/// A version as JSON. `writer`, the boot id of the coordinator that issued the version, is a string, because many JSON
+/// parsers lose the precision of 64-bit numbers.
 pub(super) fn version_document(version: &Version) -> Json {
     json!({
         "millis": version.millis,

@@ -14,9 +14,11 @@ use clap::{ArgMatches, Command};
 use super::{command, output};
 use crate::config::{self, ConfigError, Loaded, Override, Problem, environment};
 
-/// Removes the quotes around the values of environment variables, by executing the program again in the same process.
+/// Removes the quotes around the values of environment variables, by restarting the program with `exec` and the
+/// unquoted values.
+///
 /// Libraries that read variables themselves would otherwise treat the quotes as part of the value. Returns only if no
-/// value is quoted or the execution fails.
+/// value is quoted or `exec` fails.
 pub(super) fn remove_quotes(argv: &[OsString]) {
     let quoted = environment::quoted();
     if quoted.is_empty() {

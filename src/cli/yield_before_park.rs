@@ -2,13 +2,14 @@
 //!
 //! A thread parks to wait for data. If nodes and clients share CPU cores, the sender of this data is often a thread
 //! that is ready to run. Yielding lets the sender run first, so the receiver finds the data when it polls again, and
-//! need not park. The sender then does not have to wake the receiver, which would cost more than the write itself. The
-//! receiver also processes more data at once. Yielding more than once costs more than it saves.
+//! need not park. The sender then does not have to wake the receiver, which would cost more than writing the data to
+//! the socket. The receiver also processes more data at once. Yielding more than once costs more than it saves.
 //!
-//! Yielding to a compute-bound thread delays requests, because that thread uses its whole time slice. After a few long
-//! yields, a thread therefore stops yielding for a while. This *pause* gets longer each time it recurs. A single long
-//! yield does not start a pause, because it may only mean that several threads of this program ran in turn. The first
-//! pause is short, because requests cost more without yielding.
+//! Yielding to a compute-bound thread delays requests, because that thread uses its whole time slice. After a few
+//! yields that each took longer than `SHORT_YIELD_MAX`, a thread therefore stops yielding for a while. This *pause*
+//! gets longer each time it recurs. A single long yield does not start a pause, because it may only mean that several
+//! threads of this program ran in turn. The first pause is short, because each request takes more CPU time while the
+//! thread does not yield.
 
 use std::{
     io,
