@@ -42,8 +42,10 @@ pub trait Clock: Send + Sync + 'static {
     fn boottime(&self) -> Monotonic {
         self.monotonic()
     }
-    /// Wall-clock time in milliseconds since the Unix epoch. The system clock can step in either direction.
-    /// [`NodeClock`](node_clock::NodeClock) does not follow such steps.
+    /// Wall-clock time in milliseconds since the Unix epoch.
+    ///
+    /// `SystemClock` returns the system clock, which can step in either direction. [`NodeClock`](node_clock::NodeClock)
+    /// returns node time, which does not follow such steps.
     fn wall_millis(&self) -> u64;
     /// The system clock in milliseconds since the Unix epoch. Use it for times that clients and operators compare with
     /// their own clocks.
@@ -61,7 +63,7 @@ pub trait Clock: Send + Sync + 'static {
     fn sleep(&self, duration: Duration) -> BoxFuture<()>;
 }
 
-/// The CPU time of the calling thread. Used only to stop scripts that compute for too long. It is not a method of
+/// The CPU time of the calling thread. Used only to stop Lua scripts that compute for too long. It is not a method of
 /// [`Clock`], because simulated time does not advance while code computes.
 #[must_use]
 pub fn thread_cpu_time() -> Duration {
@@ -99,8 +101,8 @@ impl Entropy {
     #[must_use]
     pub fn from_system() -> Self {
         let mut seed = [0; 8];
-        // Without entropy, two starts of a node could choose the same boot id. Versions contain the boot id, so they
-        // could then repeat. The node must therefore not start.
+        // Without entropy, two starts of a node could choose the same boot id. The boot id makes versions unique, so
+        // two different writes could then get the same version. The node must therefore not start.
         SysRng
             .try_fill_bytes(&mut seed)
             .expect("the operating system has entropy");

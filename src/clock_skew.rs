@@ -1,18 +1,20 @@
 //! Compares this node's clock with those of its peers, and decides whether the node may serve clients.
 //!
-//! Hybrid logical clocks do not reveal a wrong system clock, because they all follow the node that is furthest ahead.
-//! Nodes therefore compare their [node time](crate::clock::node_clock), which a peer includes in every batch of
-//! replies. The peer reads its clock after the request was sent and before the reply arrives, so the difference is
-//! known to within half of the round-trip time (Cristian, "Probabilistic clock synchronization", Distributed Computing
-//! 3, 1989). A peer counts as disagreeing only if network delay cannot explain the difference. Slow or paused nodes are
-//! thus not mistaken for nodes with a wrong clock.
+//! Hybrid logical clocks do not reveal a wrong system clock, because each of them advances to the highest time that it
+//! sees from any node. Nodes therefore compare their [node time](crate::clock::node_clock), which a peer includes in
+//! every batch of replies. The peer reads its clock after the request was sent and before the reply arrives, so the
+//! difference is known to within half of the round-trip time (Cristian, "Probabilistic clock synchronization",
+//! Distributed Computing 3, 1989). A peer *disagrees* with this node only if the difference still exceeds
+//! `OFFSET_MAX_MILLIS` after this uncertainty is subtracted. Slow or paused nodes are thus not mistaken for nodes with
+//! a wrong clock.
 //!
 //! If two clocks differ, there is no way to tell which is right. With three or more clocks, the majority is taken to be
 //! right. A node that has disagreed with most of its peers for [`OFF_FOR`] rejects client requests. It serves them
 //! again after it has agreed with its peers for equally long.
 //!
-//! [`PeerClocks`] is shared between the links to peers, which add samples, the task that assesses the clocks, and the
-//! coordinator. It reads no clock: callers pass the current time.
+//! [`PeerClocks`] is shared between the links to peers, which add *samples* (measured differences), the task that
+//! assesses the clocks, and the coordinator, which asks whether to reject clients. It reads no clock: callers pass the
+//! current time.
 
 pub mod discipline;
 
@@ -143,11 +145,13 @@ struct Observations {
     samples: BTreeMap<NodeId, (Sample, Monotonic)>,
     /// When this node's clock was last corrected. Older samples are ignored.
     corrected: Option<Monotonic>,
-    /// The difference to the hybrid logical clock of the peer that most recently sent this node its ring.
+    /// The difference to the hybrid logical clock of the peer that most recently sent its ring to this node in a
+    /// push-pull.
     ring_sample: Option<Sample>,
     /// Since when a joining node has been waiting for a more exact sample.
     uncertain_since: Option<Monotonic>,
-    /// Since when the samples have suggested that the node should start or stop rejecting clients.
+    /// Since when the node has disagreed with most peers while it serves clients, or has no longer disagreed while it
+    /// rejects them. After `OFF_FOR`, the node starts or stops rejecting clients.
     changed_since: Option<Monotonic>,
 }
 
@@ -161,7 +165,7 @@ pub enum ServingChange {
 }
 
 impl PeerClocks {
-    /// Adds a sample. Called once for each message, however many replies it contains.
+    /// Adds a sample. Called once for each batch of replies from the peer.
     pub fn observe(&self, peer: NodeId, sample: Sample, now: Monotonic) {
         let mut observed = lock(&self.observed);
         if observed.corrected.is_none_or(|corrected| corrected < now) {
@@ -236,7 +240,9 @@ impl PeerClocks {
     }
 
     /// Returns the correction in milliseconds that sets this node's clock to the time of the cluster that it joins.
-    /// `None` if the clocks agree.
+    ///
+    /// `None` if there is no sample, or if this node is neither certainly behind nor possibly ahead by more than
+    /// `OFFSET_MAX_MILLIS`.
     ///
     /// Network delay makes the time of the cluster uncertain, and the correction chooses the earliest possible time.
     /// Being slightly behind is safer than being ahead, because after the join, node time can be stepped forward, but

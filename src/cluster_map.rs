@@ -24,7 +24,8 @@ pub struct ClusterMap {
     /// This node asks its peers about these slots at once.
     pub stale: MarkedSlots,
     /// Slots that anti-entropy must compare with the other owners without delay. A slot is added in two cases: other
-    /// nodes have dropped hints that were meant for this node, or another owner may have missed a flush.
+    /// nodes have dropped hints that were meant for this node, or this node coordinated a flush (a deletion of all
+    /// keys) that another owner may have missed.
     pub to_repair: MarkedSlots,
 }
 

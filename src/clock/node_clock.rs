@@ -14,8 +14,8 @@ use std::{
 
 use super::{BoxFuture, Clock, Monotonic};
 
-/// Longest time that one comparison of two clocks may take. If the thread is preempted between the two readings, the
-/// pause would look like an offset.
+/// Longest time that reading both the system clock and the boot-time clock may take. If the thread is preempted between
+/// the two readings, the delay looks like a difference between the clocks.
 const READING_MAX: Duration = Duration::from_millis(1);
 /// Largest number of attempts to get a comparison that takes at most `READING_MAX`.
 const READINGS_MAX: usize = 5;
@@ -48,7 +48,8 @@ impl NodeClock {
         }
     }
 
-    /// Compares node time with the system clock. Returns `None` if the machine is too busy for an exact result.
+    /// Compares node time with the system clock. Returns `None` if every attempt to read the clocks took longer than
+    /// `READING_MAX`, which happens on a busy machine.
     #[must_use]
     pub fn wall_reading(&self) -> Option<WallReading> {
         let (offset_millis, took) = quickest_reading(&*self.system);

@@ -10,7 +10,7 @@ use super::{BoxFuture, Clock, Monotonic};
 /// Initial time of the wall clock, in milliseconds.
 pub(crate) const EPOCH: u64 = 1_000_000;
 
-/// A clock that advances only when a task sleeps.
+/// A clock that advances only in `sleep`, which adds its duration to the time instead of waiting.
 #[derive(Default)]
 pub(crate) struct LeapClock(AtomicU64);
 

@@ -5,18 +5,19 @@
 //! - Any other difference to the system clock is *slewed*: corrected gradually, at 1 ms per second. This changes a time
 //!   to live by at most 0.1 %.
 //! - Peers *agree* with this node if their time differs from its own by at most [`OFFSET_MAX_MILLIS`]. Slewing never
-//!   moves node time more than [`APART_MILLIS`] away from these peers. If node time falls further behind them, it is
-//!   set forward. One wrong system clock thus changes the time of no other node. If all system clocks are off by the
-//!   same amount, all nodes are slewed together.
+//!   moves node time more than [`APART_MILLIS`] away from these peers. If node time falls more than `APART_MILLIS`
+//!   behind them, it is set forward until it is only that far behind. A node with a wrong system clock never gets far
+//!   enough ahead to cause this, so it changes the time of no other node. If all system clocks are off by the same
+//!   amount, all nodes are slewed together.
 //! - Network delay makes the measured differences uncertain. A node is therefore slewed away from its peers only while
 //!   the largest possible difference is within `APART_MILLIS`. It is set forward only if the smallest possible
 //!   difference exceeds `APART_MILLIS`.
-//! - If a node has been more than [`OFFSET_MAX_MILLIS`] behind for [`OFF_FOR`], for example after a pause of its
-//!   machine, it catches up in one step. The difference must be confirmed either by a majority of all nodes, or by both its
-//!   own system clock and one peer.
+//! - If a node has been more than [`OFFSET_MAX_MILLIS`] behind its peers for [`OFF_FOR`], for example after a pause of
+//!   its machine, it catches up in one step. The difference must be confirmed either by a majority of all nodes, or by
+//!   both its own system clock and one peer.
 //!
-//! These corrections move node time back only by slewing, never in a step. After a step back, the versions and expiries
-//! that the node holds would lie in the future.
+//! These corrections move node time back only by slewing, never in a step. After a step back, the versions that the
+//! node holds would lie in the future, and its entries would expire late.
 
 use std::time::Duration;
 
@@ -51,7 +52,7 @@ pub struct Discipline {
 
 impl Discipline {
     /// Returns the correction to apply now. Call it a few times per second. `wall_ahead` is how far the system clock is
-    /// ahead of node time, in milliseconds. `peers` are the recent samples.
+    /// ahead of node time, in milliseconds. `peers` has the latest measured difference to each peer's clock.
     pub fn correct(
         &mut self,
         wall_ahead: i64,

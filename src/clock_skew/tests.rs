@@ -14,7 +14,8 @@ const fn exact(ahead_millis: i64) -> Sample {
     }
 }
 
-/// Adds a sample of each peer and assesses the clocks, once per `STEP`, until the duration `lasts` has passed.
+/// Adds a sample of each peer and assesses the clocks, once per `STEP`, until the duration `lasts` has passed. `ahead`
+/// says how many milliseconds this node is ahead of each peer.
 fn receive_clocks(clocks: &PeerClocks, now: &mut Monotonic, lasts: Duration, ahead: &[i64]) {
     let until = *now + lasts;
     loop {
@@ -222,7 +223,8 @@ fn each_change_is_reported_once() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// A node whose clock is within the limit of every peer never rejects clients, whatever the delays.
+    /// A node whose clock differs from every peer's by at most `OFFSET_MAX_MILLIS` never rejects clients, whatever the
+    /// delays.
     #[test]
     fn a_node_within_the_limit_of_all_peers_never_rejects_clients(
         heard in prop::collection::vec((0u64..5, -LIMIT..=LIMIT, 0u64..20_000, 0.0f64..=1.0), 1..200),

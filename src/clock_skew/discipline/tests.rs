@@ -5,7 +5,8 @@ use super::*;
 const TICK: Duration = Duration::from_millis(250);
 const MINUTE: i64 = 60_000;
 
-/// Nodes that compare their clocks continuously. Values are offsets from true time, in milliseconds.
+/// Nodes that compare their clocks continuously. `walls` has their system clocks and `times` their node times, both as
+/// offsets from true time in milliseconds.
 struct Nodes {
     walls: Vec<i64>,
     times: Vec<i64>,
@@ -162,8 +163,9 @@ fn differences_within_the_network_delay_cause_no_correction() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// Whatever the system clocks are set to, nodes that agree keep agreeing. Node time drifts from true time by at
-    /// most a thousandth of the elapsed time, plus the small steps of the system clock that it follows at once.
+    /// Whatever the system clocks are set to, nodes that start with the same time stay within `OFFSET_MAX_MILLIS` of
+    /// each other. Node time drifts from true time by at most a thousandth of the elapsed time, plus the small steps of
+    /// the system clock that it follows at once.
     #[test]
     fn nodes_that_agree_keep_agreeing(
         steps in prop::collection::vec(prop::collection::vec(-100_000_000i64..100_000_000, 4), 1..6),
