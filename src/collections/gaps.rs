@@ -71,8 +71,8 @@ impl Shifts {
         }
     }
 
-    /// Makes one pass over the offsets for each shift. A pass subtracts only what the earlier passes have not
-    /// subtracted.
+    /// Makes one pass over the offsets for each shift. The `distance` of a shift includes all earlier gaps, so each
+    /// pass subtracts only the difference to the previous shift.
     fn apply_in_passes(&self, offsets: &mut [Offset]) {
         let mut done = 0;
         for shift in &self.0 {

@@ -4,13 +4,14 @@
 //! mark | entries | 0xffffffff | offsets in order | offsets by name | count | index mark
 //! ```
 //!
-//! The mark is a fixed prefix that identifies the type. An entry starts with a length-prefixed name: the field, member
-//! or element. In a hash, the length-prefixed value of the field follows. In a sorted set, the score follows as a
-//! big-endian f64. Lengths, offsets and the count are big-endian u32.
+//! Here, the *mark* is a fixed prefix that identifies the type, and the *index mark* is a fixed suffix. An entry starts
+//! with a length-prefixed name: the field, member or element. In a hash, the length-prefixed value of the field
+//! follows. In a sorted set, the score follows as a big-endian f64. Lengths, offsets and the count are big-endian u32.
 //!
-//! The *index* is everything after the entries. Values with at least [`INDEXED_FROM`] entries have an index, and may
-//! store their entries in any order. Smaller values end after the last entry, and store their entries in the order of
-//! the collection. Older releases, which do not know the index, stop reading a hash at 0xffffffff.
+//! The *index* is everything after the entries. It lists the offsets of the entries in the order of the collection,
+//! which is the order of iteration, and then sorted by name. Values with at least [`INDEXED_FROM`] entries have an
+//! index, and may store their entries in any order. Smaller values end after the last entry, and store their entries in
+//! the order of the collection. Older releases, which do not know the index, stop reading a hash at 0xffffffff.
 //!
 //! Only hashes and sorted sets have offsets sorted by name. A set needs none, because it is already ordered by name.
 
@@ -57,7 +58,7 @@ pub(super) struct Entry<'a> {
     pub(super) value: &'a [u8],
 }
 
-/// The positions of the entries in a value.
+/// The positions of the entries in a value. `order` has their offsets in the order of the collection.
 pub(super) struct Contents {
     /// The position behind the last entry.
     pub(super) end: usize,
@@ -109,8 +110,9 @@ impl Layout {
     /// Whether the entries, read one after the other from the start, end exactly where the index begins.
     ///
     /// The position of an entry is known only after the lengths in the previous entry have been read. To let the CPU
-    /// overlap these reads, this function divides the entries into sections at some offsets from the index, and steps
-    /// through all sections in turn. A wrong offset is detected, because the section before it does not end there.
+    /// overlap these reads, this function divides the entries into sections at some offsets from the index, and reads
+    /// one entry from each section in turn. If such an offset is not the start of an entry, the entries of the section
+    /// before it do not end there, and the result is `false`.
     fn ends_at_index(&self, value: &[u8], index: &Contents) -> bool {
         const SECTIONS: usize = 4;
         let order = index.order.as_slice();
@@ -240,7 +242,7 @@ pub(super) fn offset(position: usize) -> Option<Offset> {
     u32::try_from(position).ok().map(u32::to_be_bytes)
 }
 
-/// The offsets of all entries, in one order.
+/// The offsets of all entries, either in the order of the collection or sorted by name.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Offsets {
     /// The offsets as a slice of the value that was read. Empty after the first change.

@@ -1,11 +1,11 @@
 //! Hashes, sets, lists and sorted sets, each packed into one immutable value.
 //!
-//! `read` does not copy the value. The first change copies the entries into a buffer, and `into_value` returns the new
-//! value. `layout.rs` describes the format.
+//! Each type has a `read` function, which parses a value without copying it. The first change copies the entries into a
+//! buffer, and `into_value` returns the new value. `layout.rs` describes the format.
 //!
 //! Clients can write any value over gRPC. If the entries of a value don't fit its format, `read` returns [`Malformed`].
 //! If the index of offsets at the end of a large value is damaged, look-ups may miss entries, and entries at wrong
-//! offsets read as empty. `len` and `iter` always agree.
+//! offsets read as empty. Even then, `iter` returns exactly `len` entries.
 //!
 //! Offsets have 32 bits. A change that would extend a collection beyond 4 GiB is ignored.
 

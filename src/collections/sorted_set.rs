@@ -123,7 +123,7 @@ impl SortedSet {
     }
 }
 
-/// The score of an entry. Damaged scores are 0.
+/// The score of an entry. Returns 0 if the stored score is missing or NaN, which happens only in a damaged value.
 fn score(entry: Entry<'_>) -> f64 {
     let score = entry
         .value

@@ -1,5 +1,6 @@
-//! Reads and changes a packed collection of any type. Each type (hash, list, set, sorted set) decides on the order of
-//! its entries. The *name* of an entry is a hash field, or a member of a set or sorted set.
+//! Reads and changes a collection of any type that is packed into one value. Each type (hash, list, set, sorted set)
+//! decides on the order of its entries. The *name* of an entry is a hash field, a list element, or a member of a set or
+//! sorted set.
 //!
 //! A client can store arbitrary bytes that begin with the prefix of a collection. Such a *forged* value may have an
 //! invalid index, and must not cause a panic.
@@ -28,7 +29,8 @@ pub(super) struct Table {
     gaps: Gaps,
     /// The offsets of the entries, in the order of the collection.
     order: Offsets,
-    /// The same offsets, sorted by name. Without them, look-ups read all entries.
+    /// The same offsets, sorted by name. Only hashes and sorted sets of at least `INDEXED_FROM` entries need them. If
+    /// `None`, a look-up by name is a linear search.
     names: Option<Offsets>,
 }
 
@@ -235,7 +237,7 @@ impl Table {
         if self.buffer.is_empty() {
             return self.value.len();
         }
-        // Entries of a forged value may overlap.
+        // Entries of a forged value may overlap, so the gaps can add up to more than the buffer.
         let entries = self.buffer.len().saturating_sub(self.gaps.bytes());
         entries + self.layout.index_bytes(self.len())
     }
@@ -298,8 +300,8 @@ impl Table {
 pub(super) struct Entries<'a, T> {
     table: &'a Table,
     positions: Range<usize>,
-    /// How many more bytes of entries the iterator may return. Entries beyond this limit read as empty. Otherwise, a
-    /// forged index could repeat a large entry many times.
+    /// How many more bytes of entries the iterator may return. Entries beyond this limit read as empty. Without the
+    /// limit, a forged index could repeat a large entry, and make a reply far larger than the value.
     bytes_left: usize,
     item: fn(&'a Table, Entry<'a>) -> T,
 }

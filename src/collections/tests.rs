@@ -14,7 +14,7 @@ use super::*;
 
 type Field = (Bytes, Bytes);
 
-/// A change to a collection. Each type uses the parts that it needs.
+/// A change to a collection. The test of each collection type uses only the fields that it needs.
 #[derive(Clone, Debug)]
 struct Change {
     action: u8,
@@ -22,7 +22,8 @@ struct Change {
     name: Bytes,
     value: Bytes,
     at: Index,
-    /// Whether the collection is compared, written and read again after this change.
+    /// Whether, after this change, the test compares the collection with the expected one, serializes it and reads it
+    /// back.
     is_last: bool,
 }
 
@@ -47,7 +48,7 @@ impl Change {
     }
 }
 
-/// Changes to collections with few or with many (100) entries.
+/// Sequences of changes that build either a small collection, or one of about 100 entries, which has an index.
 fn changes() -> impl Strategy<Value = Vec<Change>> {
     prop_oneof![Just((6u32, 40)), Just((150, 400))].prop_flat_map(|(names, changes_max)| {
         let name = (0..names).prop_map(|name| format!("{name:x}").into());
