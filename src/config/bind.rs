@@ -50,8 +50,8 @@ fn address(text: &str) -> Option<IpAddr> {
     Some(ip.to_canonical())
 }
 
-/// Removes duplicates, and addresses that a wildcard in the list includes. The node could not bind a port to both the
-/// wildcard and such an address.
+/// Removes duplicates, and addresses that a wildcard in the list includes. Binding the same port on both the wildcard
+/// and such an address would fail.
 fn distinct(given: &[IpAddr]) -> Vec<IpAddr> {
     if given.contains(&ALL) {
         return vec![ALL];
@@ -72,7 +72,8 @@ fn distinct(given: &[IpAddr]) -> Vec<IpAddr> {
 }
 
 /// Quotes addresses that YAML misreads: it takes the colon at the end of `::` for a mapping, and `*` for an alias. A
-/// list without brackets, such as `0.0.0.0,::`, is quoted as a whole. Returns `None` if nothing needs quotes.
+/// list without brackets, such as `0.0.0.0,::`, is quoted as a whole. Returns the changed text of the file, or `None`
+/// if nothing needs quotes.
 pub(super) fn quoted(text: &str) -> Option<String> {
     let is_around = |letter: char| letter.is_ascii_whitespace() || "[],".contains(letter);
     let mut quoted = String::with_capacity(text.len() + 4);

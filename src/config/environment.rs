@@ -17,7 +17,7 @@ use std::{
 pub(super) const PREFIX: &str = "SHARD_CACHE_";
 /// Path of the configuration file, unless a flag sets it.
 pub(super) const FILE_VARIABLE: &str = "SHARD_CACHE_CONFIG";
-/// A common misspelling of the prefix. Users make it because the names of metrics begin with `shardcache_`.
+/// A common misspelling of `PREFIX`. Users make it because the names of metrics begin with `shardcache_`.
 const JOINED_PREFIX: &str = "SHARDCACHE_";
 const OTEL_PREFIX: &str = "OTEL_";
 
@@ -65,7 +65,8 @@ pub(super) fn relevant(
 }
 
 /// Variables of this process that have a value and a misspelt prefix, by name. [`corrected_name`] returns the right
-/// name. Empty while [`replace_variables`] is in effect, because the replacements all have the right prefix.
+/// name. Empty while [`replace_variables`] is in effect, because the variables that replace those of this process all
+/// have the right prefix.
 pub(super) fn misspelt() -> BTreeMap<String, String> {
     let replaced = REPLACED.lock().unwrap_or_else(PoisonError::into_inner);
     if replaced.is_some() {

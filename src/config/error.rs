@@ -1,4 +1,4 @@
-//! Errors in a configuration: their place, the accepted values and a suggestion.
+//! Errors in a configuration: where the value comes from, the accepted values, and a suggested correction.
 
 use std::{fmt, path::PathBuf};
 
@@ -73,7 +73,8 @@ impl Problem {
         }
     }
 
-    /// Adds the accepted names, and suggests one that is similar to `given`.
+    /// Adds the accepted names and a suggestion. If exactly one field in any section is named `given`, suggests its
+    /// path. Otherwise, suggests an accepted name that is similar to `given`.
     pub(super) fn accepting(mut self, given: &str, accepted: &[&'static str]) -> Self {
         self.suggestion = reference::by_name(given)
             .or_else(|| reference::nearest(given, accepted.iter().copied()))

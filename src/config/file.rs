@@ -57,8 +57,8 @@ impl ConfigFile {
         if is_blank_document(&parsed.text) {
             return Ok(parsed);
         }
-        // The positions are determined first, because an error has only a position, and its message must name the field
-        // at that position.
+        // The positions are determined first, because the parser's errors have only a line and a column. The positions
+        // tell which field the error message must name.
         let tree: Tree = serde_saphyr::from_str(&parsed.text)
             .map_err(|error| Box::new(parsed.problem(&error)))?;
         if matches!(tree, Tree::Empty) {
@@ -93,7 +93,8 @@ impl ConfigFile {
         }
     }
 
-    /// If an invalid value has an invisible or lookalike character, adds that to the message.
+    /// If the value that `problem` is about has an invisible character, or a lookalike of an ASCII character such as a
+    /// typographic quote, adds the name and column of this character to the message.
     pub(super) fn explain(&self, problem: &mut Problem) {
         let position = problem.position();
         if let Some(found) = position.and_then(|position| self.confusable_in(position)) {

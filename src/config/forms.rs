@@ -12,7 +12,7 @@ use serde::{
 /// Accepted forms of a boolean, for error messages.
 const BOOLEAN_FORM: &str = "true, yes, on or 1, or false, no, off or 0";
 
-/// Parses a boolean, in any case.
+/// Parses a boolean, ignoring case.
 pub(crate) fn parse_boolean(text: &str) -> Result<bool, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         // "y" and "n" are booleans in YAML 1.1.
@@ -50,7 +50,7 @@ impl Visitor<'_> for Boolean {
     }
 }
 
-/// Reads a variant of the enum `T` by its name, in any case. The names of the variants must be in lower case.
+/// Reads a variant of the enum `T` by its name, ignoring case. The names of the variants must be in lower case.
 pub(super) fn keyword<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,

@@ -1,8 +1,8 @@
 //! Merges defaults, file, environment variables and flags into a validated [`Config`].
 //!
 //! The file is parsed into a [`Config`] first, so that errors in it have a line and a column. Then the *overrides*,
-//! which are the values from variables and flags, replace fields by path, and the result is parsed again. Overrides are
-//! thus validated like the file, and their errors name the variable or flag.
+//! which are the values from variables and flags, replace fields by path (such as `server.grpc.port`), and the result
+//! is parsed again. Overrides are thus validated like the file, and their errors name the variable or flag.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -50,8 +50,8 @@ pub fn load_system(file: Option<PathBuf>, flags: Vec<Override>) -> Result<Loaded
 /// Loads and validates a configuration. Precedence: defaults < file < environment < flags.
 ///
 /// # Errors
-/// A [`ConfigError`] with the place of each problem: an unreadable file, the first syntax error in it, unknown fields,
-/// invalid values, and violated rules between fields.
+/// A [`ConfigError`] with the origin (file position, variable or flag) of each problem: an unreadable file, the first
+/// syntax error in it, unknown fields, invalid values, and violated rules between fields.
 pub fn load(sources: Sources) -> Result<Loaded, ConfigError> {
     let file = sources.file().map(|file| ConfigFile::read(&file));
     merge_sources(file.transpose()?, sources.environment, sources.flags)
@@ -153,7 +153,8 @@ impl Layers {
         Err(ConfigError { problems })
     }
 
-    /// Returns a warning if `server.peer.link` is not `frames`. The other values are accepted but have no effect.
+    /// Returns a warning if `server.peer.link` is not `frames`. The values `stream` and `unary` are accepted so that
+    /// existing configurations stay valid, but have no effect.
     fn without_effect(&self, config: &Config) -> Option<Problem> {
         let message = "this setting has no effect: links to other nodes always use frames over TCP";
         (config.server.peer.link != LinkKind::Frames)

@@ -138,7 +138,7 @@ fn errors_for_invalid_values_have_the_place_and_the_accepted_values() {
         ("server.advertise", "'a b'", "host:port"),
         ("server.bind", "nowhere", "IP address"),
         ("server.reflection", "maybe", "true, yes, on or 1"),
-        // A rule between fields.
+        // Valid by itself, but violates the rule that the read and write quorums must overlap.
         ("client.quorum.read_quorum", "1", "1 + write_quorum 2"),
     ] {
         let (text, place) = file_with(path, value);
