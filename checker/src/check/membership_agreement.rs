@@ -8,7 +8,8 @@
 //! **Violations**:
 //! - The latest samples of two connected nodes differ.
 //! - A ring contains a node that has reported a clean graceful shutdown, and has not started since.
-//! - The history records that the nodes did not recover from a fault within the time limit (`Event::Unsettled`).
+//! - The history records that the nodes did not recover from a fault in time (`Event::Unsettled`). The chaos tool,
+//!   which tests real clusters, sets this time with its option `--settle`.
 //!
 //! **Not checked**: the check ignores samples from other times, and nodes without a sample. After any crash, it ignores
 //! earlier graceful shutdowns, because the crashed node may have been the only one that knew of them. For each heal, it

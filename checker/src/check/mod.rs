@@ -4,10 +4,10 @@
 //! (*excuse* it), and what the file does not check.
 //!
 //! The history contains the versions of writes, which determine their order. For a key without atomic updates, the
-//! checks sort the operations once, and compute the highest version that was known at each time. Binary searches in
-//! this list answer all queries, so the checks take O(n log n). A key with atomic updates needs a search for a possible
-//! order instead ([`linearizable`]). Of the other checks per key, only [`convergence`] and [`no_silent_degrade`] apply
-//! to such a key.
+//! checks sort the operations once, and list the highest version that had been written or read by each time. Each read
+//! or write is then checked by binary searches in such lists, so n operations take O(n log n) time. A key with atomic
+//! updates instead needs a search for an order of its operations that explains all replies ([`linearizable`]). Of the
+//! other checks per key, only [`convergence`] and [`no_silent_degrade`] apply to such a key.
 //!
 //! Three rules apply to every invariant:
 //! - **A write with an unknown outcome may have been applied.** It may have any version and may take effect at any time
@@ -24,8 +24,9 @@
 //! A miss is legal if a delete, an expiry, an eviction or the loss of too many owners' memory (such as two of three)
 //! may have caused it before the end of the read. A history does not say which keys were evicted, so one eviction
 //! excuses every later miss. To test [`durability`], give the cluster enough memory. The report counts the excused
-//! reads, so that you notice a run in which no read could have failed the check. [`Floors::judged_min`] sets the
-//! minimum number of reads that need no excuse and whose result an earlier covered operation restricts.
+//! reads, so that you notice a run in which no read could have failed the check. [`Floors::judged_min`] makes such a
+//! run inconclusive. It is the minimum number of covered reads that follow a covered operation on their key and need no
+//! excuse.
 
 mod bounded_resources;
 mod cluster_events;

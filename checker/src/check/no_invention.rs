@@ -1,13 +1,14 @@
 //! Reads return only values that were written.
 //!
 //! **Violation**: a read at any consistency level, or an owner's *copy* (its record at the end of the history), has a
-//! value that no request set for this key, or whose set started after the read. It is also a violation if one version
-//! belongs to two different values, or to a value and a delete. If `Promises::versions_are_final` is true, a value must
-//! not have a higher version than the one with which its set was acknowledged.
+//! value that no request set for this key, or whose set started only after the value was observed. It is also a
+//! violation if one version belongs to two different values, or to a value and a delete. If
+//! `Promises::versions_are_final` is true, a value must not have a higher version than the one with which its set was
+//! acknowledged.
 //!
 //! **Allowed**: a value may be visible with several versions up to the acknowledged one, because the coordinator
 //! retries a set with a higher version if an owner holds a newer record. A set with an unknown outcome may have any
-//! version. [`super::failed_means_failed`] reports values of failed sets.
+//! version. [`super::failed_means_failed`] reports reads that return the value of a failed set.
 
 use super::{
     key_log::{KeyLog, Origin},

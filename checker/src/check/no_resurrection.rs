@@ -6,8 +6,8 @@
 //! **Violations**:
 //! - A covered read returns a value with a lower version than a covered delete that was acknowledged before the read
 //!   started.
-//! - At the end of the history, such a value is the newest record of the owners whose records were saved, and these
-//!   owners intersect every write quorum.
+//! - The history ends with the owners' final records of the key, and the newest of them is a value older than such a
+//!   delete. This counts only if the history has records from enough owners to intersect every write quorum.
 //! - A covered read returns a value that was acknowledged before all nodes lost their memory together.
 //!
 //! **Excused**: by default, neither an eviction nor the loss of owners allows a deleted value to return. But if too

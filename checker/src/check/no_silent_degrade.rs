@@ -5,13 +5,13 @@
 //! requires. It is also a violation if a reply is marked as degraded, although neither the request nor the node's
 //! settings accept degraded replies.
 //!
-//! **Not checked**: the check skips the number of owners if the reply does not say how many took part. It also skips
-//! this number if the reply may come from a separately formed ring, whose nodes later discarded their data to join an
-//! older ring. Such a separate ring may have had fewer members, and therefore smaller quorums.
+//! **Not checked**: whether enough owners took part, if the reply does not say how many did. The check also skips this
+//! test if the reply may come from a separately formed ring, whose nodes later discarded their data to join an older
+//! ring. Such a separate ring may have had fewer members, and therefore smaller quorums.
 //!
 //! The required quorum depends on how many owners the key has. If the reply does not include this number, the check
-//! derives it from the smallest size that the ring had before the reply. The result is exact if all nodes have been
-//! members since the start.
+//! derives it from the smallest size that the ring had before the reply. The derived number is exact if all nodes have
+//! been members since the start. Otherwise it may be too low, and the check may miss a violation.
 
 use super::{Case, key_log::KeyLog, verdict_builder::VerdictBuilder};
 use crate::history::{

@@ -15,7 +15,8 @@
 //!   had time to expire.
 //! - The miss has the expected version: the value must have had time to expire.
 //! - The miss has a lower version or none, so the owners that responded no longer know the expected value. Then this
-//!   value or a newer one must have had time to expire, or a newer tombstone must have been purged.
+//!   value or a newer one must have had time to expire, or the tombstone of a newer delete must be old enough to have
+//!   been purged.
 //! - In all cases, an earlier eviction or the loss of too many owners' memory (such as two of three) explains the miss.
 
 use super::{
@@ -187,7 +188,8 @@ fn judge_value<'a>(
     reason(&known).map_or(ReadVerdict::Stale { newer: known }, ReadVerdict::Excused)
 }
 
-/// The excuse for a read that returned `value` although `newer` was known. `None` if there is no excuse.
+/// The excuse for a read that returned `value` although an earlier covered operation wrote or returned the higher
+/// version `newer`. `None` if there is no excuse.
 fn explain_value(
     log: &KeyLog<'_, '_>,
     by_ns: u64,
@@ -197,7 +199,7 @@ fn explain_value(
     let (promises, cluster_events) = (log.case.promises, &log.case.cluster_events);
     if let Some(disruption) = log.disruption(newer.by, by_ns) {
         // A slot that lost too many owners starts empty. A value written after the loss is legal even if its version is
-        // lower.
+        // lower than that of `newer`.
         let is_new = || {
             log.writers(value)
                 .any(|set| set.answered().is_none() || set.completed_ns > disruption.from_ns)
@@ -236,7 +238,7 @@ fn judge_miss<'a>(log: &KeyLog<'a, '_>, seen: &Observation) -> ReadVerdict<'a> {
     match (failed, above, log.acknowledged.before(seen.from_ns)) {
         (Some(delete), Some(_), _) => ReadVerdict::DeletedByFailure { delete },
         // The miss has a higher version than the newest acknowledged write, so that write is not lost. The miss is
-        // still wrong, because a covered read has already returned a value whose version is at least as high.
+        // still wrong, because a covered read has already returned a value whose version is at least that of the miss.
         (_, None, Some(acknowledged)) if seen.version > Some(acknowledged.version) => {
             ReadVerdict::WentBack { known }
         }

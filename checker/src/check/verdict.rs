@@ -41,7 +41,8 @@ pub struct Shortfall {
     pub need: u64,
 }
 
-/// The number of recorded [`crate::history::Updates`], by kind and outcome.
+/// Counts of the chaos tool's atomic updates ([`crate::history::Updates`]): additions to counters, and the use of one
+/// lock that protects a resource with fencing tokens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct UpdateCounts {
     pub counters: usize,
@@ -81,14 +82,15 @@ pub struct Counts {
     /// Reads that found a value.
     pub hits: u64,
     pub misses: u64,
-    /// Covered reads that started after a covered operation on the key, so that the checker had an expected version for
-    /// them. Reads in `excused` do not count.
+    /// Covered reads that started after a covered operation on the key, so that the checker could compare their result
+    /// with that operation's version. Reads in `excused` do not count.
     pub judged_reads: u64,
-    /// Updates that were answered.
+    /// Atomic updates that got a successful reply, whether or not their condition was met.
     pub updates: u64,
-    /// Keys with updates that were judged completely.
+    /// Keys with atomic updates whose operations were all checked for linearizability.
     pub ordered_keys: u64,
-    /// Keys with updates that were not judged, or only in part, because the search for an order ran out of steps.
+    /// Keys with atomic updates that were checked for linearizability only in part or not at all, because the search
+    /// for an order of their operations reached its step limit.
     pub unordered_keys: u64,
     /// Reads that returned a miss or an older value for a legal reason, by reason.
     pub excused: BTreeMap<DeviationReason, u64>,

@@ -1,9 +1,9 @@
 //! The lines of a history file. An operation is one flat JSON object, so that line-based tools can search it. Which
 //! fields it has depends on `kind`, `outcome` and `found`.
 //!
-//! If clients update a key atomically, its value is a list of ids, which shows the order of the operations. A set
-//! replaces the list by its own id, an append adds its id at the end, and a delete empties the list. A counter has one
-//! id, which is its value in hexadecimal.
+//! If clients update a key atomically, its value is a list of ids. Each set or append has its own id, so the list shows
+//! the order of these operations. A set replaces the list by its own id, an append adds its id at the end, and a delete
+//! empties the list. For a counter, the list has a single entry: the counter's value in hexadecimal.
 
 use std::{
     borrow::Cow,

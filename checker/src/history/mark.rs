@@ -53,8 +53,9 @@ pub enum Event {
     /// that were acknowledged in earlier ones. No configuration in use contains a boot id that a node had before a
     /// restart. From now on, the cluster tolerates the loss of another node's memory.
     Settled,
-    /// The slots were not settled within the time limit after a fault. This violates
-    /// [`Invariant::MembershipAgreement`].
+    /// The slots were not settled in time after a fault, which violates [`Invariant::MembershipAgreement`].
+    ///
+    /// The chaos tool, which tests real clusters, sets the time limit with its option `--settle`.
     Unsettled { fault: String },
     /// These nodes are up and reach each other, until the next fault starts or a node starts, stops, joins or leaves.
     Healed { nodes: Vec<u32> },
@@ -78,7 +79,7 @@ pub enum Event {
         node: u32,
         resource: Resource,
         used: u64,
-        /// Maximum usage. `None` if only unbounded growth is a violation.
+        /// Highest legal value of `used`. `None` if only unbounded growth is a violation.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         limit: Option<u64>,
     },

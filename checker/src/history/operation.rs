@@ -52,7 +52,7 @@ pub enum Request {
     },
     Get,
     Delete,
-    /// An atomic update, which is applied if its condition is met. Its result never expires.
+    /// An atomic update, which is applied if its condition is met. The value that it stores never expires.
     Update {
         condition: Option<Condition>,
         change: Change,

@@ -17,7 +17,7 @@ pub enum Guarantee {
     G4,
     /// A write that starts after another was acknowledged gets a higher version.
     G5,
-    /// No value is served much later than its expiry.
+    /// No value is served more than 500 ms after its expiry.
     G6,
     /// Each reply says whether the request was applied, certainly not applied, or possibly applied.
     G7,
@@ -69,9 +69,9 @@ pub enum Invariant {
     /// When all faults have ended, all nodes see the same members after 6 seconds and have the same ring after 10
     /// seconds. No ring contains a node that left gracefully.
     MembershipAgreement,
-    /// A node does not return to a lower configuration of a slot, unless it restarts.
+    /// A node does not return to an earlier configuration of a slot, unless it restarts.
     ConfigurationRises,
-    /// An owner that counts as *full* has every write that was acknowledged in lower configurations.
+    /// An owner that counts as *full* has every write that was acknowledged in earlier configurations of the slot.
     FullCovers,
     /// At any time, at most one configuration of a slot can acknowledge writes.
     OneConfiguration,
@@ -153,7 +153,8 @@ pub struct Floors {
     pub acknowledged_min: u64,
     /// Reads that returned a value.
     pub hits_min: u64,
-    /// Reads that the checker could judge, because an earlier operation restricts which results are correct.
+    /// Reads that the checker compared with the version of an earlier operation on the key. Reads that returned a miss
+    /// or an older value for a legal reason, such as an eviction, do not count.
     pub judged_min: u64,
     /// Faults.
     pub faults_min: u64,

@@ -14,7 +14,7 @@ pub struct Updates {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Counter {
     pub key: String,
-    /// The sum that each acknowledged addition returned.
+    /// The new value of the counter that each acknowledged addition returned.
     pub sums: Vec<i64>,
     /// Additions that were certainly not applied.
     pub failed: usize,
@@ -26,7 +26,7 @@ pub struct Counter {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CounterRead {
-    /// Index of the node in the header.
+    /// Index of the node in `Cluster::nodes`.
     pub node: usize,
     /// The value that the node returned. Empty if the key did not exist. `None` if the node did not respond.
     pub found: Option<String>,
@@ -40,7 +40,7 @@ pub struct Contest {
     pub writes: Vec<GuardedWrite>,
 }
 
-/// An acquisition of the lock.
+/// An acquisition of the lock: the times of the request and of the reply, and the fencing token that the client got.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Acquisition {
     pub asked_us: u64,

@@ -93,8 +93,8 @@ fn an_eviction_does_not_excuse_an_older_value() {
 
 #[test]
 fn a_miss_under_a_floor_does_not_bind_later_reads() {
-    // Version 9 may be the slot's floor, which a delete of another key raised. The next quorum may still have the
-    // value.
+    // Version 9 may be one owner's floor of the slot, which it raised when it dropped the tombstone of another key. The
+    // other owners may still have the value, so a later read may return it.
     kept("10 set a@1; 16 evictions node=2 boot_id=7 total=1; 20 get -@9; 30 get a@1");
 }
 
@@ -184,7 +184,8 @@ fn a_ring_that_is_discarded_later_may_have_had_fewer_owners() {
     };
     kept(story(8));
     breaks(NoSilentDegrade, story(7));
-    // Only node 1 discards its data. A reply of node 2 from too few owners is still a violation.
+    // A new boot id without a restart shows that a node discarded its data. Here only node 1 does so. If node 2 replies
+    // with too few owners, that is still a violation.
     let other = "10 set a@1 node=2 by=1; 20 evictions node=1 boot_id=7 total=0;
                  60 evictions node=1 boot_id=8 total=0";
     breaks(NoSilentDegrade, other);

@@ -24,8 +24,8 @@ pub(super) const PLAN: Plan = Plan {
 
 /// Asserts that the histories of many seeds have no violations.
 ///
-/// Returns the number of reads that the checker compared with an expected version. Also returns, by reason, the number
-/// of reads that returned a miss or an old value for a legal reason.
+/// Returns the number of reads that the checker compared with the version of an earlier operation. Also returns, by
+/// reason, the number of reads that returned a miss or an old value for a legal reason.
 #[track_caller]
 fn are_legal(promises: &Promises, plan: Plan) -> (u64, BTreeMap<DeviationReason, u64>) {
     let (mut judged, mut excused) = (0, BTreeMap::new());

@@ -3,10 +3,10 @@
 //! respects real time and explains every read of a register. The checker is stricter, because it also requires rising
 //! versions. So if the checker accepts a small history of quorum operations, the search must find an order.
 //!
-//! The histories omit two cases that shard-cache allows and a register does not. A write that gets a new version on a
-//! retry may be visible twice before it is acknowledged, so here each value has one version. A write with an unknown
-//! outcome may take effect with a lower version than an operation that completed before it, so the test skips histories
-//! with such a write.
+//! The histories omit two cases that shard-cache allows and a register does not. First, a write that gets a new version
+//! on a retry may take effect twice before it is acknowledged. The histories therefore give each value only one
+//! version. Second, a write with an unknown outcome may take effect with a lower version than an operation that
+//! completed before the write started. The test skips histories with such a write.
 
 use std::collections::HashSet;
 
@@ -122,7 +122,7 @@ fn has_order(
         })
 }
 
-/// The minimum number of cases. `PROPTEST_CASES` can raise it.
+/// Makes proptest run 4000 cases, or more if `PROPTEST_CASES` asks for more.
 fn config() -> ProptestConfig {
     let asked = ProptestConfig::default();
     ProptestConfig {

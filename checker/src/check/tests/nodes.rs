@@ -135,7 +135,8 @@ fn a_ring_that_contains_a_departed_node_breaks_membership_agreement() {
     // Rings may contain the node until 10 s after the heal at 100 ms.
     kept(story(clean, 10_100, all));
     breaks(MembershipAgreement, story(clean, 10_101, all));
-    // The node is back, or a node that knew of its departure may have lost its memory.
+    // Rings may contain the node if it has started again, or if another node has crashed. The crashed node may have
+    // been the only one that knew of the departure.
     for later in ["50 boot node=2 boot_id=9", "50 crash node=1"] {
         kept(story(&format!("{clean}; {later}"), 20_000, all));
     }

@@ -16,7 +16,8 @@ use crate::{
     },
 };
 
-/// A random operation before its version is made unique.
+/// The random numbers from which a test builds one operation. `kind` selects set, delete or get, `level` the
+/// consistency level, and `fate` the outcome.
 #[derive(Clone, Debug)]
 pub(super) struct OperationDraft {
     pub(super) kind: u8,
@@ -141,7 +142,7 @@ fn history(drafts: &[OperationDraft]) -> History {
     }
 }
 
-/// Every violation as (invariant, id of the later operation).
+/// Every violation as (invariant, id of the operation whose reply contradicts an earlier operation).
 type Violations = BTreeSet<(Invariant, u64)>;
 
 fn is_credible(all: &[Operation], read: &Operation, value: ValueId, seen: Version) -> bool {

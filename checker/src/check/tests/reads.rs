@@ -21,7 +21,7 @@ fn an_acknowledged_write_that_is_missed_breaks_durability() {
     assert_eq!(verdict.violations[0].operations, [1, 2]);
     breaks(Durability, "10 set a@1; 20 get -@1");
     breaks(Durability, "10 set a@1; 20 get -@7");
-    // A later write of unknown outcome does not explain the miss.
+    // A later set of unknown outcome does not explain the miss, because the key has a value either way.
     breaks(Durability, "10 set a@1; 20 set b; 30 get -");
     // A read may miss the write if it is concurrent with the write, at level ONE, or degraded.
     kept("10 set a@1; 15-25 get -");
@@ -100,7 +100,7 @@ fn a_delete_explains_a_miss_only_if_it_may_be_newer_and_had_begun() {
     let story = |delete, read| format!("10 set a@3; 20 get a@3; 30-60 delete {delete}; {read}");
     kept(story("", "40 get -@4"));
     kept(story("@4", "40 get -@4"));
-    // The delete may have had a lower version before a retry.
+    // The read may have seen an earlier attempt of the delete with version 4, before a retry gave it version 5.
     kept(story("@5", "40 get -@4"));
     breaks(Durability, story("@2 one", "40 get -"));
     breaks(Durability, story("", "22-25 get -@4"));
@@ -164,7 +164,7 @@ fn a_failed_delete_that_takes_effect_breaks_failed_means_failed() {
     let story = "10 set a@1; 20 delete failed; 30 get -@2";
     breaks(FailedMeansFailed, story);
     kept("10 set a@1; 20 delete; 30 get -@2");
-    // A miss without a newer version is a lost value.
+    // If the miss has no newer version than the set, the checker reports a lost write and does not blame the delete.
     breaks(Durability, "10 set a@1; 20 delete failed; 30 get -");
 }
 

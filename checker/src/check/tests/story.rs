@@ -1,5 +1,7 @@
 //! A short text notation for histories. Each text describes the key `k` on three nodes. Semicolons separate its steps,
-//! and each step starts with its time in milliseconds.
+//! and each operation or event starts with its time in milliseconds. The value of a key with atomic updates is a list
+//! of ids, one character each: `on=ab` means that the operation found the ids `a` and `b`. `qualify` has all options of
+//! an operation, such as `lives=100` for a time to live of 100 ms.
 //!
 //! ```text
 //! 10 set a@1          acknowledged with version 1, at QUORUM; takes 5 ms unless an end time is given

@@ -27,7 +27,7 @@ fn concurrent_updates_may_have_either_order_but_only_one() {
     let both = "0-50 append a@2 length=1; 10-40 append b@1 length=0;";
     kept(format!("{both} 60 get b@2 on=ba"));
     breaks(Linearizable, format!("{both} 60 get a@2 on=ab"));
-    // Both updates found the key empty.
+    // No order explains that both updates found the key empty.
     breaks(
         Linearizable,
         "0-50 put a@1 if=absent; 10-40 put b@2 if=absent",
@@ -85,7 +85,8 @@ fn a_condition_is_compared_with_the_current_value() {
         Linearizable,
         "0 put a@1; 10 remove -@2 on=a; 20 put c@2 if=absent unmet length=0",
     );
-    // A coordinator may store the same value again with a higher version, when it completes an unfinished update.
+    // A coordinator may store the same value again with a higher version, when it completes an unfinished update. The
+    // condition `if=2` can then be unmet although the value has not changed.
     kept(format!(
         "{there} 20 get a@7 on=ab; 30 put c@7 if=2 on=ab unmet"
     ));
@@ -161,7 +162,7 @@ fn misses_after_an_eviction_are_legal_and_counted() {
         verdict.counts.excused.get(&DeviationReason::Evicted),
         Some(&1)
     );
-    // Another owner may still hold the value, but never a different one.
+    // After the miss, a read may get the value from an owner that has not evicted it. Any other value is a violation.
     kept(format!("{evicted}; 40 get a@2 on=ab"));
     breaks(Linearizable, format!("{evicted}; 40 get b@2 on=b"));
 }

@@ -116,7 +116,8 @@ fn unaccepted_degraded_service_breaks_no_silent_degrade() {
 #[test]
 fn a_small_ring_needs_a_majority_of_its_members() {
     let story = |by| format!("5 join node=1; 6 join node=2; 10 set a@1 by={by}");
-    // The number of owners is not recorded, so the smallest ring so far determines it.
+    // With `by=1`, the reply does not say how many owners the key has. The checker then assumes the smallest ring so
+    // far, which is node 0 alone.
     kept(story("1"));
     breaks(NoSilentDegrade, story("1/3"));
 }

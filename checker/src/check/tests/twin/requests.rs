@@ -209,7 +209,7 @@ impl Twin {
             replaced: None,
         };
         let stored = running.stored.len();
-        // With this bug, the coordinator reports more owners than took part.
+        // With `Bug::AcknowledgesEarly`, the coordinator reports more owners than took part.
         let believed = if self.has(Bug::AcknowledgesEarly) {
             NODES
         } else {
