@@ -39,8 +39,8 @@ impl Client {
         self.with_endpoint(bounded(self.timeout, call).await)
     }
 
-    /// Starts a graceful shutdown of the connected node, which transfers its data first. Returns as soon as the drain
-    /// has started.
+    /// Starts a *drain*: the connected node transfers its data to other nodes and then shuts down. Returns as soon as
+    /// the drain has started.
     ///
     /// The returned stream reports the progress of the drain. Dropping the stream does not stop the drain. This is an
     /// [operator command](Self#operator-commands).
@@ -100,7 +100,8 @@ impl Client {
     /// Makes slots (partitions of the keys) available again that have lost acknowledged writes, because too many of
     /// their owners have lost their data.
     ///
-    /// Has an effect only if `cluster.on_loss` is `manual`. This is an [operator command](Self#operator-commands).
+    /// The slots start empty. Has an effect only if `cluster.on_loss` is `manual`, because otherwise they become
+    /// available automatically. This is an [operator command](Self#operator-commands).
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -121,7 +122,8 @@ impl Client {
     }
 
     /// Drops the node's hints for one member, or for all members. A member that was waiting for these hints lacks their
-    /// writes until repair copies them from other owners. This is an [operator command](Self#operator-commands).
+    /// writes until the background repair (anti-entropy) copies them from other owners. This is an [operator
+    /// command](Self#operator-commands).
     ///
     /// # Errors
     /// See [`ClientError`].

@@ -1,4 +1,4 @@
-//! The clock that locks use. Tests replace it with a simulated one.
+//! The clock with which the client times its distributed locks (`Lock`). Tests replace it with a simulated one.
 
 use std::{
     fmt::Debug,

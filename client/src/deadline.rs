@@ -36,7 +36,8 @@ pub(crate) async fn bounded<T>(
     answer.map_err(|(error, _)| error)
 }
 
-/// Same as [`bounded`], but also returns the explanation that a node has attached to an error.
+/// Same as [`bounded`], but also returns the `Explain` message (how the node executed the request), if the node has
+/// attached one to its error.
 #[allow(
     clippy::disallowed_methods,
     reason = "the client uses the system's timer only through this module"

@@ -73,10 +73,10 @@ pub enum ClientError {
     /// The node could not serve the request. Not applied. A retry, or another node, may succeed.
     #[error("unavailable: {message} (Unavailable)")]
     Unavailable {
-        /// The cause, for programs: `no_quorum`, `overloaded`, `joining`, `draining` or `clock`. Updates can also fail
-        /// with `old_member`, `queue_full`, `promises_full`, `contended` or `late`. `unprocessed` means that the
-        /// connection was closed before the node processed the request. `docs/api.md` explains the reasons that nodes
-        /// give.
+        /// The cause, for programs: `no_quorum`, `overloaded`, `joining`, `draining` or `clock`. Atomic updates can
+        /// also fail with `old_member`, `queue_full`, `promises_full`, `contended` or `late`. `unprocessed` means that
+        /// the connection was closed before the node processed the request. `docs/api.md` explains the reasons that
+        /// nodes give.
         reason: String,
         /// The node's message.
         message: String,
@@ -131,7 +131,8 @@ impl ClientError {
     }
 
     /// The gRPC status code that the node returned. For a broken connection, the code to which tonic maps the error.
-    /// `None` if the call was not sent or its response was invalid.
+    /// `DeadlineExceeded` if the client's own timeout passed. `None` for `InvalidEndpoint`, `Unreachable` and
+    /// `BadAnswer`.
     #[must_use]
     pub const fn grpc_code(&self) -> Option<Code> {
         match self {
@@ -236,8 +237,8 @@ impl ClientError {
                 retry_after: pushback(&status),
             },
             Code::Unavailable => match reason(&status) {
-                // Nodes always give a reason, so this status comes from a proxy. The proxy may have forwarded the
-                // request, so the outcome is unknown.
+                // Nodes always give a reason, so a status without one comes from a proxy. The proxy may have forwarded
+                // the request, so the outcome is unknown.
                 reason if reason.is_empty() => Self::Unknown { code, message },
                 reason => Self::Unavailable { reason, message },
             },
