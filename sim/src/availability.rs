@@ -2,8 +2,8 @@
 //! 15 seconds after the last such change, every node must serve every key, even if much data is still to be copied.
 //! This is possible because a leaving node keeps serving its slots until the new owners have copied them.
 //!
-//! The check is suspended during faults. After a node has lost its memory, it is also suspended until all owners have
-//! copied their data.
+//! The check is suspended during faults. After a node has lost its memory, it is also suspended until the owners of all
+//! slots are full.
 
 use std::time::Duration;
 

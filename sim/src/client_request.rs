@@ -17,8 +17,8 @@ pub const VALUE_BYTES_MIN: usize = 8;
 /// The id that identifies all empty values, because they have no room for an id.
 pub const EMPTY_ID: ValueId = ValueId(u64::MAX);
 
-/// Keys are numbered, and those from this number on receive atomic updates. Among them, even keys hold a list of ids,
-/// and odd keys hold a number.
+/// Keys are numbered, and those from this number on receive atomic updates. Among them, even keys hold a list of value
+/// ids, and odd keys hold a decimal counter.
 pub const UPDATED: u32 = 1 << 24;
 
 const SHORT_KEY: u32 = 1;
@@ -96,8 +96,8 @@ impl Content {
         }
     }
 
-    /// Identifies a value by its first id. Appends do not change that id, so checks of plain reads and writes can use
-    /// it.
+    /// Identifies a value by its first id. Appends do not change that id, so the checker can still match the value to
+    /// the write that created it.
     pub(crate) fn first_id(self, value: &Value) -> ValueId {
         let ids = self.ids(&value.bytes).unwrap_or_default();
         ids.first().copied().unwrap_or_else(|| id_of(&value.bytes))

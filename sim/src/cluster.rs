@@ -1,4 +1,4 @@
-//! Starts, stops and queries the nodes of a run. `notes` records what they do.
+//! Starts, stops and queries the nodes of a run. The submodule `notes` records their state in the run's history.
 
 mod notes;
 
@@ -225,9 +225,9 @@ impl Cluster {
 
     /// Gives a node a wrong wall clock, which stays wrong when the node restarts. `None` corrects the clock.
     ///
-    /// The checker tolerates some violations while the history says that a clock is wrong. A running node ignores a
-    /// step this large, so it must keep all guarantees. If the node is running, the history therefore does not record
-    /// the step to the wrong time.
+    /// The checker tolerates some violations while the history says that a clock is wrong. A running node does not
+    /// adopt a large step of its wall clock as node time, so it must keep all guarantees. If the node is running, the
+    /// history therefore does not record the step to the wrong time.
     pub fn set_wrong_clock(&self, index: u16, offset_millis: Option<i64>) {
         match offset_millis {
             Some(offset) => lock(&self.shared.astray).insert(index, offset),
@@ -315,8 +315,8 @@ impl Cluster {
         running.collect()
     }
 
-    /// Whether any other node is a member of a ring, so that it may hold data. A node that only knows a ring, without
-    /// being in it, does not count.
+    /// Whether any running node other than `index` is a member of a ring, so that it may hold data. A node that only
+    /// knows a ring, without being in it, does not count.
     pub fn has_ring_without(&self, index: u16) -> bool {
         self.running_nodes().iter().any(|(other, node)| {
             let own = ring_member(*other, node);
@@ -339,7 +339,7 @@ impl Cluster {
     }
 
     /// The first reason why the cluster is not settled. `None` if all members run and are in one ring with their
-    /// current boot ids, and the owners of all slots have copied their data.
+    /// current boot ids, and the owners of all slots are full.
     pub fn unsettled(&self) -> Option<String> {
         let running = self.running_nodes();
         let is_running = |index: u16| running.iter().any(|(running, _)| *running == index);
@@ -390,7 +390,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Polls a condition until it returns `None`. After `timeout`, returns the last reason.
+    /// Polls a condition until it returns `None`. `Some` contains the reason to keep waiting. After `timeout`, returns
+    /// the last reason as an error.
     pub async fn await_none(
         &self,
         timeout: Duration,

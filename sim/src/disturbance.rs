@@ -12,13 +12,16 @@ use crate::{
 
 /// If the cluster was undisturbed for this long, every node must serve every key.
 pub(crate) const RECOVERY_TIME: Duration = Duration::from_secs(15);
-/// Maximum time after a clock fault during which nodes may still reject timestamps.
+/// Maximum time after a `ClockJump` or `Setback` fault during which nodes may still reject each other's timestamps as
+/// too far ahead.
 const CLOCKS_AGREE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Disturbance {
     /// Time at which a node last started, stopped, began to leave or finished leaving, or at which the last fault
-    /// ended. After a clock fault, it is `CLOCKS_AGREE` later than the end of the fault.
+    /// ended.
+    ///
+    /// After a `ClockJump` or `Setback` fault, it is `CLOCKS_AGREE` later than the end of the fault.
     changed: Nanos,
     /// Number of active faults.
     faults: u32,

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::span::Span;
 
-/// Kinds of faults. Seeds select them by their position in this list. If the order changes, every seed produces a
-/// different run.
+/// Kinds of faults. A run that is derived from a random seed selects them by their position in this list. If the order
+/// changes, every seed produces a different run.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, ValueEnum,
 )]
@@ -44,8 +44,8 @@ pub enum FaultKind {
     Disorder,
     /// A node's process is paused again and again, for up to 400 ms each time.
     Stutter,
-    /// A node's wall clock is set ahead or back, by less than the clock error that nodes tolerate. It stays wrong after
-    /// the fault.
+    /// A node's wall clock is set ahead or back, by a small amount (`offset_ms`), which nodes must tolerate.
+    /// It stays wrong after the fault.
     ClockStep,
     /// The wall clocks of one or more nodes are wrong by up to a day, until the fault ends.
     ClockJump,
@@ -125,8 +125,8 @@ pub struct Fault {
     /// behind. At most one day. If absent, 50 for `clock_step`, 30000 for `clock_jump`, and -30000 for `setback`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset_ms: Option<i64>,
-    /// Seed of random times: the pauses of `stutter`, the resets of `reset`, and the correction of the clock after
-    /// `setback`. 0 if absent.
+    /// Random seed that determines when the node pauses in `stutter`, when connections are reset in `reset`, and when
+    /// the clock is corrected after `setback`. 0 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draws: Option<u64>,
     /// Number of the fault's *hand*: a group of faults that run in sequence (see [`crate::plan`]). Faults of the same

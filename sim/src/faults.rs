@@ -26,8 +26,9 @@ use crate::{
 /// delay this for a long time.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// How long the injector waits for the other nodes to remove a departed node from the ring. After this time, it checks
-/// whether they may have missed the departure. If so, it starts the node again.
+/// How long the injector waits for the remaining nodes to remove a node from the ring after its graceful shutdown.
+///
+/// After this time, it checks whether they may have missed the departure. If so, it starts the node again.
 const UNHEARD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Defaults of faults that omit the delay, the percentage of affected packets, or the clock offset.
@@ -53,7 +54,7 @@ pub fn fault_injectors(cluster: &Cluster) -> Vec<FaultInjector> {
 
 pub struct FaultInjector {
     cluster: Cluster,
-    /// The faults, with their positions in the plan.
+    /// The faults of this injector, each with its index in the list of all faults of the run.
     faults: Vec<(usize, Fault)>,
     breaking: ActiveFaults,
 }
@@ -108,8 +109,8 @@ impl FaultInjector {
     async fn lose_memory(&self, name: &str, fault: &Fault, node: u16) {
         let world = self.cluster.world();
         if self.cluster.node(node).is_none() || !self.cluster.has_ring_without(node) {
-            // Skip the fault: another injector has stopped this node, or all other nodes are down. If all nodes
-            // restarted, their data would be lost.
+            // Skip the fault: another injector has stopped this node, or no other running node is in a ring. In the
+            // second case, stopping this node would lose all data of the cluster.
             return;
         }
         self.begin(name, &[node]);
@@ -201,8 +202,10 @@ impl FaultInjector {
         self.end(name);
     }
 
-    /// Waits until all members are in one ring and all of their slots are settled, which means that all owners have
-    /// copied their data. The cluster then tolerates the next loss. Returns false after `timeout`.
+    /// Waits until all members are in one ring and all of their slots are settled, which means that all owners are
+    /// full. The cluster then tolerates that another node loses its memory.
+    ///
+    /// Returns false after `timeout`.
     async fn settle(&self, timeout: Duration) -> bool {
         let settled = self
             .cluster

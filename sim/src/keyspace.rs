@@ -1,4 +1,4 @@
-//! Clients that set, delete, read, scan and flush keys in a separate database.
+//! Clients that set, delete, read, scan and flush keys in a Redis database that no other simulated client uses.
 //!
 //! This module also checks the results, because they depend on the requests of all these clients. It records violations
 //! as [`Event::Broken`], and requires two things:
@@ -185,7 +185,7 @@ enum DatabaseReply {
     Page(ScanPage),
 }
 
-/// Sends requests to the database until `until`.
+/// Runs all clients of this module until the virtual time `until`.
 pub(crate) async fn run(cluster: Cluster, until: Nanos) {
     let rate = u64::from(cluster.options().load.flushed.max(1));
     let log = Arc::new(Mutex::new(ChangeLog::default()));

@@ -15,11 +15,11 @@
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
 //! - [`logs`]: the nodes' logs; [`repeats`]: messages that nodes send repeatedly
 //! - [`options`]: the parameters of a run, which `seed_options` and `turnover` derive from a seed; [`run`](mod@run):
-//!   its phases; [`paths`]: rare paths that it took
+//!   its steps; [`paths`]: how often nodes took rare code paths
 //! - `invariants`: invariants of slot reconfiguration, checked inside the nodes; `availability`, `disturbance`: checks
 //!   that the cluster serves all keys while no fault affects it
 //! - [`history`], [`check`]: recorded histories and their verdict, from `shard-cache-checker`; [`report`], [`shrink`]:
-//!   reports, and the reduction of failures
+//!   reports, and the search for the fewest faults with which a run still fails
 //! - [`scale`]: membership alone, with a thousand nodes
 //! - [`mod@cli`]: the commands
 

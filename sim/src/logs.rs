@@ -7,7 +7,7 @@ use tracing_subscriber::fmt::{format::Writer, time::FormatTime};
 use crate::world::{HostId, Nanos};
 
 thread_local! {
-    /// The host whose task runs on this thread, and the virtual time at which it started.
+    /// The host whose task runs on this thread, and the current virtual time.
     static PRESENT: Cell<(HostId, Nanos)> = const { Cell::new((HostId(u16::MAX), 0)) };
 }
 

@@ -37,7 +37,7 @@ enum Command {
     Mutants(MutantsArguments),
     /// Run a scenario file: cluster, load and faults.
     Scenario(ScenarioArguments),
-    /// Run a scenario or a seed again, and compare the traces.
+    /// Run a scenario or a seed again, and check that the hash of its events is unchanged.
     Replay(ReplayArguments),
     /// Reduce a failing run to the faults that matter.
     Shrink(ShrinkArguments),

@@ -31,7 +31,7 @@ use crate::{
 
 /// Gossip and peer port of every node.
 const PEER_PORT: u16 = 7946;
-/// The secret of most simulated clusters.
+/// The number that stands for the cluster secret, in runs that have a secret.
 pub const SECRET: u8 = 1;
 /// No secret: gossip is not encrypted.
 pub const NO_SECRET: u8 = 0;

@@ -1,5 +1,5 @@
-//! The options of a run: cluster, network, load and faults. They come from a scenario file or are derived from a seed.
-//! Some options are available from only one of these two sources.
+//! The options of a run: cluster, network, load and faults. They come from a scenario file or are derived from a random
+//! seed. Some options are available from only one of these two sources.
 
 use std::{collections::BTreeSet, fmt, ops::Range, time::Duration};
 
@@ -53,12 +53,12 @@ pub struct Options {
 /// Options that only a scenario file can set.
 #[derive(Clone, Debug)]
 pub struct ScenarioOptions {
-    /// The faults.
+    /// All faults of the run, with their start times.
     pub plan: Vec<Fault>,
     /// Invariants to check. `None` for all.
     pub invariants: Option<BTreeSet<Invariant>>,
     /// Minimum counts, such as of operations, below which a run has tested too little for a verdict. `None` for the
-    /// defaults.
+    /// defaults, which `run::promises` derives from the duration and the request rate.
     pub floors: Option<Floors>,
     /// Command that repeats the run.
     pub replay: String,
@@ -109,8 +109,8 @@ pub struct Topology {
     pub tombstone_bytes: usize,
     /// Maximum number of ghosts on a node. A ghost is the version of an expired or evicted value.
     pub ghosts: usize,
-    /// Number of zones. Node 0 is in the first zone, node 1 in the second one, and so on. After the last zone, the
-    /// assignment starts over. With 0, the nodes have no zones.
+    /// Number of availability zones. Node 0 is in the first zone, node 1 in the second one, and so on. After the last
+    /// zone, the assignment starts over. With 0, the nodes have no zones.
     pub zones: u16,
     /// Whether the nodes have a cluster secret, which encrypts gossip.
     pub secret: bool,
@@ -386,8 +386,8 @@ impl Options {
         cluster.replication_factor = usize::from(topology.replication_factor);
         cluster.min_members = Some(usize::from(self.min_members()));
         cluster.ring_down_grace = topology.ring_down_grace.0;
-        // Nodes send patches (only the changed bytes) only for values above this size. With 0, the short values of the
-        // simulator test patches too.
+        // Nodes send patches (only the changed bytes) only for values above this size. With 0, they send patches even
+        // for the simulator's short values, so that runs test patches.
         config.updates.large_value_size = 0;
         config.client.quorum.read_quorum = usize::from(topology.read_quorum());
         config.client.quorum.write_quorum = usize::from(topology.write_quorum());

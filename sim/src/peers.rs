@@ -3,9 +3,9 @@
 //!
 //! The first byte of a connection contains its purpose and the secret of the connecting node. If the secret differs
 //! from that of the listening node, the connection is rejected, as it would be with TLS. A *link*, the long-lived
-//! connection for reads and writes, then carries batches of operations in one direction, and batches of replies in the
-//! other. Every other connection is a *call*: it carries one request and one response. The response starts with its
-//! status code.
+//! connection for reads and writes, then transfers batches of operations in one direction, and batches of replies in
+//! the other. Every other connection is a *call*: it transfers one request and one response. The response starts with
+//! its status code.
 
 use std::{
     collections::VecDeque,
@@ -53,7 +53,8 @@ const COMPARE_SLOTS: u8 = 7;
 const SURVEY: u8 = 8;
 const INTRODUCE: u8 = 9;
 
-/// Connects the node on `host` to its peers, and counts its messages.
+/// Connects the node on `host` to its peers, and counts in `repeats` how often it resends the same hint or page
+/// request.
 #[derive(Clone)]
 pub struct SimDialer {
     pub world: World,

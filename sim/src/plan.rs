@@ -18,8 +18,8 @@ use crate::{
     span::Span,
 };
 
-/// Minimum duration of a run with long faults. In these runs, the share `LONG_SHARE` of the partitions and pauses lasts
-/// `LONG` times as long as usual: up to 160 s.
+/// Minimum duration of a run with long faults. In runs of at least this duration, the share `LONG_SHARE` of the
+/// partitions and pauses lasts `LONG` times as long as usual: up to 160 s.
 const LONG_RUN: Duration = Duration::from_secs(120);
 const LONG: u32 = 4;
 const LONG_SHARE: f64 = 0.2;
@@ -50,7 +50,7 @@ const OTHERS: [&[FaultKind]; 2] = [
     ],
 ];
 
-/// The faults of a run, sorted by start. They come from the scenario or from the seed.
+/// The faults of a run, sorted by start time. They come from the scenario file, or are derived from the random seed.
 pub fn of(options: &Options) -> Vec<Fault> {
     if let Some(given) = &options.given {
         return given.plan.clone();
@@ -181,8 +181,8 @@ impl PlanBuilder<'_> {
         let mut fault = Fault::new(at, kind, nodes, lasts);
         fault.hand = Some(self.hand);
         if kind.loses_memory() && self.rng.random_bool(0.3) {
-            // The node is lost twice more, soon after each restart. Losses before it is back in the ring count as one,
-            // so they are part of the same fault.
+            // The node is lost twice more, soon after each restart. Until the node is back in the ring, further losses
+            // of its memory count as the same loss, so they are part of the same fault.
             let again = (0..2).map(|_| RepeatedLoss {
                 after: Span(millis(&mut self.rng, 1, 2_000)),
                 lasts: Span(millis(&mut self.rng, 1, 30_000)),

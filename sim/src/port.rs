@@ -178,8 +178,11 @@ async fn update(
     })
 }
 
-/// Returns the ids in the value before an update, and their number. Values consist of the ids of the operations that
-/// wrote them. After an append, the response may reveal only the number, and the list is then empty.
+/// Returns the ids in the value before an update, and their count.
+///
+/// A value is either a list with one id for each write that contributed to it, or a counter, which counts as one id.
+/// The response to an append may contain only the new length. The returned list is then empty, but the count is
+/// correct.
 fn before(
     ask: &ClientRequest,
     change: Change,

@@ -46,7 +46,8 @@ pub(crate) struct RedisRequest {
     pub(crate) back: Duration,
 }
 
-/// A change of one key. Depending on the key, it appends `value` to a list of ids, or adds `value` to a number.
+/// A change of one key. Depending on the key, it appends `value` to a list of ids (8-byte numbers that identify
+/// writes), or adds `value` to a number.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyChange {
     /// Id of the operation in the history.
@@ -219,7 +220,7 @@ impl KeyChange {
     ///
     /// In a transaction, `read` contains the ids that GET returned. If it is `None` or empty, the previous value is
     /// derived from `reply` instead. An empty result of GET does not prove that the key had no value, because a read
-    /// can miss a value that only some owners have evicted.
+    /// can return a miss if some owners have evicted the value, although other owners still hold it.
     fn outcome(self, reply: Option<Reply>, read: Option<Vec<ValueId>>) -> Outcome {
         match reply {
             Some(Reply::Integer(result)) => {

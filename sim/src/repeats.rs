@@ -45,7 +45,7 @@ pub struct MostSent {
     /// [`Resource::HintSends`] or [`Resource::PageSends`].
     pub resource: Resource,
     pub sends: u64,
-    /// Maximum number of sends that is acceptable.
+    /// Maximum for `sends`. Above it, the checker reports a violation.
     pub limit: u64,
 }
 

@@ -1,5 +1,7 @@
-//! Formats a verdict as text or JSON. Both formats contain the seed, the violations, and the command that repeats the
-//! run. Each violation lists the relevant operations in chronological order.
+//! Formats the checker's verdict on a run as text or JSON. Both formats contain the seed, the violations, and the
+//! command that repeats the run.
+//!
+//! Each violation lists the relevant operations in chronological order.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -38,7 +40,7 @@ pub struct Report {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Summary {
-    /// No invariant was violated, and enough happened.
+    /// No invariant was violated, and the history has the required minimum numbers of operations and faults.
     Kept,
     /// An invariant was violated.
     Violated,

@@ -25,7 +25,7 @@ use crate::{
 /// If a node's limit on ghosts (versions of expired and evicted values) is below this number, the node may drop ghosts
 /// during a run.
 const GHOSTS_MIN: usize = 10_000;
-/// Time limit for the first ring.
+/// Time limit for the nodes to form their first ring and report themselves as healthy.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit after the last fault for all nodes to be healthy and in one ring.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,12 +34,14 @@ const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
 const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for the completion of all pending requests and hints, once every node serves every consistency level.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum time from the planned end of the faults until they have all ended. By then, lost nodes must be back in the
-/// ring, and departed nodes no longer in it.
+/// Maximum time from the planned end of the faults until they have all ended. By then, killed nodes must be back in the
+/// ring, and nodes that have shut down gracefully must be out of it.
 const INJECTORS_TIMEOUT: Duration = Duration::from_secs(600);
-/// Maximum number of tasks of an idle node, not counting the tasks per peer.
+/// Maximum number of async tasks of an idle node, not counting the tasks per peer. With more tasks after recovery, the
+/// run fails.
 const TASKS_MAX: usize = 18;
-/// Maximum number of tasks per peer: a link, its writer, the server side of the peer's link, and a call from the peer.
+/// Maximum number of tasks per peer: the link (long-lived connection) to the peer, its writer, the server side of the
+/// peer's link, and one single request from the peer.
 const TASKS_PER_PEER_MAX: usize = 4;
 /// Times after the last fault at which the nodes' views are recorded. All nodes must agree on the members within 6 s,
 /// and on the ring within 10 s. Each time is just after one of these limits.
@@ -306,8 +308,8 @@ fn promises(options: &Options) -> Promises {
     let with_faults = u64::from(!options.faults.is_empty() && seconds >= 60);
     let given = options.given.as_ref();
     let mut promises = Promises {
-        // If nodes forget ghosts, they may accept older values as the newest. The checker then does not apply G3, G4
-        // and G5 to a key after a possible eviction or expiry.
+        // If nodes forget ghosts, they may accept older values as the newest. The checker then does not apply the
+        // guarantees G3, G4 and G5 of `docs/consistency.md` to a key after a possible eviction or expiry.
         gone_leaves_a_trace: options.topology.ghosts >= GHOSTS_MIN,
         versions_are_final: false,
         ..Promises::full()

@@ -1,5 +1,7 @@
-//! Random schedules and all short schedules violate no guarantee, and a known schedule reveals each planted bug. `make
-//! model` runs many more schedules.
+//! Tests the model of one slot with schedules (sequences of steps). Random schedules and all short schedules violate no
+//! guarantee. Known random schedules reveal the planted (deliberately added) bugs.
+//!
+//! `make model` runs many more schedules.
 
 use clap::ValueEnum as _;
 use slot_model::{
@@ -9,15 +11,16 @@ use slot_model::{
     sweep::Sweep,
 };
 
-/// Number of seeds per mode.
+/// Number of random schedules per mode. A mode says how often nodes lose their memory, and whether they may then
+/// declare the slot lost.
 const SEEDS: u64 = 3_000;
 /// The exhaustive search tries all schedules of up to this many steps.
 const DEPTH: usize = 4;
 /// Number of steps within which the exhaustive search reveals a planted bug.
 const CATCHING_DEPTH: usize = 5;
 
-/// For each planted bug, the mode and seed of a random schedule that reveals it. `slot-model --mutants` searches for
-/// them.
+/// For each planted bug that random schedules can find, the mode (an index into `MODES`) and the seed of a schedule
+/// that reveals it. `slot-model --mutants` searches for them.
 const CATCHING: [(Bug, usize, u64); 21] = [
     (Bug::Unsealed, 0, 124),
     (Bug::PredsOfAnswerersIgnored, 2, 999),

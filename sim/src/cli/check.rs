@@ -1,4 +1,5 @@
-//! `check HISTORY`: judges a recorded history and prints the verdict.
+//! `check HISTORY`: checks a history (the recorded requests, replies and faults of a run) against the invariants, and
+//! prints the verdict.
 
 use std::{
     fmt::Display,
@@ -60,11 +61,11 @@ pub enum Exit {
     /// An invariant was violated, the hash of a run's events differs from the expected one, or a planted bug was not
     /// found.
     Violated = 1,
-    /// A report cannot be written.
+    /// The command itself failed, for example because a report cannot be written or the log level is unknown.
     Failed = 3,
-    /// Too little happened for a verdict.
+    /// No invariant was violated, but the history has too few operations or faults for a verdict.
     Vacuous = 5,
-    /// A file cannot be read.
+    /// A history or scenario file cannot be read, or is invalid.
     Unreadable = 7,
     /// With `--gate`, nodes took one of the code paths in [`crate::paths::GATED`] too rarely. With `--speed-min`, a run
     /// was slower than required.

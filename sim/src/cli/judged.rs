@@ -1,4 +1,4 @@
-//! A run with its verdict, as text and as JSON.
+//! A simulated run with the checker's verdict on its history, as text and as JSON.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -22,7 +22,7 @@ pub struct JudgedRun {
     pub options: Options,
     pub outcome: Outcome,
     pub report: Report,
-    /// Processor time of the run, without judging.
+    /// Processor time of the run, excluding the time to check its history.
     pub busy: Duration,
 }
 
@@ -123,7 +123,7 @@ impl fmt::Display for JudgedRun {
     }
 }
 
-/// Whether an event changes the cluster. The other events are samples of its state.
+/// Whether an event changes the cluster, as a crash does. False for events that only record a sample of its state.
 const fn is_change(event: &Event) -> bool {
     !matches!(
         event,
@@ -150,6 +150,6 @@ pub struct RunReport {
     pub simulated_seconds: f64,
     /// The options in one sentence.
     pub description: String,
-    /// All options of the run, as a scenario.
+    /// All options of the run, in the format of a scenario file.
     pub options: Scenario,
 }

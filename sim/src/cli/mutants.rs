@@ -1,4 +1,6 @@
-//! `mutants`: plants known bugs, one at a time, and finds the first seed that reveals each of them.
+//! `mutants`: tests the checker by adding (*planting*) known bugs to the simulated nodes, one at a time.
+//!
+//! For each bug, finds the first random seed whose run violates the invariant that the bug should violate.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +47,7 @@ pub enum MutantResult {
     /// The run with the bug violated the expected invariant, but the same run without the bug did not pass either. The
     /// seed therefore proves nothing.
     Unclean,
-    /// Only other invariants were violated.
+    /// The run with the bug violated these invariants, but not the expected one.
     Other(BTreeSet<Invariant>),
     /// No invariant was violated.
     Nothing,

@@ -1,4 +1,5 @@
-//! `scenario FILE` and `replay`: run a scenario file or a seed. The *trace* of a run is the hash of all its events.
+//! `scenario FILE` and `replay`: execute the run that a scenario file (cluster, load and faults, as YAML) or a random
+//! seed defines. The *trace* of a run is the hash of all its events.
 
 use std::path::{Path, PathBuf};
 

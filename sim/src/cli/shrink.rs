@@ -1,5 +1,7 @@
-//! `shrink`: removes faults from a failing run for as long as it fails in the same way, and writes the remaining faults
-//! as a scenario.
+//! `shrink`: removes faults from a failing run for as long as it still violates the same invariant, or still fails a
+//! liveness check.
+//!
+//! Writes a scenario file that repeats the run with the remaining faults.
 
 use std::{fmt, fs, io, path::PathBuf};
 

@@ -1,4 +1,5 @@
-//! `sweep --seeds N`: runs many seeds on several threads, and prints the progress.
+//! `sweep --seeds N`: executes one simulated run for each of N random seeds, on several threads, and prints the
+//! progress.
 
 use std::{
     collections::BTreeMap,
@@ -87,7 +88,7 @@ struct SweepTotals {
     simulated: Duration,
     #[serde(rename = "took_seconds", serialize_with = "seconds")]
     took: Duration,
-    /// Processor time of the runs, without judging.
+    /// Processor time of the runs, excluding the time to check their histories.
     #[serde(skip)]
     busy: Duration,
     #[serde(rename = "rare_paths")]
@@ -120,7 +121,8 @@ pub fn each(seeds: Range<u64>, jobs: usize, try_one: impl Fn(u64) -> bool + Sync
     });
 }
 
-/// Runs the command, and returns the exit code in both variants of the result.
+/// Runs the command. `Ok` contains the exit code for the verdict, and `Err` the exit code for a report that cannot be
+/// written.
 pub fn run(arguments: &SweepArguments) -> Result<Exit, Exit> {
     let started = elapsed();
     let sum = Mutex::new(SweepTotals::default());
@@ -142,7 +144,8 @@ pub fn run(arguments: &SweepArguments) -> Result<Exit, Exit> {
     })
 }
 
-/// Checks that the rare paths were taken often enough, and prints those that were not.
+/// Checks that nodes took each code path in `paths::GATED` at least `paths::FLOOR` times. Prints the paths with lower
+/// counts.
 fn gate(taken: &BTreeMap<&'static str, u64>) -> Exit {
     let too_rare = paths::too_rare(taken);
     for (name, count) in &too_rare {
@@ -190,7 +193,7 @@ fn one(arguments: &SweepArguments, seed: u64, started: Duration, sum: &Mutex<Swe
 /// The kind of each fault in a history.
 fn kinds_of(history: &History) -> impl Iterator<Item = &str> {
     history.marks.iter().filter_map(|mark| match &mark.event {
-        // The name consists of the kind and the position in the plan.
+        // A fault's name consists of its kind and its index in the run's list of faults, as in `kill-3`.
         Event::FaultBegin { fault, .. } => Some(fault.rsplit_once('-')?.0),
         _ => None,
     })

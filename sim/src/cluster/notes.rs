@@ -1,4 +1,4 @@
-//! Samples of the nodes, for the history and for the report.
+//! Records samples of the nodes' state, for the history that the checker reads and for the report of the run.
 
 use std::collections::BTreeMap;
 
@@ -77,9 +77,10 @@ impl Cluster {
         }
     }
 
-    /// Records how often a node has evicted values or forgotten versions. If a node evicts a tombstone, it raises the
-    /// slot's floor, the version up to which all records of the slot count as deleted. This may remove values of other
-    /// keys, so raised floors count as well.
+    /// Records how often a node has evicted values or dropped ghosts.
+    ///
+    /// If a node evicts a tombstone, it raises the slot's floor, the version up to which all records of the slot count
+    /// as deleted. This may remove values of other keys, so raised floors count as well.
     fn note_evictions(&self, index: u16, node: &Node) {
         let stats = node.store().stats();
         self.recorder().mark(Event::Evictions {

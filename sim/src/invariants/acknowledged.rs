@@ -1,5 +1,8 @@
 //! Collects the acknowledged writes of each key, in the order of time. `full_covers` compares the data of owners with
 //! them.
+//!
+//! An owner may correctly lack a write if its value has expired, or if its tombstone was *purged*: dropped after
+//! `tombstones.life`.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +16,9 @@ use crate::{
     world::{Nanos, clock::EPOCH_MILLIS},
 };
 
-/// The check treats a value with a longer time to live than this, in nanoseconds, as one that never expires. All clock
-/// errors are much smaller.
+/// The check treats a value with a longer time to live than this, in nanoseconds, as one that never expires.
+///
+/// The errors of the simulated clocks are assumed to be much smaller, so they cannot make such a value expire.
 const LASTING_NANOS: u64 = 30 * 60 * 1_000_000_000;
 /// For a write with an unknown outcome: how long after the end of the request the coordinator may still assign the
 /// write a version, in milliseconds. All pauses and clock errors are shorter.
@@ -34,8 +38,8 @@ pub(super) struct Acknowledged {
 pub(super) struct KeyWrites {
     pub(super) key: Key,
     pub(super) name: String,
-    /// The covered writes (acknowledged at QUORUM or ALL) that have a higher version than all earlier ones, sorted by
-    /// time.
+    /// The covered writes (acknowledged at QUORUM or ALL) that have a higher version than all earlier covered writes,
+    /// sorted by the time of their acknowledgement.
     acknowledged: Vec<Acknowledged>,
     /// Highest version of a write whose record may expire or be purged.
     fleeting: Version,

@@ -1,6 +1,8 @@
 //! A node that keeps its memory never returns to a lower configuration of a slot. A configuration is a numbered list of
 //! the slot's owners (see `docs/internals/slots.md`).
 //!
+//! Configurations are ordered by root, then by number, then by owners.
+//!
 //! **Violation**: a node is in a lower configuration than in its previous sample, and has the same boot id. A *sample*
 //! is the state of a node, read once per simulated second.
 //!

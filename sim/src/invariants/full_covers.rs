@@ -5,9 +5,9 @@
 //! before any node entered this configuration or a higher one. Owners are checked when they become full, and in every
 //! 30th sample. A *sample* is the state of the nodes, read once per simulated second.
 //!
-//! **Not checked**: keys whose highest version may soon expire or be purged, and writes that started before all nodes
-//! were in the newest root. The whole check stops as soon as any node has evicted something, because an owner may then
-//! correctly lack a write.
+//! **Not checked**: keys whose newest record is a value that may soon expire or a tombstone that may soon be purged
+//! (dropped), and writes that started before all nodes were in the newest root. The whole check stops as soon as any
+//! node has evicted something, because an owner may then correctly lack a write.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -27,13 +27,15 @@ use crate::{
     world::{Nanos, clock::EPOCH_MILLIS, nanos},
 };
 
-/// How long the check waits before it reports that a full owner lacks a write. By then, all operations that were
-/// pending have ended, and the history shows whether one of them may have replaced the missing version.
+/// How long the check waits before it reports that a full owner lacks a write.
+///
+/// By then, all client requests that were pending when the write was found missing have ended, and the history shows
+/// whether one of them may have replaced the missing version.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 /// Every Nth sample checks all full owners, not only those that have just become full.
 const THOROUGH_EVERY: u64 = 30;
-/// The check runs only if the limits of the store are at least this high. With lower limits, a node may evict between
-/// two samples.
+/// The check runs only if the limits of the store are at least this high. With lower limits, a node may evict a record
+/// between two samples, and then correctly lack a write.
 const ENTRIES_MIN: usize = 10_000;
 const BYTES_MIN: u64 = 64 << 20;
 const TOMBSTONE_BYTES_MIN: usize = 1 << 20;
@@ -69,7 +71,8 @@ struct Timeline {
 
 /// A full owner that seems to lack an acknowledged write.
 struct Suspicion {
-    /// Time at which the check reports a violation, unless the write may have been replaced.
+    /// Time at which the check reports a violation, unless a record that can expire or be purged may have replaced the
+    /// write.
     due: Nanos,
     key: usize,
     version: Version,

@@ -1,4 +1,4 @@
-//! Planted bugs between a node and its clients.
+//! Planted (deliberately added) bugs that change the requests and replies between a node and its clients.
 
 use bytes::Bytes;
 use shard_cache::{
@@ -72,8 +72,8 @@ pub(crate) async fn transact(
     reply
 }
 
-/// Implements the bug `HintCounted`. If any owner has stored the value of a set, reports success, although the other
-/// owners have yet to receive the value as a hint.
+/// Implements the bug `HintCounted`. For a set with an unknown outcome, reports success if any node has stored the
+/// value, although the other owners have yet to receive the value as a hint.
 fn counted(cluster: &Cluster, ask: ClientRequest, reason: NoResponse) -> Outcome {
     let stored = match ask.request {
         Request::Set { value, .. } => version_of(cluster, ask.key, value),

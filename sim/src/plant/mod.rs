@@ -5,7 +5,7 @@
 //! `shard-cache-sim run --seed 0 --plant no_tombstone` plants one bug in all nodes. For each bug,
 //! `sim/tests/planted.rs` has a seed whose run reveals the bug.
 //!
-//! - `wire`: messages from peers, including promises to atomic updates
+//! - `wire`: messages from peers and the replies to them, including those of atomic updates
 //! - `slots`: replies about slots
 //! - `client_side`: requests and replies between a node and its clients
 //! - this file: the node's settings and boot id
@@ -38,7 +38,7 @@ pub enum PlantedBug {
     AckBeforeStore,
     /// An owner answers requests although they name another configuration than the one that it is in.
     AnyConfiguration,
-    /// An owner acknowledges a delete from another coordinator without storing it.
+    /// An owner acknowledges a delete that another node coordinates, but stores no tombstone.
     NoTombstone,
     /// Nodes purge tombstones after one second, while older writes may still arrive, and keep no ghosts.
     TombstonePurgedEarly,
@@ -53,7 +53,7 @@ pub enum PlantedBug {
     HintBeyondExpiry,
     /// When two owners compare their data of a slot, they never find a difference.
     DigestSkipped,
-    /// Owners do not report versions of expired and evicted values.
+    /// Owners omit ghosts (versions of expired and evicted values) from their replies to reads and from slot copies.
     GhostIgnored,
     /// A node that restarted empty serves requests without copying its slots.
     EmptyPull,
@@ -77,9 +77,9 @@ pub enum PlantedBug {
     BootKept,
     /// During an atomic update, an owner promises to reject older versions, but still stores them.
     PromiseForgotten,
-    /// An owner gives promises to updates before it is full.
+    /// An owner that is not full makes promises for atomic updates, and claims to be full in its reply.
     PromisedByAnyone,
-    /// New owners do not copy promises.
+    /// When a new owner copies a slot, it does not receive the promises that the previous owners have made.
     PromisesNotCopied,
     /// A read returns a value that a concurrent update has not seen and will replace. Later reads would then return a
     /// result that does not include this value.

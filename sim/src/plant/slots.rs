@@ -5,7 +5,8 @@ use shard_cache_proto::peer::{ExchangeSlotsRequest, ExchangeSlotsResponse};
 
 use super::PlantedBug;
 
-/// Applies the planted bug to a node's response to `ExchangeSlots`.
+/// Applies the planted bug to a node's response to `ExchangeSlots`, the call by which a peer asks for the node's state
+/// of slots.
 pub(crate) fn tamper(
     plant: PlantedBug,
     request: &ExchangeSlotsRequest,
@@ -22,8 +23,8 @@ pub(crate) fn tamper(
     }
 }
 
-/// Changes the replies to pulls that the node has declined. They then claim that the node is in the requested
-/// configuration and is not full in it.
+/// Implements the bug `PullUnsealed`. If the node has declined a pull, changes its reply to claim that the node is in
+/// the requested configuration and is not full in it.
 fn unseal(request: &ExchangeSlotsRequest, response: &mut ExchangeSlotsResponse) {
     let pulls = request.questions.iter().filter(|question| question.pull);
     for question in pulls {

@@ -1,4 +1,4 @@
-//! Planted bugs in the messages that a node receives from its peers, and in its replies.
+//! Planted (deliberately added) bugs in the messages that a node receives from its peers, and in its replies.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +20,7 @@ const FORGOTTEN_ONE_IN: u64 = 4;
 /// Size limit of the slot scan by which `look_up` finds a key, in bytes.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Executes a batch on a node with the planted bug.
+/// Executes a batch of operations from a peer, with the planted bug if there is one. Appends the replies to `ready`.
 pub(crate) fn handle_batch(
     plant: Option<PlantedBug>,
     parts: &PeerParts,
@@ -92,7 +92,8 @@ fn tamper(
         Kind::Read(read) => tamper_read(plant, parts, slot, root, read),
         Kind::Write(write) | Kind::Patch(write) => {
             let record = write.record.as_mut()?;
-            // If the sender is not the original writer of the record, the write is a repair.
+            // If the sender is not the coordinator that issued the record's version, the write is a repair, such as the
+            // write-back of a read.
             let is_repair = record.writer != sender;
             let is_forgotten = match plant {
                 PlantedBug::NoTombstone => record.kind() == peer::record::Kind::Tombstone,
@@ -302,7 +303,8 @@ impl Tamper for peer::CompareSlotsResponse {
 }
 
 impl Tamper for peer::SurveyRequest {
-    /// Removes the flush, so that the owner only returns its clock.
+    /// With the bug `FlushForgotten`, removes the flush from the request. The owner then deletes nothing, and replies
+    /// only with its clock.
     fn tamper(&mut self, plant: PlantedBug) {
         if plant == PlantedBug::FlushForgotten {
             let subject = self.subject.take();

@@ -34,7 +34,7 @@ pub struct Production {
     views: u64,
 }
 
-/// Creates an agent with any name, at the address of node `index`.
+/// Creates an agent at the address of node `index`. `name` need not be the usual name of that node.
 ///
 /// # Errors
 /// If the agent rejects its configuration.
@@ -58,7 +58,8 @@ pub fn agent(
 }
 
 impl Network<Production> {
-    /// Starts an agent with this name. The first `seeds` nodes are its seeds.
+    /// Starts an agent with this name. The first `seeds` nodes are its seed nodes, which it contacts to find the
+    /// cluster.
     ///
     /// # Errors
     /// If the agent rejects its configuration.

@@ -36,7 +36,7 @@ const JOIN_LIMIT: Duration = Duration::from_secs(60);
 const CRASH_LIMIT: Duration = Duration::from_secs(60);
 const SPLIT_LIMIT: Duration = Duration::from_secs(60);
 const HEAL_LIMIT: Duration = Duration::from_secs(120);
-/// Pause between a change and the next measurement.
+/// Pause before a measurement, after the nodes have joined or the packet loss has been set.
 const SETTLE: Duration = Duration::from_secs(5);
 /// Duration of the measurement of traffic and false positives.
 const MEASURED: Duration = Duration::from_secs(20);
@@ -65,13 +65,14 @@ impl Variant {
     }
 }
 
-/// Duration of a phase, or the limit that it exceeded.
+/// Time until the nodes' views were correct after a join, a crash, a partition or its end, or the limit that this time
+/// exceeded.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum PhaseTime {
-    /// The phase completed.
+    /// All views were correct after this time.
     Time(Duration),
-    /// The phase exceeded its time limit. Contains the limit, and the share of the beliefs (0 to 1) that were still
-    /// wrong at the limit.
+    /// The time limit was exceeded. Contains the limit, and the share of the beliefs (0 to 1) that were still wrong at
+    /// the limit.
     ///
     /// A *belief* is whether one node considers one other node present (alive or suspect).
     Beyond(Duration, f64),
@@ -79,7 +80,7 @@ pub enum PhaseTime {
 
 impl PhaseTime {
     /// Runs until no belief is wrong, for at most `limit`. `wrong` counts the wrong beliefs, and `all` is the number of
-    /// beliefs that the phase must change.
+    /// beliefs that must change.
     fn until_none<P: Peer>(
         network: &mut Network<P>,
         limit: Duration,
@@ -109,13 +110,13 @@ pub struct UnderLoss {
 /// Results of one variant.
 #[derive(Clone, PartialEq, Debug)]
 pub struct VariantResults {
-    /// From the first start until every node knows all nodes.
+    /// From the first start until every node considers all nodes present (alive or suspect).
     pub join: PhaseTime,
     /// Times from a crash until half, 99 % and all of the other nodes have marked the crashed node as down.
     pub crash: [PhaseTime; 3],
-    /// From a partition into two halves until each half knows only itself.
+    /// From a partition into two halves until no node considers a node of the other half present.
     pub split: PhaseTime,
-    /// From the end of the partition until every node knows all nodes.
+    /// From the end of the partition until every node considers all nodes present.
     pub heal: PhaseTime,
     /// Results for each of [`LOSSES`].
     pub losses: Vec<UnderLoss>,
@@ -239,8 +240,8 @@ fn under_loss<P: Peer>(network: &mut Network<P>, nodes: u16) -> UnderLoss {
     }
 }
 
-/// Stops `victim` without a graceful shutdown. Returns the times until half, 99 % and all of the nodes that knew it
-/// have marked it as down.
+/// Stops `victim` without a graceful shutdown. Returns the times until half, 99 % and all of the nodes that considered
+/// it present have marked it as down.
 fn crash<P: Peer>(network: &mut Network<P>, victim: u16) -> [PhaseTime; 3] {
     network.kill(victim);
     let knew = network.seen_by(victim);

@@ -1,4 +1,7 @@
-//! Scripted schedules: examples of reconfiguration, and at least one schedule for each planted bug.
+//! Scripted schedules (sequences of steps in the model of one slot): examples of changes of owners, and at least one
+//! schedule for each planted bug.
+//!
+//! A planted bug is added on purpose, to test that the model detects it.
 
 mod cluster;
 mod examples;

@@ -1,5 +1,7 @@
-//! Each schedule passes with production code, and fails with each planted bug that it names. Letters name nodes:
-//! `2 AB1D` is configuration 2 with three owners: A, B (restarted once) and D.
+//! Each test is a schedule: a sequence of steps on one slot. It passes with production code, and fails with each
+//! planted (deliberately added) bug that it names.
+//!
+//! Letters name nodes: `2 AB1D` is configuration 2 with three owners: A, B (restarted once) and D.
 
 use crate::cluster::{
     A, B, C, D, E, K1,
@@ -8,7 +10,8 @@ use crate::cluster::{
 };
 use slot_model::{bug::Bug, world::Request};
 
-/// A becomes full in 2 ABD, and restarts empty before another node has copied its data.
+/// A becomes full in 2 ABD, and restarts empty before another node has copied its data. The next owners must therefore
+/// still copy from a cover of 1 ABC.
 #[test]
 fn a_lost_full_owner_does_not_discharge_earlier_configurations() {
     expect_caught(&[Bug::BlindDischarge], 5, "ABC", |cluster| {
@@ -40,7 +43,8 @@ fn a_restarted_owner_does_not_count_as_its_former_boot() {
     });
 }
 
-/// Only B and C have the write. A carries 1 ABC, and D is empty.
+/// Only B and C have the write. A carries 1 ABC, and D is empty. Neither is full, so their two answers must not
+/// complete a read in 2 ABD.
 #[test]
 fn one_carrying_owner_and_an_empty_one_are_no_quorum() {
     let bugs = &[Bug::CarryIsFull, Bug::NoFullNeeded];
@@ -53,7 +57,7 @@ fn one_carrying_owner_and_an_empty_one_are_no_quorum() {
     });
 }
 
-/// A has left 1 ABC, D has left 2 BCD, and only B and C have the write.
+/// A carries 1 ABC, and D carries 2 BCD. Only B and C have the write, so A and D together must not count as a cover.
 #[test]
 fn owners_that_carry_different_configurations_do_not_add_up() {
     expect_caught(&[Bug::CarryMixed], 5, "ABC", |cluster| {
@@ -71,7 +75,8 @@ fn owners_that_carry_different_configurations_do_not_add_up() {
     });
 }
 
-/// A and B are full in 2 ABC1. This configuration is not settled, because C has restarted and has not joined yet.
+/// A and B are full in 2 ABC1. This configuration is not settled, because C has restarted and has not joined yet. When
+/// C joins, it must take over the former predecessor of A, 1 ABC, and copy its writes.
 #[test]
 fn a_joiner_has_to_cover_what_full_owners_have_covered() {
     expect_caught(&[Bug::CoveredForgotten], 3, "ABC", |cluster| {
@@ -95,7 +100,8 @@ fn a_joiner_has_to_cover_what_full_owners_have_covered() {
     });
 }
 
-/// A is full in 2 ABD, and restarts empty before B and D have copied its data.
+/// A is full in 2 ABD, and restarts empty before B and D have copied its data. Only the former owner C then has the
+/// write, so C must have kept its copy.
 #[test]
 fn a_former_owner_keeps_its_copy_until_all_owners_are_full() {
     expect_caught(&[Bug::DroppedEarly], 4, "ABC", |cluster| {
@@ -195,7 +201,7 @@ fn a_new_root_survives_the_loss_of_its_only_full_owner() {
     });
 }
 
-/// C has missed the delete. D copies from C and from A.
+/// C has missed the delete. D copies from C and from A. Without A's tombstone, D would serve the deleted value from C.
 #[test]
 fn pulls_copy_tombstones() {
     expect_caught(&[Bug::NoTombstones], 5, "ABC", |cluster| {
@@ -207,7 +213,8 @@ fn pulls_copy_tombstones() {
     });
 }
 
-/// Only A has stored the write.
+/// Only A has stored the write. The first read returns it, and must write it back to B, so that a read from B and C
+/// finds it too.
 #[test]
 fn every_read_finds_what_an_earlier_read_returned() {
     expect_caught(&[Bug::NoWriteBack], 3, "ABC", |cluster| {
@@ -235,7 +242,8 @@ fn a_node_adopts_no_configuration_that_names_its_former_boot() {
     });
 }
 
-/// B and D acknowledge a write in 2 ABD. A, C and E then leave 3 ACE before one of them is full.
+/// B and D acknowledge a write in 2 ABD. A, C and E then leave 3 ACE before one of them is full. They lack the write,
+/// so A must keep 2 ABD among its predecessors.
 #[test]
 fn an_unfinished_configuration_keeps_earlier_predecessors() {
     expect_caught(&[Bug::OlderPredsForgotten], 5, "ABC", |cluster| {
@@ -255,7 +263,7 @@ fn an_unfinished_configuration_keeps_earlier_predecessors() {
     });
 }
 
-/// All nodes leave 2 ABD before one of its owners is full.
+/// A and B leave 2 ABD before any of its owners is full. B must still answer A's pull, or A could not become full.
 #[test]
 fn owners_with_intact_memory_are_sources_without_being_full() {
     expect_caught(&[Bug::OnlyFullSources], 4, "ABC", |cluster| {
@@ -272,8 +280,9 @@ fn owners_with_intact_memory_are_sources_without_being_full() {
 }
 
 /// B and C acknowledge a delete in 2 BC, and both restart empty. D declares the slot lost. D's only predecessor is
-/// `1 AB`, whose owner A still holds the deleted value. But A reports 2 BC as a further predecessor, so D must drop the
-/// data.
+/// `1 AB`, whose owner A still holds the deleted value.
+///
+/// But A reports 2 BC as a further predecessor, so D must drop the data that it has copied from A.
 #[test]
 fn a_declared_loss_drops_data_that_may_lack_a_delete() {
     expect_caught(&[Bug::OwnPredsSalvage], 4, "AB", |cluster| {
@@ -411,8 +420,10 @@ fn a_source_answers_pulls_only_in_their_configuration() {
     });
 }
 
-/// C and E restart while they own nothing. Only D adopts a configuration that names their former boot ids, and D
-/// answers no request there. Later, A restarts empty, and must still be able to become full by copying from D and B.
+/// C and E restart while they own nothing. Only D adopts 2 CDE, which names their former boot ids and so can never have
+/// a cover. D answers no request there, so 2 CDE must not become a predecessor.
+///
+/// Later, A restarts empty, and must still be able to become full by copying from D and B.
 #[test]
 fn a_configuration_without_requests_does_not_have_to_be_covered() {
     expect_caught(&[Bug::UnseenStaysCount], 5, "ABD", |cluster| {
