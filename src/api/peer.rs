@@ -1,5 +1,5 @@
-//! The peer service, which other nodes call on the peer port. A *peer* is another node of the cluster. A *boot id*
-//! identifies one start of a node, and thus the content of its memory.
+//! The peer service, which other nodes call on the peer port. A *peer* is another node of the cluster. A node chooses a
+//! new *boot id* whenever it starts or discards its data.
 //!
 //! A link is the connection over which another node sends reads and writes in batches. The task that reads a link also
 //! executes its operations, in order and as soon as a batch arrives. It needs no other task and no lock. The replies to
@@ -56,7 +56,7 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 
 /// Peer requests that need more than the stored records, such as queries about membership. The node implements them.
 pub trait PeerQueries: Send + Sync + 'static {
-    /// Merges the member state that a peer has sent, and returns this node's own member state.
+    /// Merges the member list, ring and operator commands that a peer has sent, and returns those of this node.
     fn push_pull(&self, offer: PushPull) -> BoxFuture<Result<PushPull, String>>;
 
     /// Exchanges the lowest valid sequence numbers of encrypted gossip datagrams with a peer. Records the peer's
@@ -67,7 +67,8 @@ pub trait PeerQueries: Send + Sync + 'static {
     /// Status report of this node, as an encoded `shardcache.v1.NodeReport`.
     fn encoded_report(&self) -> Bytes;
 
-    /// Schedules repair of slots for which a peer has dropped hints.
+    /// Schedules repair (anti-entropy) of slots in which this node may lack writes, because a peer has dropped the
+    /// hints that it kept for this node.
     fn mark_for_repair(&self, slots: &SlotSet);
 
     /// Records that `peer` has all data that this node had stored at the time `millis`, in milliseconds of the hybrid
@@ -159,9 +160,9 @@ impl peer_server::Peer for PeerApi {
         }
         parts.observe(request.clock);
         // The travel time of the request is unknown, so its timestamp shows the peer's clock only roughly. If the
-        // clocks seem to differ too much, this node ignores the ring in the request. The ring arrives again in the
-        // response when this node starts a push-pull itself. This node then knows the round-trip time, and can compare
-        // the clocks precisely.
+        // clocks seem to differ by more than `OFFSET_MAX_MILLIS`, this node ignores the ring in the request. The ring
+        // arrives again in the response when this node starts a push-pull itself. This node then knows the round-trip
+        // time, and can compare the clocks precisely.
         let peer_millis = Stamp::from_raw(request.clock).millis();
         let clock = Sample::of_reply(peer_millis, parts.clock.now(), Duration::ZERO);
         let offer = PushPull {

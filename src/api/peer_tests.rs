@@ -121,7 +121,7 @@ async fn a_delivery_rejects_records_with_versions_too_far_ahead() {
 #[test]
 fn an_empty_batch_returns_only_the_clock() {
     let (api, _) = api(SingleNode::default());
-    // An empty batch is answered even if its clock is too far ahead.
+    // An empty batch is answered even if the sender's timestamp in it is more than `DRIFT_MAX_MILLIS` ahead.
     for clock in [0, u64::MAX] {
         let batch = peer::Batch {
             clock,

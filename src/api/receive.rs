@@ -23,8 +23,10 @@ use super::{
 };
 use crate::clock::Clock;
 
-/// Time between checks of a message of which no more data arrives. If requests of other connections wait for room in
-/// the transit budget at a check, the stalled message is rejected.
+/// Time between checks of a stalled message: one that is incomplete and receives no more data.
+///
+/// If a check finds that requests wait for room in the part of the transit budget that all connections share, the
+/// stalled message is rejected, which releases its reservation.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of checks after which a stalled message is rejected even if all requests that wait for room belong to its own
 /// connection. The node waits longer in this case, because the client may just be sending another message over a slow
@@ -127,8 +129,8 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
         };
         if !is_compressed {
             if self.buffered.len() < length {
-                // Incomplete small messages also need a reservation, because a client can leave many of them
-                // unfinished.
+                // Incomplete small messages also need a reservation, because a client could otherwise use memory
+                // outside the budget by leaving many of them unfinished.
                 self.reserve(length.max(SMALL_BYTES + 1)).await?;
             }
             return Ok(Some(self.read_exact(length).await?));
@@ -206,7 +208,8 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
     }
 }
 
-/// Completes if no more of the message has arrived and other requests need its room in the transit budget.
+/// Completes when other requests need the room that a stalled message has reserved in the transit budget. The caller
+/// drops this future when more data of the message arrives.
 async fn must_release_room(caller: &Caller) {
     for check in 1u32.. {
         caller.clock.sleep(CHECK_INTERVAL).await;

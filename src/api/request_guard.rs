@@ -42,7 +42,7 @@ pub struct RequestGuard {
     pub admission: Arc<Admission>,
     /// Closes idle connections.
     pub connections: OpenConnections,
-    /// Limits the memory for large messages and responses.
+    /// Limits the memory for large requests and responses.
     pub transit: Transit,
     /// Accepts client connections, with or without TLS.
     pub ports: Arc<ClientPorts>,
@@ -55,7 +55,7 @@ pub struct RequestGuard {
     pub metrics: Arc<Metrics>,
     /// Starts the spans of sampled requests.
     pub tracer: Tracer,
-    /// Delays rejections under overload.
+    /// Delays rejections under overload, so that clients retry less often.
     pub refusals: Refusals,
 }
 
@@ -184,7 +184,7 @@ const fn reason(overloaded: Overloaded) -> ShedReason {
     }
 }
 
-/// Measures requests of one operation that arrived together. Dropping it records their metrics.
+/// Measures requests of the same kind (`Op`), such as Sets, that arrived together. Dropping it records their metrics.
 struct Recorder<'a> {
     guard: &'a RequestGuard,
     api: Api,

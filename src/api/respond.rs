@@ -50,7 +50,7 @@ pub(super) fn respond<M: Message>(answer: Result<M, Status>, sent: &Count) -> Gr
     respond_encoded(answer.map(|message| encoded(&message)), sent)
 }
 
-/// Like [`respond`], for the result of [`encoded`].
+/// Like [`respond`], for a message that [`encoded`] has already encoded.
 pub(super) fn respond_encoded(answer: Result<Bytes, Status>, sent: &Count) -> GrpcResponse {
     match answer {
         Ok(message) => {
@@ -114,7 +114,7 @@ pub(super) fn respond_stream<M: Message>(
     })
 }
 
-/// Responds with an error and no message.
+/// Responds with an error status in the headers, and no body ("trailers-only").
 pub(super) fn refuse(status: Status) -> GrpcResponse {
     let mut response = GrpcResponse::new(ResponseBody::End);
     *response.headers_mut() = rejections::headers(status);
@@ -187,7 +187,8 @@ impl From<EncodedGetResponse> for GetResponse {
     }
 }
 
-/// Converts a value to text or bytes. Text that is not valid UTF-8 becomes bytes.
+/// Returns `Ok` with the text if the value was stored as text and is valid UTF-8. Otherwise returns `Err` with its
+/// bytes.
 pub(super) fn text_or_bytes(value: Value) -> Result<String, Bytes> {
     match value.form {
         Form::Text => {
@@ -197,7 +198,7 @@ pub(super) fn text_or_bytes(value: Value) -> Result<String, Bytes> {
     }
 }
 
-/// The body of a response. It consists of small frames.
+/// The body of a response. It is sent in frames of at most `FRAME_BYTES_MAX` bytes.
 pub(super) enum ResponseBody {
     /// One message in up to three parts. Bytes are removed from the parts as they are sent. The status `OK` follows.
     Message([Bytes; 3]),

@@ -46,8 +46,8 @@ pub struct Router {
     pub(super) health: Health,
     /// `None` if reflection is disabled.
     pub(super) reflected: Option<Reflected>,
-    /// Time limit for receiving a request message. For services other than the cache, it also limits the time until the
-    /// response.
+    /// Time limit for receiving a request message. For services other than `cache.CacheService`, it also limits the
+    /// time until the response begins.
     pub(super) message_timeout: Duration,
 }
 
@@ -236,7 +236,10 @@ impl Router {
         (MetadataMap::from_headers(call.headers), messages)
     }
 
-    /// Counts a request that was rejected because of its message, before admission.
+    /// Counts a request in the metrics if its message was invalid or found no room in the transit budget (the memory
+    /// limit for large messages).
+    ///
+    /// Such a request never reaches `RequestGuard`, which counts the other requests.
     fn count(&self, op: Op, refused: Status) -> Status {
         let code = match refused.code() {
             Code::InvalidArgument => telemetry::Code::InvalidArgument,

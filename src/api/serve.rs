@@ -30,9 +30,10 @@ use crate::{clock::BoxFuture, security::Stream, workers::IoThreads};
 const FIRST_BYTES: usize = 4 * 1024;
 /// Most concurrent requests of a connection.
 const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
-/// Maximum size of the headers of a request, in bytes. The HTTP/2 library rejects larger requests. This limit is far
-/// above the limit on gRPC metadata, so that a call with too much metadata usually receives a gRPC status that explains
-/// the error.
+/// Maximum size of the headers of a request, in bytes. The HTTP/2 library rejects larger requests.
+///
+/// This limit is far above the node's own limit on gRPC metadata (`METADATA_BYTES_MAX`), so that a call between the two
+/// limits receives a gRPC status that explains the error.
 const HEADER_LIST_BYTES_MAX: u32 = 1024 * 1024;
 /// Maximum number of streams that a client may open and reset before the node has processed them. It protects against
 /// rapid reset attacks. It is high enough that a client that cancels its requests while the node is paused keeps its
@@ -41,7 +42,7 @@ const PENDING_RESETS_MAX: usize = STREAMS_PER_CONNECTION_MAX as usize;
 /// Interval of keepalive pings. A connection that does not answer one within [`KEEPALIVE_TIMEOUT`] is closed.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A request message must arrive within the longest request timeout plus this time.
+/// A request message must arrive within `server.limits.max_request_timeout` plus this time.
 const MESSAGE_READ_GRACE: Duration = Duration::from_secs(1);
 
 /// Start of the HTTP/2 connection preface. No Redis command starts like this.

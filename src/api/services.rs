@@ -1,4 +1,4 @@
-//! Dispatches the calls of all services except the cache.
+//! Dispatches the calls of all gRPC services of the client port except `cache.CacheService`.
 
 use bytes::Bytes;
 use http_body::Body;
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{coordinator::Unavailable, telemetry::Api};
 
-/// Names of all services except the cache.
+/// Names of all services except `cache.CacheService`.
 pub(super) const OTHER_SERVICES: &[&str] = &[
     "shardcache.v1.Cluster",
     "shardcache.v1.Admin",

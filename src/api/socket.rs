@@ -23,7 +23,7 @@ use crate::security::Stream;
 pub(super) struct Socket {
     pub(super) stream: Stream,
     pub(super) entry: Entry,
-    /// Data that was read before HTTP/2 started.
+    /// The first bytes of the connection, which were read to detect its protocol. Reads return them first.
     pub(super) first: BytesMut,
     /// Whether the socket tells `h2` that it supports vectored writes: `false` for clients and `true` for peers.
     pub(super) is_write_vectored: bool,

@@ -6,18 +6,18 @@
 //! | the user lacks the permission | `PERMISSION_DENIED` | 403 | no |
 //! | invalid request | `INVALID_ARGUMENT` | 400; 413 for a value over the limit | no |
 //! | load shedding | `RESOURCE_EXHAUSTED`, `grpc-retry-pushback-ms` | 429, `Retry-After` | no |
-//! | `no_quorum`, `joining`, `draining`, `clock`: nothing was sent | `UNAVAILABLE` | 503, `Retry-After` | no |
+//! | no owner was asked: `no_quorum`, `joining`, `draining`, `clock` | `UNAVAILABLE` | 503, `Retry-After` | no |
 //! | too few owners answered a read | `UNAVAILABLE` | 503, `Retry-After` | reads change nothing |
 //! | an update timed out in its queue, or lost to concurrent updates | `UNAVAILABLE` | 503, `Retry-After` | no |
-//! | a write was sent, but too few owners can still store it | `UNKNOWN` | 502 | unknown |
+//! | a write was sent, but can no longer reach its quorum | `UNKNOWN` | 502 | unknown |
 //! | deadline exceeded | `DEADLINE_EXCEEDED` | 504 | unknown for writes |
 //!
 //! If the outcome is unknown, the HTTP status is 502 or 504. It must not be 503 or 429, because clients may retry after
 //! those without further checks, and a retry could apply the write twice.
 //!
 //! A miss is not an error: its status is `OK` in gRPC, and 404 in HTTP. An update that is not applied is not an error
-//! either. Its gRPC status is `OK`. Its HTTP status is 412 if the condition is not met, or 409 if the change is
-//! impossible for the value.
+//! either. Its gRPC status is `OK`. Its HTTP status is 412 if its condition is not met, or 409 if the change is
+//! impossible for the stored value, such as adding to a value that is not a number.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -37,8 +37,10 @@ use crate::{
     update::UnchangedReason,
 };
 
-/// Maximum number of requests to owners that an error lists if the client has set `explain`. Only the last requests are
-/// kept, because the list is sent in a header, whose size is limited.
+/// Maximum number of requests to owners that an error lists if the client has set `explain` to see how its request was
+/// executed.
+///
+/// Only the last requests are kept, because the list is sent in a header, whose size is limited.
 const REQUESTS_MAX: usize = 24;
 
 /// The field `domain` of `google.rpc.ErrorInfo` in the details of an error.
@@ -156,8 +158,11 @@ impl ApiError {
         }
     }
 
-    /// The numbers in the error details. For a missing quorum or a timeout, these are the owners that were reachable or
-    /// have replied, and the owners needed. For a wrong clock, they are the offset of the node's clock and its limit.
+    /// The numbers in the error details.
+    ///
+    /// For a missing quorum or a timeout, these are the owners that were reachable or have replied, and the owners
+    /// needed. For a wrong clock, they are the offset of the node's clock from those of other nodes, and the largest
+    /// allowed offset.
     fn numbers(&self) -> HashMap<String, String> {
         let Self::Request(error) = self else {
             return HashMap::new();
@@ -188,7 +193,7 @@ impl ApiError {
     }
 }
 
-/// An error, with the explanation of the request if the client asked for it.
+/// An error, with the report of how the request was executed if the client has set `explain`.
 pub(super) struct ExplainedError {
     pub(super) error: ApiError,
     pub(super) explain: Option<Box<pb::Explain>>,

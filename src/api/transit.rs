@@ -4,7 +4,7 @@
 //! In this module, a *message* is a request, and a *transfer* is a request or a response.
 //!
 //! A transfer of more than [`SMALL_BYTES`] reserves its full size in advance, so that every admitted transfer can
-//! finish. If there is no room, it waits for a limited time and is then rejected, with nothing done.
+//! finish. If there is no room, it waits for a limited time and is then rejected. A rejected request is not executed.
 //!
 //! The memory guard ([`crate::overload::memory`]) evicts entries if the process uses too much memory. It ignores
 //! reserved bytes, because this budget limits them. While a request message waits for a reservation, the node already
@@ -34,8 +34,8 @@ pub const TRANSIT_BYTES_MAX: usize = 24 * 1024 * 1024;
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of the budget that one connection may use.
 pub const CONNECTION_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Largest transfer that needs no reservation, in bytes. The limit on requests in flight bounds the total size of these
-/// small transfers.
+/// Largest transfer that needs no reservation, in bytes. The node's limit on requests in flight bounds the total size
+/// of these small transfers.
 pub const SMALL_BYTES: usize = PART_BYTES;
 /// Limit on the bytes that the node has already received of messages that still wait for a reservation. A message that
 /// would exceed the limit is rejected at once.
@@ -73,8 +73,8 @@ pub struct Transit {
     /// The part of the budget that one connection may use. `None` if this is not the budget of a connection.
     connection: Option<ConnectionShare>,
     waiting: Arc<AtomicUsize>,
-    /// Bytes of responses that Redis clients have not read. They are not part of this budget, and have a separate
-    /// limit.
+    /// Bytes of responses that Redis clients have not read. They are not part of this budget: `src/resp/unread.rs`
+    /// limits them.
     unread_bytes: Gauge,
     clock: Arc<dyn Clock>,
     waits: Counter,
@@ -105,7 +105,7 @@ struct Permits {
     shares: Shares,
 }
 
-/// Permits for the share of the connection and for the share of requests, in this order.
+/// Permits that count towards `CONNECTION_BYTES_MAX` and towards `MESSAGE_BYTES_MAX`, in this order.
 type Shares = [Option<OwnedSemaphorePermit>; 2];
 
 /// Bytes with the reservation for them.
@@ -155,12 +155,12 @@ impl Transit {
         }
     }
 
-    /// Reserves room for a response. Returns at once if `bytes` is small or there is room. A response that exceeds the
-    /// budget reserves all of it. Cancel-safe.
+    /// Reserves room for a response. Returns at once if `bytes` is at most `SMALL_BYTES` or there is room. A response
+    /// that exceeds the budget reserves all of it. Cancel-safe.
     ///
     /// # Errors
-    /// [`Overloaded::Transit`] after [`ROOM_WAIT`] without room in the budget, or after [`MESSAGE_WAIT`] without room
-    /// in the connection's share.
+    /// [`Overloaded::Transit`] after [`ROOM_WAIT`] without room in the budget, or after [`MESSAGE_WAIT`]
+    /// without room within `CONNECTION_BYTES_MAX`.
     pub async fn reserve(&self, bytes: usize) -> Result<Reservation, Overloaded> {
         if bytes <= SMALL_BYTES {
             return Ok(Reservation(None));
@@ -176,9 +176,10 @@ impl Transit {
     /// received. Cancel-safe.
     ///
     /// # Errors
-    /// [`Overloaded::Transit`] after [`MESSAGE_WAIT`] without room in the share of requests or of the connection, or
-    /// after `ROOM_WAIT` without room in the whole budget. The error is immediate if the messages that already wait
-    /// have received too many bytes.
+    /// [`Overloaded::Transit`] after [`MESSAGE_WAIT`] without room within `MESSAGE_BYTES_MAX` or
+    /// `CONNECTION_BYTES_MAX`, or after `ROOM_WAIT` without room in the whole budget. The error is immediate if waiting
+    /// would exceed the limit on received bytes of waiting messages (`WAITING_BYTES_MAX`, or less on a node with little
+    /// memory).
     pub async fn admit(
         &self,
         bytes: usize,
@@ -216,8 +217,8 @@ impl Transit {
         Some(Reservation(Some(grant)))
     }
 
-    /// Bytes that the memory guard ignores: reserved ones, responses that Redis clients have not read, and some bytes
-    /// of waiting messages.
+    /// Bytes that the memory guard ignores: reserved ones, responses that Redis clients have not read, and up to
+    /// `WAITING_EXEMPT_MAX` bytes of waiting messages.
     #[must_use]
     pub fn in_transit_bytes(&self) -> u64 {
         let waiting = self.queue.reserved_bytes.get().min(WAITING_EXEMPT_MAX);
@@ -226,7 +227,9 @@ impl Transit {
     }
 
     /// Whether any transfer waits for room that all connections share. If so, stalled transfers should release their
-    /// reservations. Waits for a connection's own limit do not count.
+    /// reservations.
+    ///
+    /// Transfers that wait because their connection has reached `CONNECTION_BYTES_MAX` do not count.
     #[must_use]
     pub fn has_waiters(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0

@@ -5,8 +5,8 @@
 //!   nodes.
 //! - Batches of Sets. They are sent to the owners together, and share one deadline.
 //!
-//! Requests that are rejected, sampled for tracing or logged take the full path instead: [`RequestGuard::execute`]
-//! executes each of them separately.
+//! Some requests take the *full path* instead, on which [`RequestGuard::execute`] executes each one separately. These
+//! are requests that are invalid, not admitted as a group, sampled for tracing, or logged at level debug.
 
 use std::time::Duration;
 
@@ -66,8 +66,10 @@ impl RequestGuard {
         })
     }
 
-    /// Whether Sets that arrived at `arrived` may be executed as a batch. False for a short time after a batch with
-    /// failures, and at log level debug, where each request is logged.
+    /// Whether Sets that arrived at `arrived` may be executed as a batch.
+    ///
+    /// False at log level debug, where each request is logged. Also false for `BATCHING_PAUSE` after a batch with
+    /// failures, because another slow or failing Set would delay the results of its whole batch.
     pub(crate) fn may_batch(&self, arrived: Monotonic) -> bool {
         !tracing::enabled!(tracing::Level::DEBUG) && self.coordinator.may_batch(arrived)
     }
@@ -75,7 +77,7 @@ impl RequestGuard {
     /// Checks whether a Set may be part of a batch.
     ///
     /// # Errors
-    /// The Set must be executed on its own. The error contains its span if the Set is sampled.
+    /// The Set must be executed on its own. The error contains its span if the Set is sampled for tracing.
     pub(crate) fn check_batched(&self, set: &Set) -> Result<(), Option<Box<Span>>> {
         self.check_short_path(Op::Set, Some(&set.value))
     }
@@ -120,7 +122,8 @@ impl InlineRequests<'_> {
     /// Executes the next request.
     ///
     /// # Errors
-    /// The request must take the full path. The error contains its span if the request is sampled. Nothing was done.
+    /// The request must take the full path. The error contains its span if the request is sampled for tracing.
+    /// Nothing was done.
     pub(crate) fn execute(
         &mut self,
         key: &Key,

@@ -16,7 +16,7 @@ use crate::{
 
 /// Rejections that are sent without delay, per second.
 const IMMEDIATE_PER_SECOND: u32 = 1000;
-/// Delayed rejections are sent at multiples of this interval, so that many of them share one write.
+/// Delayed rejections are sent at multiples of this interval, so that many of them share one write to the socket.
 const INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Default, Debug)]
@@ -100,8 +100,8 @@ mod tests {
         }
         let waits = clock.0.into_inner().unwrap();
         let at_once = 4000 - waits.len();
-        // The pacer allows a burst of 100 rejections (100 ms at its rate). Up to 50 more are not delayed, because
-        // delays are rounded down to `INTERVAL`.
+        // The pacer allows a burst of 100 rejections (100 ms at its rate). Up to 50 more are not delayed, because their
+        // send times are rounded down to a multiple of `INTERVAL`.
         assert!((100..=150).contains(&at_once), "{at_once}");
         let within = |time| at_once + waits.iter().filter(|wait| **wait < time).count();
         assert!(within(Duration::from_secs(1)) <= 1100);

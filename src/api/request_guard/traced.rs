@@ -1,4 +1,5 @@
-//! Server spans of client requests. For requests that are not sampled, only the header `traceparent` is read.
+//! OpenTelemetry server spans of client requests. If a request is not sampled, tracing costs no more than reading its
+//! header `traceparent`.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
