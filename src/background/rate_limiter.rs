@@ -1,17 +1,17 @@
-//! Limits the bytes per second that slot copies and hint delivery transfer, and reduces these rates under load. The
-//! caller passes in the time. In contrast, `src/pacer.rs` limits operations per second, such as TLS handshakes, and
+//! Limits the bytes per second that slot copies, repair and hint delivery transfer, and reduces these rates under load.
+//! The caller passes in the time. In contrast, `src/pacer.rs` limits operations per second, such as TLS handshakes, and
 //! does not adapt to load.
 //!
-//! A transfer is a page of a slot copy or a batch of hints. The load of the other node and of the network is estimated
-//! from the time that transfers take, so the other node need not report it. The expected duration of a transfer follows
-//! from its size and the speed of the fastest recent transfer. If it takes longer than twice the expected duration plus
-//! 20 ms, the rate is halved. Otherwise the rate recovers in steps. Delay-based control of background transfers follows
-//! LEDBAT (RFC 6817, section 2).
+//! A transfer is a page of a slot copy or of a repair, or a batch of hints. The load of the other node and of the
+//! network is estimated from the time that transfers take, so the other node need not report it. The expected duration
+//! of a transfer follows from its size and the speed of the fastest recent transfer. If it takes longer than twice the
+//! expected duration plus 20 ms, the rate is halved. Otherwise the rate recovers in steps. Delay-based control of
+//! background transfers follows LEDBAT (RFC 6817, section 2).
 //!
 //! All background work of a node shares one [`Budget`].
 //!
-//! Slot copies start at their maximum rate, because the copying node is not full until it has the data. Hint delivery
-//! starts slowly, because the receiving node has just come back online ([`Ramp`]).
+//! Slot copies start at their maximum rate, because the slot has one complete replica fewer until the new owner has its
+//! data. Hint delivery starts slowly, because the receiving node has just come back online ([`Ramp`]).
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,8 +37,8 @@ const RAMP_START: u64 = 1024 * 1024;
 const RAMP_MIN: u64 = RAMP_START / 16;
 /// Highest rate of hint delivery, in bytes per second.
 const RAMP_MAX: u64 = 32 * RAMP_START;
-/// Interval at which the rate of deliveries grows by a quarter. It grows only if the rate is what limits the
-/// deliveries, and there is no sign of load.
+/// Interval at which the rate of hint delivery grows by a quarter. It grows only if batches have to wait because of the
+/// rate, and there is no sign of load.
 const RAMP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The transfer rate that all background work of a node shares: hints, repair and slot copies. Clones share it.
@@ -84,7 +84,7 @@ impl Budget {
     }
 }
 
-/// Limits the rate at which a node copies slots.
+/// Limits the rate at which a node copies the records of slots, as a new owner or for repair.
 #[derive(Clone, Debug)]
 pub(crate) struct RateLimiter {
     /// Bytes per second.
@@ -158,7 +158,8 @@ impl Ramp {
         self.due
     }
 
-    /// Charges a batch of `bytes` that took `took`. Returns whether it indicated load, so that the rate was halved.
+    /// Charges a batch of `bytes` that took `took`. Returns whether it indicated load, in which case the rate was
+    /// halved.
     pub(crate) fn charge(
         &mut self,
         bytes: usize,

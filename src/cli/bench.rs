@@ -33,7 +33,8 @@ pub(super) fn run(arguments: &BenchArguments) -> Result<Exit, Failure> {
     judge(arguments, &report)
 }
 
-/// Determines the exit code. Corrupt values take precedence over `--fail-if` conditions.
+/// Determines the exit code. If a read returned a corrupt value (one that was never written under its key), the code is
+/// 1, even if a `--fail-if` condition is true.
 fn judge(arguments: &BenchArguments, report: &Report) -> Result<Exit, Failure> {
     let mut broken = false;
     for threshold in arguments.thresholds() {

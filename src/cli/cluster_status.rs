@@ -157,8 +157,8 @@ fn render(status: &StatusResponse) -> String {
     text
 }
 
-/// A line with the nodes' encryption modes (`off`, `accept`, `send` or `require`) and the ids of their secrets. `None`
-/// if all nodes are in mode `off` with the same secrets.
+/// A line with the nodes' values of `security.mode` (`off`, `accept`, `send` or `require`) and the ids of their
+/// secrets. `None` if all nodes are in mode `off` with the same secrets.
 fn security(status: &StatusResponse) -> Option<String> {
     let mut groups: BTreeMap<(&str, &[u32]), Vec<&str>> = BTreeMap::new();
     for node in &status.nodes {
@@ -224,8 +224,8 @@ fn hot_keys(status: &StatusResponse) -> Vec<String> {
     lines
 }
 
-/// The status of a node and its reason. A node with status ok can also have a reason, such as seeds that do not
-/// respond.
+/// The health status of a node, and the reason that the node gives for it. A node with status ok can also have a
+/// reason, such as seeds that do not respond.
 fn condition(report: &NodeReport) -> String {
     match (report.status.as_str(), report.reason.as_str()) {
         (status, "") => status.to_owned(),

@@ -19,7 +19,7 @@ use crate::{
     config::{self, Config, parse_timeout},
 };
 
-/// Default timeout.
+/// Default of `--timeout`. It also applies if the option is 0.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Check the health of a node over HTTP.

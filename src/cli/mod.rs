@@ -99,8 +99,8 @@ enum Command {
     Healthcheck(healthcheck::HealthcheckArguments),
     /// Make the node with this process id reload its configuration, and wait for the result.
     ///
-    /// Exits with 7 if the node rejects the configuration. It then keeps the previous one. Only the user of the node
-    /// and root can use this command.
+    /// Exits with 7 if the node rejects the configuration. It then keeps the previous one. Only root and the system
+    /// user that runs the node can use this command.
     Reload {
         /// Process id of the node.
         #[arg(value_name = "PID", value_parser = clap::value_parser!(i32).range(1..))]

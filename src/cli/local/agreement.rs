@@ -116,7 +116,8 @@ fn unmet_condition(status: &StatusResponse, expected: usize) -> Option<String> {
     if reports.iter().any(|report| report.status == "joining") {
         return Some("waits for a node that is joining".to_owned());
     }
-    // Slots of an offline owner cannot settle, so the command does not wait for them.
+    // Slots of an offline owner cannot settle. If a member of the ring is offline, the command therefore does not wait
+    // for any slots.
     let is_offline_owner = |node: &NodeStatus| {
         node.report.is_none() && node.member.as_ref().is_some_and(|member| member.in_ring)
     };

@@ -265,7 +265,7 @@ mod tests {
             let cluster = LocalCluster::create(directory, nodes()).unwrap();
             assert!(!cluster.is_running());
             let file = directory.join("node1.pid");
-            // The process exists, but has another start time.
+            // In the second case, a process with this id exists, but its start time differs from the one in the file.
             for stale in ["nonsense".to_owned(), format!("{} 1", std::process::id())] {
                 fs::write(&file, stale).unwrap();
                 assert!(!cluster.is_running());

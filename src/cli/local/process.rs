@@ -89,7 +89,7 @@ impl FromStr for ProcessId {
         const EXPECTED: &str = "expected a process id and its start time";
         let mut words = text.split_whitespace();
         let pid = words.next().and_then(|word| word.parse().ok());
-        // Ids up to 1 are rejected, because a signal to them would reach process groups or the init process.
+        // Rejects 1, which is the init process, and lower ids, with which `kill` signals whole groups of processes.
         let pid = pid.filter(|pid: &i32| *pid > 1).and_then(Pid::from_raw);
         let pid = pid.ok_or(EXPECTED)?;
         let started = words.next().map(str::parse).transpose();
