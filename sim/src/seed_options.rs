@@ -20,8 +20,8 @@ const RATE_MAX: u32 = 200;
 /// Number of seed nodes (which a starting node contacts to find the cluster) in the runs that use the nodes with the
 /// lowest numbers as seed nodes.
 const SEED_NODES: u16 = 3;
-/// Rate limit of background copies, in bytes per second, in runs in which copies should take long. It is the minimum
-/// that the configuration accepts.
+/// Rate limit of background copies, in bytes per second, in runs in which new nodes replace old ones (`succession`). It
+/// is the lowest value that a node accepts, so that slot copies take long.
 const COPIED_BYTES_MIN: usize = 64 << 10;
 /// The configuration requires that a queue's size limit exceeds the largest entry by at least this many bytes.
 const QUEUE_SLACK_BYTES: usize = 64 << 10;
@@ -150,7 +150,8 @@ fn requests(rng: &mut SmallRng) -> Load {
     load
 }
 
-/// Draws how long nodes keep tombstones and hints. Hints must have the shorter life.
+/// Draws how long nodes keep tombstones and hints. Hints must expire first, because a late hint could otherwise restore
+/// a deleted key whose tombstone is gone.
 fn deletions(rng: &mut SmallRng, topology: &mut Topology) {
     if rng.random_bool(0.2) {
         topology.tombstone_life = seconds(rng.random_range(30..180));
@@ -164,7 +165,7 @@ fn deletions(rng: &mut SmallRng, topology: &mut Topology) {
     };
 }
 
-/// Draws resource limits and timeouts. Most are generous.
+/// Draws resource limits and timeouts. Each resource limit is low in some runs, and otherwise keeps its default.
 fn limits(rng: &mut SmallRng, topology: &mut Topology, entry_bytes_max: usize) {
     if rng.random_bool(0.2) {
         topology.profile = GossipProfile::Local;
@@ -235,7 +236,8 @@ fn redis(seed: u64) -> u32 {
     if rng.random_bool(0.3) { 50 } else { 0 }
 }
 
-/// Interval at which new nodes replace old ones. `None` in most runs. Requires that nodes can join and leave.
+/// Interval at which new nodes replace old ones. `None` in most runs. Always `None` unless `faults` includes joins and
+/// leaves, and the number of nodes exceeds the replication factor by at least three.
 fn succession(seed: u64, topology: &Topology, faults: &BTreeSet<FaultKind>) -> Option<Duration> {
     let mut rng = option_rng(seed, *b"successi");
     let changes = [FaultKind::Join, FaultKind::Leave];
@@ -245,7 +247,8 @@ fn succession(seed: u64, topology: &Topology, faults: &BTreeSet<FaultKind>) -> O
     (is_possible && rng.random_bool(0.5)).then_some(every)
 }
 
-/// Draws the seed nodes: usually the first few nodes, otherwise one or several of the nodes that form the first ring.
+/// Draws the seed nodes: in half of the runs the first `SEED_NODES` nodes, otherwise one or several of the nodes that
+/// form the first ring.
 fn seeds(rng: &mut SmallRng, first_nodes: u16) -> BTreeSet<u16> {
     match rng.random_range(0..10) {
         0..5 => (0..first_nodes.min(SEED_NODES)).collect(),

@@ -27,9 +27,9 @@ use crate::{
     world::{HostId, Nanos, nanos, network::Path},
 };
 
-/// One seed in this many produces a turnover run.
+/// One random seed in this many produces a turnover run.
 const SEEDS: u64 = 6;
-/// Number of the client that sends the requests. Higher than those of the usual clients.
+/// Id of the client that sends the requests of the turns. Higher than the ids of the clients in the module `workload`.
 const CLIENT: u32 = 1 << 17;
 /// Number of keys with atomic updates. The number is high, so that a key gets only a few other operations between two
 /// turns.
@@ -42,8 +42,8 @@ const STILL: Duration = Duration::from_secs(10);
 /// Maximum pause of the owner that is replaced. The other nodes need about two seconds to notice the pause. The owner
 /// resumes soon after they have noticed it, and before they complete unfinished updates.
 const AWAY_MAX: Duration = Duration::from_secs(4);
-/// Extra delay between the update's coordinator and one owner in the first round. It leaves time to cut this path
-/// before the second round.
+/// Extra delay between the update's coordinator and one owner in the first round. It leaves time to cut the path
+/// between them before the second round.
 const LATE: Duration = Duration::from_millis(100);
 /// Delay of replies to reads while the new owner still copies its slots, in milliseconds.
 const LATER_MILLIS: RangeInclusive<u64> = 1..=200;
@@ -67,8 +67,8 @@ pub(crate) fn options(seed: u64, duration: Duration) -> Options {
             slots: 16,
             ring_down_grace: Span(Duration::ZERO),
             profile: GossipProfile::Local,
-            // Links must not count as stalled while replies are delayed, because coordinators would then prefer other
-            // owners.
+            // Longer than the delays that a turn adds to replies. Otherwise coordinators would consider the link to the
+            // delayed owner stalled, and would prefer other owners.
             stall_timeout: Span(Duration::from_secs(10)),
             ..Topology::default()
         },
@@ -162,7 +162,8 @@ impl TurnoverClient {
     fn roles(&mut self) -> Option<Roles> {
         let (cluster, rng) = (&self.cluster, &mut self.rng);
         let keys = cluster.options().load.updated_keys();
-        // Use a key whose value is a list of ids, because the list shows which earlier operations an update has seen.
+        // Use a key whose value is a list of operation ids, because the list shows which earlier operations an update
+        // has seen.
         let key = rng.random_range(keys);
         let key = if Content::of(key) == Content::Ids {
             key

@@ -1,7 +1,8 @@
 //! Clients of atomic updates. Usually several of them update the same key at the same time.
 //!
-//! Each operation sets or appends its own id, so that a value shows the order of the operations. In some runs, a share
-//! of the updates are sent as Redis commands: see the module `redis`.
+//! A write sets or appends the id of its operation, so that a value shows the order of the operations. On keys that
+//! hold a number, updates add a random number instead of appending. In some runs, a share of the updates are sent as
+//! Redis commands: see the module `redis`.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,7 @@ use crate::{
     world::{Nanos, nanos},
 };
 
-/// Number of the client that sends the updates. Higher than those of the usual clients.
+/// Id of the client that sends the updates. Higher than the ids of the clients in the module `workload`.
 const UPDATER: u32 = 1 << 16;
 /// Number of operations that start at about the same time on one key.
 const BURST: RangeInclusive<u32> = 1..=5;
@@ -40,7 +41,7 @@ struct Updater {
     rng: SmallRng,
     /// The newest version of each key that any client has seen.
     seen: BTreeMap<String, Version>,
-    /// Number of operations in the history whose versions `look` has already added to `seen`.
+    /// Number of operations in the recorded history of the run whose versions `look` has already added to `seen`.
     taken: usize,
 }
 
@@ -104,7 +105,7 @@ fn keys_at(options: &Options, now: Nanos) -> Range<u32> {
 }
 
 impl Updater {
-    /// Adds the versions in new operations of the history to `seen`.
+    /// Adds to `seen` the versions from the operations that were recorded since the last call.
     fn look(&mut self) {
         let Self {
             cluster,
@@ -145,7 +146,7 @@ impl Updater {
     }
 
     /// Whether the next update is sent as a Redis command. In runs without Redis commands, it does not advance the
-    /// random generator.
+    /// random generator, so that it has no effect on the other random choices.
     fn uses_redis(&mut self) -> bool {
         let share = self.cluster.options().load.redis;
         share > 0 && self.rng.random_range(0..100) < share

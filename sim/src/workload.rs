@@ -20,16 +20,17 @@ const TTL_MILLIS_SHORT: Range<u64> = 1..1_000;
 const TTL_MILLIS_LONG: std::ops::RangeInclusive<u64> = 3_600_000..=10 * 365 * 86_400_000;
 /// A time to live is very short with a probability of one in this many, and very long with the same probability.
 const TTL_ODD: u32 = 6;
-/// One in this many sets uses the nodes' default time to live.
+/// One in this many set requests uses the nodes' default time to live.
 const TTL_DEFAULT: u32 = 10;
-/// One in `EMPTY` set requests has an empty value. Of the remaining ones, one in `HUGE` has a huge value.
+/// One in `EMPTY` set requests has an empty value. Of the remaining ones, one in `HUGE` has a value of the size
+/// `Load::huge_value_bytes`.
 const EMPTY: u32 = 40;
 const HUGE: u32 = 400;
 /// How much longer than its deadline a client waits for the response.
 const PATIENCE_NANOS: Nanos = 100_000_000;
 /// Latency between a client and a node, in one direction.
 const CLIENT_DELAY_NANOS: Range<Nanos> = 30_000..400_000;
-/// One in this many requests has a very short deadline.
+/// One in this many requests has a very short deadline, below 20 ms.
 const HASTY: u32 = 12;
 /// One in this many requests is abandoned by its client within 20 ms, before its deadline.
 const FICKLE: u32 = 30;
@@ -52,8 +53,8 @@ impl Client {
         }
     }
 
-    /// Sends requests until `until`. Clients with an even number wait for each response before they send the next
-    /// request.
+    /// Sends requests until `until`. A client with an even `id` waits for each response before it sends the next
+    /// request. A client with an odd `id` does not wait.
     pub async fn run(mut self, until: Nanos) {
         let load = &self.cluster.options().load;
         let mean = 2_000_000_000 * u64::from(load.clients) / u64::from(load.rate.max(1));

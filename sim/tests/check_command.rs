@@ -85,6 +85,6 @@ fn the_report_is_json() {
     assert_eq!(violation["promise"], "G1");
     assert_eq!(violation["invariant"], "durability");
     assert_eq!(violation["operations"], serde_json::json!([1, 2]));
-    // In the order of time.
+    // The involved operations are sorted by time, not by their order in the history file.
     assert_eq!(violation["involved"][0]["id"], 1);
 }

@@ -53,8 +53,8 @@ fn a_reachable_node_leaves_clean_within_seconds() {
     assert!(is_clean && took < 4.0, "{took}");
 }
 
-/// Each case has a partition during a shutdown, whether the shutdown must be clean, and the range of its duration in
-/// seconds. The shutdown begins at 15 s.
+/// Node 4 begins to shut down at 15 s, during a partition. Each case lists its name, the load, the partition, whether
+/// the shutdown must be clean, and the expected duration of the shutdown in seconds.
 #[test]
 #[ignore = "long; make full runs it"]
 fn a_shutdown_is_clean_once_the_other_nodes_confirm_it() {

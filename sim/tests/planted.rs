@@ -1,6 +1,7 @@
-//! Tests that the checker finds planted bugs. For each bug there is a seed whose run reveals it. Without the bug, the
-//! same run has no violation. `make test` covers two of the bugs, so it fails at once if the checker no longer finds
-//! anything.
+//! Tests that the checker finds planted bugs, which the simulator deliberately adds to nodes.
+//!
+//! For each bug there is a random seed whose run reveals it. Without the bug, the same run has no violation.
+//! `make test` covers two of the bugs, so it fails at once if the checker no longer finds anything.
 
 use std::{thread, time::Duration};
 

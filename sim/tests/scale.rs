@@ -1,5 +1,7 @@
-//! Membership at scale, with few nodes: results are deterministic and plausible, and their table has the same rows and
-//! columns as the one in `sim/scale.md`.
+//! Runs the membership measurements of `shard-cache-sim scale` with only a few nodes.
+//!
+//! The results must be deterministic and plausible, and their table must have the same rows and columns as the one in
+//! `sim/scale.md`.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Scenario files. The examples have their expected verdicts, errors name the position in the file, and a run of a seed
-//! can be repeated from a file.
+//! Scenario files. The examples have their expected verdicts, errors name the position in the file, and a run that was
+//! generated from a random seed can be saved as a scenario file and repeated.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::{

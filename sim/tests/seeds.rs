@@ -1,5 +1,5 @@
-//! Runs of fixed seeds, which quickly reveal a violated guarantee or a simulator that is not deterministic. `make test`
-//! also runs a few more seeds, and `make sim` hundreds.
+//! Simulator runs with fixed random seeds, which quickly reveal a violated guarantee or a simulator that is not
+//! deterministic. `make test` also runs a few more seeds, and `make sim` hundreds.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::{ops::Range, time::Duration};

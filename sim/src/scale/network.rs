@@ -1,6 +1,7 @@
-//! A simulated network for membership alone, in virtual time. It has one event heap, random latency and loss,
-//! partitions, and paused processes. It needs much less memory and time than a [`crate::world`] of complete nodes, so
-//! it can simulate a thousand nodes.
+//! A simulated network whose nodes run only the membership protocol, in virtual time.
+//!
+//! It has one event heap, random latency and loss, partitions, and paused processes. It needs much less memory and time
+//! than a [`crate::world`] of complete nodes, so it can simulate a thousand nodes.
 
 use std::{cmp::Reverse, collections::BinaryHeap, net::SocketAddr, ops::Range, time::Duration};
 
@@ -42,7 +43,7 @@ struct Node<P> {
     peer: Option<P>,
     /// Number of times that the process has been started.
     lives: u64,
-    /// Only nodes of the same group reach each other.
+    /// The side of a network partition that the node is on. Only nodes of the same group reach each other.
     group: u8,
     wall_offset_millis: i64,
     wake: Option<Duration>,

@@ -16,7 +16,8 @@ pub struct Change {
     pub is_present: bool,
 }
 
-/// A node's membership as a state machine. After each input, the network processes all outputs.
+/// A node's membership as a state machine. After each input, the simulated network fetches all outputs: datagrams, due
+/// push-pulls, changes of the view, and the deadline.
 pub trait Peer {
     fn receive(&mut self, now: Now, from: SocketAddr, bytes: &[u8]);
     /// Called when the deadline has passed.

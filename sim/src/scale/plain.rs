@@ -1,4 +1,5 @@
-//! Plain foca, without the additions of the production agent, as a baseline.
+//! Membership with only the SWIM library foca. It is the baseline for measurements of the production agent (the gossip
+//! state machine of real nodes), which extends foca.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -20,7 +21,7 @@ use super::{
     peer::{Change, Peer, addr, index},
 };
 
-/// Interval between announcements to the seeds while no other node is known.
+/// Interval between announcements to the seed nodes while no other node is known.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The identity of a node, as in the examples of foca. `node` serves as its address. `life` counts how often the node
@@ -108,7 +109,7 @@ impl Codec<PlainIdentity> for PlainCodec {
     }
 }
 
-/// An instance of foca with its timers. It announces itself to the seeds until it knows another node.
+/// An instance of foca with its timers. It announces itself to the seed nodes until it knows another node.
 pub struct Plain {
     foca: Foca<PlainIdentity, PlainCodec, SmallRng, NoCustomBroadcast>,
     effects: AccumulatingRuntime<PlainIdentity>,

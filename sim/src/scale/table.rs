@@ -1,4 +1,5 @@
-//! Formats the results as a table, and inserts it into a document.
+//! Formats the results of the membership measurements as a Markdown table, and inserts it into a document such as
+//! `sim/scale.md`.
 
 use super::{LOSSES, PhaseTime, Variant, VariantResults};
 
@@ -7,7 +8,7 @@ pub const BEGIN: &str = "<!-- scale: begin -->";
 /// Marker after the table.
 pub const END: &str = "<!-- scale: end -->";
 
-/// The table, with one column per variant.
+/// The table, with one column for each measured variant of the membership protocol.
 pub fn render(nodes: u16, seed: u64, columns: &[(Variant, VariantResults)]) -> String {
     let mut rows = vec![row("", columns, |(variant, _)| variant.title().to_owned())];
     rows.push(format!("|---|{}", "---|".repeat(columns.len())));
@@ -52,7 +53,8 @@ pub fn insert(document: &str, table: &str) -> Option<String> {
     Some(format!("{before}{BEGIN}\n{table}{END}{after}"))
 }
 
-/// The titles of the columns and rows. Tests compare them, because they do not depend on the results.
+/// The titles of the columns and rows. They do not depend on the results, so a test can compare those in `sim/scale.md`
+/// with those of a new table.
 pub fn shape(table: &str) -> Vec<&str> {
     let mut rows = table.lines().filter(|line| line.starts_with('|'));
     let header = rows.next();

@@ -1,4 +1,4 @@
-//! Checks of a scenario that involve several values.
+//! Validates a parsed scenario: the range of each value, and conditions that involve several values.
 
 use std::{collections::BTreeSet, fmt::Display, ops::RangeInclusive, time::Duration};
 
@@ -11,7 +11,7 @@ use crate::{
     span::Span,
 };
 
-/// Maximum time from the end of the run to the end of its last fault.
+/// How long a fault may last beyond the duration that the scenario sets with `minutes` or `seconds`.
 const ENDS_WITHIN: Duration = Duration::from_secs(300);
 /// Maximum offset of a clock, in milliseconds: one day.
 const OFFSET_MILLIS_MAX: i64 = 86_400_000;

@@ -4,7 +4,7 @@
 //! examples.
 //!
 //! - `read`: reads a file, and reports errors with line and column
-//! - `check`: checks that involve several values
+//! - `check`: checks the range of each value, and conditions that involve several values
 
 mod check;
 mod read;
@@ -51,8 +51,11 @@ pub struct Scenario {
     /// `vacuous`. If this key is absent, the minimums are computed from `load.rate` and the duration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub floors: Option<Floors>,
-    /// The expected verdict: `kept`, `violated` or `vacuous`. If the actual verdict differs, the command `scenario`
-    /// prints a message. The exit code of the command depends only on the actual verdict.
+    /// The expected verdict: `kept` (no invariant was violated), `violated`, or `vacuous` (no violation, but the run
+    /// stayed below `floors`).
+    ///
+    /// If the actual verdict differs, the command `scenario` prints a message. The exit code of the command depends
+    /// only on the actual verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expect: Option<Summary>,
     /// Hash of all events of an earlier run of this scenario. `replay` fails if its run has another hash.
@@ -90,8 +93,11 @@ impl Scenario {
         }
     }
 
-    /// The scenario that repeats a run. It contains every value that the seed or the defaults determined. It cannot
-    /// express `has_turnover` or `plant`, so it does not repeat runs that use them.
+    /// The scenario that repeats a run.
+    ///
+    /// It contains every value that the seed or the defaults determined. It cannot express the options `has_turnover`
+    /// (owners change in the middle of updates) and `plant` (a deliberate bug), so it does not repeat runs that use
+    /// them.
     pub fn of(options: &Options) -> Self {
         let (given, topology) = (options.given.as_ref(), &options.topology);
         Self {

@@ -62,8 +62,10 @@ impl HostClock {
 }
 
 impl World {
-    /// Sets the drift of a host's clocks, in parts per million above true time. Call it only while the process is
-    /// stopped.
+    /// Sets the drift of a host's clocks, in parts per million above true time.
+    ///
+    /// Call it only while the process is stopped, because the new drift also applies to the time that has already
+    /// passed, so the clocks jump.
     pub fn set_drift(&self, host: HostId, drift_ppm: i64) {
         let state = self.shared.state();
         let clock = &state.host(host).clock;

@@ -1,4 +1,5 @@
-//! The state machine of connections. It simulates how kernels and HTTP/2 process segments.
+//! The state machine of connections. It simulates how kernels and HTTP/2 process *segments*: the messages that open or
+//! close a connection, contain its data, or keep it alive.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -46,7 +47,8 @@ pub(super) struct Endpoint {
     pub(super) in_flight_bytes: usize,
     /// Arrival time of the last segment from this end.
     last_arrival: Nanos,
-    /// Segments that this end sent while the path was cut.
+    /// Segments that this end sent while the network path was cut (dropped all packets). They are retransmitted when
+    /// the cut ends.
     held: VecDeque<Segment>,
     /// Time at which this end last received a segment.
     last_heard: Nanos,
@@ -349,8 +351,8 @@ impl State {
         wakers
     }
 
-    /// Closes an end that no process holds open, in response to a segment. Notifies the opposite end, unless that segment was
-    /// a [`Segment::End`] (`is_end`).
+    /// Closes an end at which a segment has arrived although no process holds the end open. Notifies the opposite end,
+    /// unless that segment was a [`Segment::End`] (`is_end`).
     fn refuse(&mut self, now: Nanos, id: ConnectionId, side: Side, is_end: bool) {
         if let Some(connection) = self.connections.get(id) {
             connection.end(side).phase = EndPhase::Ended;

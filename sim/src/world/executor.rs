@@ -109,7 +109,8 @@ impl Tasks {
         entry.task.take()
     }
 
-    /// Removes the tasks of a host. The caller drops them without holding the lock.
+    /// Removes the tasks of a host. The caller must release the lock on `State` before it drops them, because dropping
+    /// a future may need this lock.
     fn remove_of(&mut self, host: HostId, workers_only: bool) -> Vec<Option<Task>> {
         let of_host = |task: &Task| task.host == host && (task.is_worker || !workers_only);
         let ids: Vec<TaskId> = (0u32..)
@@ -209,7 +210,7 @@ impl Shared {
         Some((task.future.take()?, Waker::from(Arc::clone(&task.waker))))
     }
 
-    /// Ends all tasks of a host, or only its workers.
+    /// Ends all tasks of a host, or only the node's background tasks (`is_worker`).
     pub(crate) fn end_tasks(&self, host: HostId, workers_only: bool) {
         let ended = self.state().tasks.remove_of(host, workers_only);
         drop(ended);

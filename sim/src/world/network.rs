@@ -13,7 +13,7 @@ use super::{HostId, Nanos, nanos};
 
 /// Delay that the first retransmission adds to a lost segment. It doubles with each further loss.
 const RETRANSMISSION: Nanos = 200_000_000;
-/// Maximum delay of a reordered datagram.
+/// Maximum extra delay of a reordered datagram.
 const REORDER_MAX: Nanos = 30_000_000;
 const PER_MILLION: u32 = 1_000_000;
 
@@ -117,7 +117,8 @@ impl Network {
         *place = path;
     }
 
-    /// Sets every path. Call it only while no path is cut.
+    /// Sets every path. Call it only while no path is cut: unlike `set`, it does not trigger the retransmission of the
+    /// segments that a cut held back.
     pub fn set_all(&mut self, path: Path) {
         self.paths.iter_mut().flatten().for_each(|it| *it = path);
     }

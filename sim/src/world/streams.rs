@@ -6,8 +6,9 @@
 //! segment is lost. Data that is sent while the network path is cut arrives after the cut has ended.
 //!
 //! Each end sends a keep-alive ping when it has received nothing for a while, and closes the connection if there is no
-//! response. The timeouts are those of production. A paused process does not serve new connections or respond to pings,
-//! but its kernel still buffers data. Flow control limits the unread bytes, so that a writer waits for a slow reader.
+//! response. The timeouts are those of connections between real nodes. A paused process does not serve new connections
+//! or respond to pings, but its kernel still buffers data. Flow control limits the unread bytes, so that a writer waits
+//! for a slow reader.
 
 use std::{
     future::poll_fn,

@@ -1,5 +1,7 @@
-//! Two processes with the same name or the same address, in virtual time. An agent that suspects a duplicate of itself
-//! reports an address that its node must check. The tests assert which agent reports which address.
+//! Two processes with the same name or the same address, in virtual time.
+//!
+//! If an agent (the gossip state machine of a node) suspects a duplicate of itself, it reports the address at which its
+//! node must check for the other process. The tests assert which agent reports which address.
 
 use rand::{SeedableRng as _, rngs::SmallRng};
 use shard_cache_membership::{agent::Input, identity::BootId};

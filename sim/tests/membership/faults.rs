@@ -1,4 +1,4 @@
-//! Small clusters of production agents with a single fault, in virtual time.
+//! Small clusters of production agents (the gossip state machines of nodes) with a single fault, in virtual time.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Many production agents in virtual time join, crash, and survive a partition. `make test` uses 30 agents, and `make
-//! full` a hundred.
+//! Many production agents (the gossip state machines of nodes) join, crash, and survive a partition, in virtual time.
+//! `make test` uses 30 agents, and `make full` a hundred.
 
 use std::time::Duration;
 

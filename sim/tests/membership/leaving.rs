@@ -1,4 +1,6 @@
-//! Agents that leave gracefully, with and without network faults, in virtual time.
+//! Agents (the gossip state machines of nodes) that leave gracefully, with and without network faults, in virtual time.
+//!
+//! A member *confirms* a departure when a push-pull shows that it knows the node's phase `Leaving`.
 
 use std::time::Duration;
 
@@ -23,7 +25,7 @@ fn set_phase(network: &mut Network, index: u16, phase: Phase) {
     network.input(index, Input::UpdateRecord { phase, attachment });
 }
 
-/// The outcome of leaving, and how long it took.
+/// Runs the network until the node has left. Returns the outcome of the departure, and the time that this call waited.
 fn parted(network: &mut Network, index: u16) -> (LeaveOutcome, Duration) {
     let took = network
         .run_until(2 * WITHIN, |it| it.agent(index).leave_outcome().is_some())
@@ -227,8 +229,8 @@ fn a_departed_member_is_forgotten_after_an_hour() {
     let left = node_id(2);
     network.run_for(seconds(3300));
     assert!(network.views().all(|view| view.member(left).is_some()));
-    // Every node forgets the member independently. It keeps the member's record slightly longer than its entry in the
-    // view.
+    // Every node forgets the member independently. It keeps the member's record (the gossiped description, which is
+    // part of the exported state) slightly longer than the member's entry in the view.
     network.run_for(seconds(600));
     assert!(network.views().all(|view| view.member(left).is_none()));
     let sizes = [0, 1].map(|index| network.agent(index).export_state().len());

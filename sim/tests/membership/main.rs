@@ -52,7 +52,7 @@ fn start_all(network: &mut Network, nodes: impl IntoIterator<Item = u16>, config
     }
 }
 
-/// Starts `count` nodes. Returns the network, and the time until they knew each other.
+/// Starts `count` nodes. Returns the network, and the time from the first start until all nodes knew each other.
 fn joined(seed: u64, count: u16, config: &AgentConfig) -> (Network, Duration) {
     let mut network = Network::new(seed, count);
     start_all(&mut network, 0..count, config);

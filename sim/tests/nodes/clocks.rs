@@ -111,7 +111,8 @@ impl Cluster {
     }
 }
 
-/// Sets the wall clocks of some hosts while an entry has a time to live. The entry must still expire in time.
+/// Stores an entry with a time to live of 20 s, and then steps the wall clocks of `hosts`. The step must not make the
+/// entry expire earlier or later.
 fn step(cluster: &Cluster, hosts: &[u16], offset_millis: i64) {
     cluster.set(0, "mortal", Ttl::After(20 * SECOND));
     for host in hosts {

@@ -18,7 +18,7 @@ const AWAY_MILLIS: [u64; 6] = [50, 400, 700, 1000, 1500, 3000];
 
 #[test]
 fn a_seed_that_restarts_beside_a_newcomer_forms_no_ring_with_it() {
-    // In half of the runs, the clock of the restarted node is behind that of its first boot.
+    // In half of the runs, the wall clock of the seed node is set back by 300 ms while the node is offline.
     let cases = AWAY_MILLIS.map(|away| [(away, 0), (away, -300)]);
     for (seed, (away_millis, offset)) in (1..).zip(cases.into_iter().flatten()) {
         let world = World::new(seed);
