@@ -57,7 +57,7 @@ impl RequestGuard {
     }
 
     /// Counts a request that is served although it lacks a token or a client certificate. This happens if the node is
-    /// configured to check credentials but does not require them yet.
+    /// configured to check credentials but `security.mode` is not `require`.
     pub(crate) fn note_tolerated(&self, is_certified: bool, access: &Access) {
         if self.accounts.tolerates(is_certified, access) {
             self.metrics

@@ -135,8 +135,8 @@ pub(super) fn progress_reports(
     })
 }
 
-/// Checks that the client may run operator commands. A user needs the `admin` permission. If no users are configured,
-/// the client needs a loopback address.
+/// Checks that the client may run operator commands. A user needs the `admin` permission. A client that is served
+/// without a token, for example because no users are configured, needs a loopback address.
 pub(super) fn expect_operator(access: &Access, from: Option<SocketAddr>) -> Result<(), Status> {
     if access.is_operator(from.is_some_and(is_local)) {
         return Ok(());

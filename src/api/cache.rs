@@ -126,8 +126,8 @@ impl CacheApi {
         }
     }
 
-    /// Executes a request on one key. If the node is overloaded and rejects the request, the client receives the
-    /// rejection after a delay: see [`super::request_guard::Refusals`].
+    /// Executes a request on one key. If the node is overloaded and rejects the request, the rejection may be delayed,
+    /// to slow down retries: see [`super::request_guard::Refusals`].
     pub fn execute<M: KeyMessage>(
         &self,
         metadata: &MetadataMap,

@@ -21,7 +21,7 @@ pub trait ClusterQueries: Send + Sync + 'static {
     fn members(&self) -> MembersResponse;
     /// The owners of a key, sorted by descending rendezvous score for its slot. `None` while the node has no ring.
     fn owners(&self, key: &Key) -> Option<OwnersResponse>;
-    /// The values of the metrics that are read at each scrape.
+    /// The values of those metrics that the node reads from its state at each scrape, such as the number of entries.
     fn snapshot(&self) -> Snapshot;
 }
 
@@ -32,8 +32,10 @@ pub struct NodeHealth {
     /// is no problem.
     pub reason: String,
     /// Whether the node can serve requests: its clock agrees with those of its peers, and at least one slot has a
-    /// quorum of reachable owners. A node that has just started must meet two more conditions. It must know the owners
-    /// of all slots, and at most 10 % of the slots may lack a quorum because their owners are still copying the data.
+    /// quorum of reachable owners.
+    ///
+    /// A node that has never been ready since its start must meet two more conditions. It must know the owners of all
+    /// slots, and at most 10 % of the slots may lack a quorum because their owners are still copying the data.
     pub serves: bool,
     /// Whether there has been a moment at which the node was full in every slot that it owned. A rolling restart waits
     /// for this before it stops the next node.

@@ -23,8 +23,10 @@ use crate::{
 /// Pause after a failed `accept`. The usual cause is a lack of file descriptors. Closing idle connections frees some.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
-/// Accepts connections until `stop` completes, and serves each with `serve` on an I/O thread. Then signals all
-/// connections to finish, and waits until they have ended. `name` is the name of their tasks.
+/// Accepts connections until `stop` completes, and serves each with `serve` on an I/O thread.
+///
+/// Then signals all connections to finish, and waits until they have ended. `name` is the name of the connections'
+/// tasks.
 pub(crate) async fn accept<F>(
     listener: TcpListener,
     open: &OpenConnections,
@@ -144,8 +146,8 @@ pub(super) fn http2<E: Clone>(calls: E) -> http2::Builder<E> {
         .auto_date_header(false)
         .max_concurrent_streams(None)
         // hyper counts the streams that the node has reset because of an error, over the whole life of a connection. A
-        // limit on this count would eventually close a long-lived connection whose client sometimes opens too many
-        // streams.
+        // limit on this count would eventually close a long-lived connection whose client sometimes exceeds the limit
+        // on concurrent streams, because the node resets the excess streams.
         .max_local_error_reset_streams(None);
     http2
 }

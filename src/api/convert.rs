@@ -57,7 +57,8 @@ pub enum Invalid {
     NoPayload,
     #[error("value has {size} bytes: at most {max} are allowed ({MAX_VALUE_SIZE})")]
     LargeValue { size: u64, max: usize },
-    /// A body of unknown length exceeds the limit by far. It was not read to its end.
+    /// An HTTP body of unknown length exceeds `Limits::message_size_max`, which is more than twice the limit for
+    /// values. It was not read to its end.
     #[error("value has more than {read} bytes: at most {max} are allowed ({MAX_VALUE_SIZE})")]
     EndlessValue {
         /// Bytes after which reading stopped.
@@ -241,7 +242,8 @@ pub(super) fn request(
     })
 }
 
-/// The options of an update. Updates never degrade, because they need a quorum to know the newest value.
+/// The options of an update. Updates never degrade (succeed with fewer owners than their consistency level requires),
+/// because they need a quorum to know the newest value.
 pub fn update_options(options: RequestOptions) -> Result<RequestOptions, Invalid> {
     match options.consistency {
         Consistency::One => Err(Invalid::UpdateByOne),

@@ -1,4 +1,5 @@
-//! Deadlines of requests: the client's `grpc-timeout`, within the limits of the node.
+//! Deadlines of requests: the client's `grpc-timeout`, or `server.limits.request_timeout` if the client sends none.
+//! `server.limits.max_request_timeout` is the upper limit.
 
 use std::time::Duration;
 

@@ -24,10 +24,10 @@ use crate::{
     telemetry::{ConnectionEnd, Metrics, labels::Handles},
 };
 
-/// Longest idle time before the first request. HTTP/2 clients answer the node's pings, so their connections are never
-/// idle.
+/// Longest time without traffic before a connection's first request. The answers of HTTP/2 clients to the node's pings
+/// count as traffic, so their connections never time out.
 pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest idle time after a request.
+/// Longest time without traffic on a connection that has sent a request.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long a connection may take to finish its requests when the node closes it because of a limit or an idle timeout.
 const EVICTION_GRACE: Duration = Duration::from_secs(2);
@@ -216,9 +216,10 @@ impl OpenConnection {
         self.has_sent_request.load(Relaxed)
     }
 
-    /// Completes when the caller must drop a connection that the node is closing and that has not ended by itself. If
-    /// the node closes the connection because of a limit or an idle timeout, the connection has [`EVICTION_GRACE`] to
-    /// finish its requests. It gets no grace period if it has never sent a request.
+    /// Completes when the caller must drop a connection that the node is closing and that has not ended by itself.
+    ///
+    /// If the node closes the connection because of a limit or an idle timeout, the connection has [`EVICTION_GRACE`]
+    /// to finish its requests. If it has never sent a request, this function completes without that wait.
     pub(super) async fn overdue(&self) {
         self.end.cancelled().await;
         if !self.has_traffic.load(Relaxed) {

@@ -35,7 +35,8 @@ thread_local! {
     static HOLDS_ROOM: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Executes a call and reserves room for its response. `bytes` returns how much of the response needs room.
+/// Executes a call with `answer`, and reserves room for its response. `bytes` returns the number of bytes to reserve.
+/// `answer` runs again if the call had to wait for room.
 pub(super) async fn with_room<M, T, F>(
     caller: &Caller,
     received: Received<M>,

@@ -1,9 +1,9 @@
 //! `GetMany`, `SetMany`, `DeleteMany` and `ExistsMany`.
 //!
-//! Admission, coordinator and metrics treat each item as a request of its own, with its own result. All items have the
-//! deadline of the call. The items are executed in groups of up to [`CONCURRENT_ITEMS`], in the order of the batch. The
-//! operations of a group are queued before any of them is sent, so that each owner receives its part of the group in
-//! one message.
+//! Admission control, the coordinator and the metrics treat each item as a request of its own, with its own result. All
+//! items have the deadline of the call. The items are executed in groups of up to [`CONCURRENT_ITEMS`], in the order of
+//! the batch. The coordinator queues the operations for all items of a group before it sends any of them, so that each
+//! owner receives its part of the group in one message.
 //!
 //! The size of a group limits the memory that a call uses, and the time for which it delays other requests on its
 //! thread. If a batch writes a key more than once, the last item wins.
@@ -35,7 +35,7 @@ pub(super) async fn get(
     let mut keys = request.keys.into_iter();
     while keys.len() > 0 {
         if size >= max {
-            // The response is full. The remaining keys need not be read.
+            // The response has reached `max_batch_bytes`. The remaining keys need not be read.
             results.extend(keys.by_ref().map(|_| Failure(response_full(max))));
             break;
         }
