@@ -43,7 +43,7 @@ pub fn hostname() -> String {
     }
 }
 
-/// As [`cpu_quota`], for the files below `root`.
+/// As [`cpu_quota`], but reads `proc` and `sys` from the directory `root` instead of `/`.
 fn cpu_quota_below(root: &Path) -> Option<f64> {
     let cgroups = read(&root.join("proc/self/cgroup"))?;
     let quota = |group: PathBuf| {
@@ -59,7 +59,7 @@ fn cpu_quota_below(root: &Path) -> Option<f64> {
     groups.filter_map(quota).reduce(f64::min)
 }
 
-/// As [`memory_bytes`], for the files below `root`.
+/// As [`memory_bytes`], but reads `proc` and `sys` from the directory `root` instead of `/`.
 fn memory_bytes_below(root: &Path) -> u64 {
     let machine = read(&root.join("proc/meminfo")).and_then(|text| total_memory(&text));
     let cgroups = read(&root.join("proc/self/cgroup")).unwrap_or_default();

@@ -5,7 +5,7 @@
 //!
 //! To add a field, add one entry to the module `fields`, with the field's documentation, format and default.
 //!
-//! Every [`Config`] that [`load()`] returns satisfies the rules of `check`.
+//! Every [`Config`] that [`load()`] returns has passed the validation in the module `check`.
 
 mod advertise;
 mod bind;

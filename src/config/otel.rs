@@ -27,7 +27,8 @@ enum Conversion {
     },
 }
 
-/// Variables with their field and conversion. If several set the same field, the last one has precedence.
+/// Variables with their field in `telemetry.traces` and their conversion. If several set the same field, the last one
+/// has precedence.
 const VARIABLES: &[(&str, &str, Conversion)] = &[
     ("OTEL_TRACES_EXPORTER", "enabled", EXPORTER_NAME),
     ("OTEL_SDK_DISABLED", "enabled", DISABLED),
@@ -79,7 +80,7 @@ pub(super) fn of_environment(
     base: &Config,
 ) -> EnvironmentValues {
     let given = |name: &str| variables.get(name).map(String::as_str);
-    // If traces are disabled, the other variables are not validated.
+    // If a variable disables traces, only the variables for the field `enabled` are read and validated.
     let is_off = |&(name, _, form): &(&str, &str, Conversion)| match form {
         Conversion::Switch { off, .. } => {
             given(name).is_some_and(|text| text.eq_ignore_ascii_case(off))

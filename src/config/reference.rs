@@ -1,4 +1,4 @@
-//! All sections and fields by path, in the order of the example file, and suggestions for unknown paths.
+//! All sections and fields by path, in the order of `shard-cache config example`, and suggestions for unknown paths.
 
 use std::sync::LazyLock;
 

@@ -10,7 +10,8 @@ use super::{advertise::Advertise, durations::format_duration, units::format_size
 const CLUSTER_ID_BYTES_MAX: usize = 64;
 /// Largest number of seeds.
 const SEEDS_MAX: usize = 128;
-/// Shortest `node.drain_timeout`. A graceful shutdown takes this long even if the node has no data to hand over.
+/// Shortest `node.drain_timeout`: the default `node.drain_notice` of 1 s, plus 4 s that the rest of a graceful shutdown
+/// needs even if the node has no data to hand over.
 pub(super) const DRAIN_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// Lowest value that can be configured as the rate limit for copying records, in bytes per second.
 const COPY_BYTES_PER_SECOND_MIN: usize = 64 * 1024;

@@ -80,8 +80,8 @@ fn parsed(text: &str) -> Option<Value> {
     quoted.or_else(|| serde_saphyr::from_str(text).ok())
 }
 
-/// Parses a section up to its first error, and returns the number of parsed lines. `None` if the document does not have
-/// the section.
+/// Parses a section up to its first error, and returns the number of parsed lines and their content. `None` if the
+/// document does not have the section.
 fn section_start(text: &str, section: &str) -> Option<(usize, Value)> {
     let is_below = |line: &&str| line.is_empty() || line.starts_with([' ', '\t', '#']);
     let mut lines = text.lines();
@@ -95,7 +95,7 @@ fn section_start(text: &str, section: &str) -> Option<(usize, Value)> {
     })
 }
 
-/// Converts a value to the form that it has in a variable.
+/// Converts a YAML value to the text that an environment variable would have for it. Lists become comma-separated.
 fn as_text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),

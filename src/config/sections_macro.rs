@@ -3,7 +3,7 @@
 /// Declaration of a section or a field.
 pub(super) struct Setting {
     pub(super) name: &'static str,
-    /// Documentation for the example file.
+    /// Documentation for the example file, which `shard-cache config example` prints.
     pub(super) doc: &'static str,
     /// Fields and subsections of a section, in the order of the example file. Empty for a field.
     pub(super) children: &'static [Setting],
@@ -39,11 +39,12 @@ pub(super) struct Violation {
 pub(super) trait Section {
     const SETTINGS: &'static [Setting];
 
-    /// Adds the violated rules of single fields. `prefix` is the path of the section with a dot at the end, or empty.
+    /// Checks each field against its `#[check]` rule, and adds the failures to `violations`. `prefix` is the path of
+    /// the section with a dot at the end, or empty.
     fn check(&self, prefix: &str, violations: &mut Vec<Violation>);
 }
 
-/// Declares sections. `pub name: Type = default` is a field, and `pub name { Type }` is a section within it.
+/// Declares sections. `pub name: Type = default` is a field, and `pub name { Type }` is a subsection.
 ///
 /// The doc comment of a field also appears in the example file. These attributes may follow it, in this order:
 ///

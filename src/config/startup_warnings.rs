@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::{durations::format_duration, fields::Config, units::format_size};
 
-/// A node may use more memory than `max_memory`. The excess is up to `max_memory / OVERHEAD_DIVISOR + OVERHEAD_BYTES`.
+/// A node may use more memory than `server.cache.max_memory`. The excess is up to `max_memory / OVERHEAD_DIVISOR +
+/// OVERHEAD_BYTES`.
 const OVERHEAD_DIVISOR: u64 = 20;
 const OVERHEAD_BYTES: u64 = 64 << 20;
 /// Longest time between the end of a graceful shutdown and the exit of the process. The last traces are exported in

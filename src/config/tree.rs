@@ -85,9 +85,11 @@ fn default(path: &str, defaults: &Value) -> Option<String> {
     }
 }
 
-/// The range of the text that the default replaces. This is the explicit form of an absent value, such as `~`, or else
-/// the empty range after the colon. Returns `None` if the position is uncertain. Parsing the text into a `Config` then
-/// reports the error.
+/// The range of the text that the default replaces.
+///
+/// This is the explicit form of an absent value, such as `~`, or else the empty range after the colon. Returns `None`
+/// if neither is found. No default is then inserted, and parsing the text into a `Config` reports any error that the
+/// missing value causes.
 fn gap(text: &str, key: &Spanned<String>, value: &Spanned<Tree>) -> Option<Range<usize>> {
     let range = |span: Span| {
         let start = usize::try_from(span.byte_offset()?).ok()?;

@@ -1,6 +1,7 @@
-//! Warnings about variables that a node ignores although they are probably meant for it. Examples are misspellings of
-//! `SHARD_CACHE_SEED`, such as `SHARD_CACHE_SEEDS` and `SHARDCACHE_SEED`, and `SHARD_CACHE_TTL`, which only client
-//! commands read.
+//! Warnings about variables that a node ignores although they are probably meant for it.
+//!
+//! For example, `SHARD_CACHE_SEEDS` and `SHARDCACHE_SEED` are misspellings of `SHARD_CACHE_SEED`. `SHARD_CACHE_TTL` is
+//! read only by client commands such as `shard-cache set`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,8 +44,8 @@ const CLIENT_VARIABLES: [(&str, &str); 3] = [
     ("SHARD_CACHE_USERS_FILE", "security.users_file"),
 ];
 
-/// Lowest Jaro-Winkler similarity of a name to the suggested one, from 0 to 1. Abbreviations such as `CERT_FILE` reach
-/// 0.84, so they get a suggestion.
+/// Lowest Jaro-Winkler similarity (0 to 1) at which a known variable is suggested for an unknown one. Abbreviations
+/// such as `CERT_FILE` reach 0.84, so they get a suggestion.
 const SIMILARITY_MIN: f64 = 0.83;
 
 const UNKNOWN_VARIABLE: &str = "unknown variable";
@@ -73,8 +74,10 @@ pub(super) fn client_variables(
     set.map(problem).collect()
 }
 
-/// Finds the unknown variables. Those in `misspelt` have a misspelt prefix. They may belong to another program, and are
-/// reported only if a command or a node knows the variable with the correct prefix.
+/// Finds the unknown variables.
+///
+/// Those in `misspelt` have a misspelt prefix. They may belong to another program, so they are reported only if
+/// correcting the prefix gives a variable that a command or a node reads.
 fn find_unknown(
     variables: &BTreeMap<String, String>,
     misspelt: &BTreeMap<String, String>,
