@@ -30,8 +30,10 @@ use crate::{
     version::Version,
 };
 
-/// After a batch had failures, Sets are executed one by one for this long. A batch returns all its results together, so
-/// one slow Set would delay all other Sets of the batch.
+/// If a batch could not be sent or one of its Sets failed, Sets are executed one by one for this long.
+///
+/// Further Sets are then likely to be slow. A batch returns all its results together, so one slow Set would delay all
+/// other Sets of the batch.
 const BATCHING_PAUSE: Duration = Duration::from_secs(1);
 
 /// A Set request.
@@ -93,8 +95,8 @@ impl FirstAttempt {
 }
 
 impl Coordinator {
-    /// Whether Sets that arrived at this time should be executed as a batch. False during the pause after a batch with
-    /// failures.
+    /// Whether Sets that the node received at `arrived` should be executed as a batch. False for `BATCHING_PAUSE` after
+    /// a batch with failures.
     pub fn may_batch(&self, arrived: Monotonic) -> bool {
         arrived.as_millis() >= u128::from(self.batching_paused_until_millis.load(Ordering::Relaxed))
     }
@@ -159,8 +161,8 @@ impl Coordinator {
             .store(until, Ordering::Relaxed);
     }
 
-    /// Completes a Set of a batch, and records its metrics. Executes the Set on its own if it needs a retry, or if the
-    /// batch was not sent and `attempt` is `None`.
+    /// Completes a Set of a batch, and records its metrics. Executes the Set on its own if it needs a retry, or if
+    /// `attempt` is `None`, which means that the batch was not sent.
     async fn finish_set(
         &self,
         set: Set,
@@ -271,8 +273,9 @@ impl Coordinator {
         options: RequestOptions,
         now: Now,
     ) {
-        // Groups the operations by peer, and by whether a quorum probably needs them. Operations that are not needed
-        // may be delayed. They are queued first, so that they travel in the same message as the needed ones.
+        // Groups the operations by peer, and by whether a quorum probably needs them. A busy link may delay operations
+        // that are not needed. They are queued first, so that they travel in the same message as the peer's needed
+        // operations, which are sent without delay.
         let mut batches: BTreeMap<(NodeId, bool), Vec<Operation>> = BTreeMap::new();
         let mut own = Vec::new();
         handle.batch(|writes| {

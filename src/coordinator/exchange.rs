@@ -18,7 +18,7 @@ use crate::{
 /// Number of low bits in a token's position byte that select the owner.
 ///
 /// Each operation contains a token, which matches the reply to its exchange. The position byte is the token's lowest
-/// byte. It holds the owner's index in the configuration. In a batch, its remaining bits select the record.
+/// byte. It holds the owner's index in the configuration. In a batch, its remaining bits hold the index of the Set.
 const POSITION_BITS: u32 = 3;
 /// Maximum number of Sets in a batch. More would not fit into the position byte of a token.
 pub const BATCH_SETS_MAX: usize = 1 << (u8::BITS - POSITION_BITS);
@@ -30,7 +30,8 @@ pub(super) enum Exchange {
     Batch(BatchExchange),
     /// A read. Boxed, because it has space for the replies of all owners.
     Read(Box<ReadExchange>),
-    /// Atomic updates that this node has queued, or forwarded to another node. `None` until they have been executed.
+    /// Atomic updates that this node has queued, or forwarded to another node. Holds their results, or `None` until
+    /// they have been executed.
     Updates(Option<UpdateReplies>),
 }
 
@@ -38,7 +39,7 @@ pub(super) enum Exchange {
 #[derive(Debug)]
 pub(super) struct ReadExchange {
     pub(super) tally: ReadTally,
-    /// The owners are late, so the read may be hedged: sent to another owner as well.
+    /// Set when the hedging delay (see `hedge::delay`) has passed. The read may then be sent to another owner as well.
     pub(super) hedge_due: bool,
     pub(super) requests: Option<Box<ReplicaRequests>>,
 }
@@ -46,7 +47,8 @@ pub(super) struct ReadExchange {
 /// The results of updates, or why they were not executed.
 pub(super) type UpdateReplies = Result<Vec<Result<UpdateOutcome, UpdateError>>, Failure>;
 
-/// Converts a reply to a write. A reply of another type counts as a broken link, because the outcome is unknown.
+/// Extracts an owner's reply to a write. A reply of another type counts as a broken link, because the owner may or may
+/// not have stored the record.
 pub(super) fn to_write(reply: OperationReply) -> WriteReply {
     match reply {
         OperationReply::Write(reply) => reply,
@@ -57,7 +59,7 @@ pub(super) fn to_write(reply: OperationReply) -> WriteReply {
     }
 }
 
-/// Converts a reply to a read. A reply of another type counts as a broken link.
+/// Extracts an owner's reply to a read. A reply of another type counts as a broken link.
 pub(super) fn to_read(reply: OperationReply) -> ReadReply {
     match reply {
         OperationReply::Read(reply) => reply,
@@ -244,8 +246,8 @@ impl BatchExchange {
         let before = count(&write.tally);
         write.tally.record_reply(position, reply);
         let after = count(&write.tally);
-        // The counts can also rise: a late reply can replace the failure that a broken link caused, so a write that had
-        // an outcome can become open again.
+        // `open` can also rise: a late reply can replace the failure that a broken link caused, so a write that had
+        // failed can become undecided again.
         self.open = self.open + after.0 - before.0;
         self.unanswered = self.unanswered + after.1 - before.1;
     }

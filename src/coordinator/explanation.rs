@@ -19,7 +19,7 @@ pub struct Explanation {
     pub configuration: SlotConfiguration,
     /// Hash of the current ring. `None` before the node has one.
     pub ring_hash: Option<u64>,
-    /// The owners in `configuration`, by descending score.
+    /// The owners in `configuration`, by descending rendezvous score.
     pub owners: Vec<ExplainedOwner>,
     /// Number of owners that the consistency level requires.
     pub needed: u8,
@@ -81,7 +81,7 @@ pub struct OwnerReply {
     /// The reply in one word.
     pub answer: OwnerAnswer,
     pub version: Option<Version>,
-    /// Whether the node is a full owner. `None` if the reply does not report this.
+    /// Whether the owner is full. `None` if the reply does not report this.
     pub is_full: Option<bool>,
     /// Why the owner has no value, if known.
     pub cause: Option<MissCause>,
@@ -153,7 +153,7 @@ named! {
         Newer = "newer",
         /// The owner has no value.
         Miss = "miss",
-        /// The owner is in another configuration of the slot.
+        /// The owner is in another configuration of the slot than the one that the request names.
         WrongConfig = "wrong_config",
         /// The owner rejected the coordinator's version, or the coordinator rejected the owner's version, because the
         /// version was too far ahead of the receiver's clock.
@@ -176,7 +176,7 @@ named! {
     /// The purpose of a request to an owner.
     Purpose {
         Read = "read",
-        /// Fetch the record from an owner that has returned only its version.
+        /// Fetch the record from an owner that has returned only the record's version.
         Fetch = "fetch",
         /// Store a client's write.
         Write = "write",
@@ -230,7 +230,7 @@ named! {
         Plan = "plan",
         /// Waiting for a quorum. Includes the time to send the operations and to access the coordinator's own copy.
         Quorum = "quorum",
-        /// Fetching the record from an owner that has returned only its version.
+        /// Fetching the record from an owner that has returned only the record's version.
         Fetch = "fetch",
         /// Writing back: storing the version that was read on a write quorum.
         WriteBack = "write_back",

@@ -1,9 +1,10 @@
-//! Hedged reads. If the first owners are late, a read also asks another one. Such an additional request is a *hedge*.
+//! Hedged reads. If the owners that a read asked first are late, it also asks another one. Such an additional request
+//! is a *hedge*.
 //!
 //! - [`delay`] decides when owners are late.
 //! - [`HedgeBudget`] limits how many reads are hedged. It is a token bucket to which each read adds a fraction of a
-//!   token, as in Dean and Barroso, "The Tail at Scale", CACM 2013. Even if many owners are slow, hedging therefore
-//!   cannot double the load.
+//!   token, as in Dean and Barroso, "The Tail at Scale", CACM 2013. Even if many owners are slow, at most the share
+//!   `client.hedging.ratio` of all reads is therefore hedged.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},

@@ -14,8 +14,9 @@ use crate::{
     sync::{Mutex, lock, try_lock},
 };
 
-/// One in this many requests is counted. [`HotKeys::note`] selects them by their deadlines. The number is a prime, so
-/// that the resolution of the clock does not bias the sample.
+/// One in this many requests is counted. [`HotKeys::note`] selects them by their deadlines.
+///
+/// The number is a prime, so that the sampling rate is the same if the clock advances in steps of, for example, 100 ns.
 const SAMPLE_INTERVAL: u32 = 61;
 /// Number of keys in the sketch. It contains every key with more than 1/`KEYS_MAX` of the sampled requests.
 const KEYS_MAX: usize = 128;

@@ -87,7 +87,7 @@ impl InFlightRequests {
         self.pending.len()
     }
 
-    /// Begins an exchange. Dropping the handle releases it.
+    /// Adds an exchange to the table, where it stays at least until the returned handle is dropped.
     pub(super) fn begin(
         &self,
         exchange: Exchange,
@@ -247,11 +247,12 @@ impl ExchangeHandle<'_> {
         );
     }
 
-    /// Releases the exchange. Returns its requests to owners and their replies so far, for explanations.
+    /// Gives up the access to the exchange, like dropping the handle. Returns its requests to owners and their replies
+    /// so far, for explanations.
     pub(super) fn finish(self) -> Vec<ReplicaRequest> {
         let requests = self.inspect(|exchange| Some(exchange.explained()));
         let mut requests = requests.unwrap_or_default();
-        // If no replies are missing, it is now certain which owners get a hint.
+        // If the exchange has ended, it is now certain which owners get a hint.
         if let Some(kept) = self.release() {
             for request in &mut requests {
                 request.hint = if kept.contains(request.position) {

@@ -6,8 +6,8 @@
 //! transaction still checks that the key has the version that the transaction read. Because this check detects
 //! conflicts, a transaction also proceeds if owners do not answer its request for a lease.
 //!
-//! Transactions on the same node wait for each other in local queues. For each key, only one transaction per node thus
-//! competes for the lease.
+//! Transactions on the same node that use the same key wait for each other in local queues. For each key, only one
+//! transaction per node thus competes for the lease.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -37,7 +37,8 @@ const ACQUIRE_TIMEOUT: Monotonic = Monotonic::from_millis(250);
 
 /// Number of queues. A key uses the queue at its hash modulo this number, so different keys can share a queue.
 const QUEUES: usize = 1024;
-/// After this time in a queue, a transaction asks for its leases anyway.
+/// Longest time that a transaction waits in the queues. It then asks for its leases even if earlier transactions are
+/// still running.
 const QUEUE_TIMEOUT: Monotonic = Monotonic::from_secs(2);
 
 /// The queues in which the transactions of this node wait for each other.
@@ -133,7 +134,8 @@ impl Coordinator {
         true
     }
 
-    /// Releases a lease without waiting for the owners. If a message is lost, the lease expires.
+    /// Releases a lease without waiting for the owners. An owner that misses the message keeps the lease until it
+    /// expires.
     fn release(&self, key: &Key, lease: Lease) {
         let Ok(placement) = self.placement(key) else {
             return;
@@ -189,7 +191,7 @@ impl Leases<'_> {
     /// Updates a key for the transaction, with this node as the coordinator.
     ///
     /// Bypasses the queue in which other atomic updates of the key wait. Queued updates may be waiting for this lease,
-    /// so waiting behind them would block until it expires.
+    /// so waiting behind them would block the transaction until the lease expires.
     ///
     /// # Errors
     /// [`RequestError`]

@@ -19,7 +19,7 @@
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
 //! - `leases`: reserves the keys of a transaction, so that owners refuse other atomic updates of them.
 //! - `recorder`: receives the events of a request, for metrics, spans and explanations.
-//! - `explanation`: how a request was executed, for clients that ask for it.
+//! - `explanation`: a report on how a request was executed, for clients that ask for one.
 //! - `hot_keys`: the most frequently requested keys.
 
 mod batch;
@@ -99,14 +99,15 @@ use crate::{
 /// of the change. With each attempt, the pause grows by this amount, up to `RECONFIGURE_PAUSE_MAX`.
 const RECONFIGURE_PAUSE: Duration = Duration::from_millis(10);
 const RECONFIGURE_PAUSE_MAX: Duration = Duration::from_millis(200);
-/// How long a request waits for broken links to reconnect, and how often it checks.
+/// How long a request that can reach too few owners waits for links to reconnect. It checks every `LINK_PAUSE`.
 const LINK_WAIT_MAX: Duration = Duration::from_millis(500);
 const LINK_PAUSE: Duration = Duration::from_millis(5);
 /// Largest value in bytes that an owner includes in its first reply to a read. For a larger value, the owner returns
 /// only the version, and the coordinator fetches the record with a second request.
 ///
-/// At most `LARGE_READS_MAX` of these fetches run at a time. They need their own limit, because the memory limit for
-/// large responses (`api::transit`) counts a value only after its response has been built.
+/// At most `LARGE_READS_MAX` of these fetches run at a time. The memory limit for large responses (`api::transit`)
+/// counts a value only after its response has been built, so it does not bound the memory of values that are still
+/// being fetched.
 const PROMPT_VALUE_BYTES_MAX: u32 = 64 * 1024;
 const LARGE_READS_MAX: usize = 8;
 /// Asks an owner for the record, or only for its version if the value is longer than `PROMPT_VALUE_BYTES_MAX`.
@@ -206,8 +207,8 @@ struct Attempt<'a> {
     /// A read-only function of the value, such as a Redis command. If the value is large, an owner may execute the
     /// function and return its reply instead of the value.
     function: Option<&'a Arc<dyn Function>>,
-    /// Set in the second (accept) round of an atomic update, if other owners can compute the new value from the
-    /// previous one.
+    /// Set in the second (accept) round of an atomic update, if owners can compute the new value from the previous one.
+    /// Owners other than this node are then sent the patch.
     patch: Option<&'a Arc<Patch>>,
     /// Set if the attempt belongs to a transaction with leases.
     lease: Option<&'a Lease>,
@@ -286,7 +287,8 @@ impl Coordinator {
         })
     }
 
-    /// The most frequently requested keys at this node, in descending order. Empty if no key stands out.
+    /// The most frequently requested keys at this node, in descending order. Omits keys with too few sampled requests,
+    /// so the result can be empty.
     #[must_use]
     pub fn hot_keys(&self, count: usize) -> Vec<HotKey> {
         self.hot_keys.top(count, self.clock.monotonic())

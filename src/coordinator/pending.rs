@@ -5,13 +5,14 @@
 //!
 //! A client's request waits on its entry with one future. The tasks that read replies from links put them into the
 //! entry, and a periodic sweep ends entries whose deadline has passed. No operation needs its own task, channel or
-//! timer. An entry stays until its caller has released it. The entry of a write also stays until all owners have
-//! replied or its deadline has passed. So replies that arrive after the quorum was reached are still counted.
+//! timer. An entry stays until its *caller*, the request that inserted it, has released it. The entry of a write also
+//! stays until all owners have replied or its deadline has passed. So replies that arrive after the quorum was reached
+//! are still counted.
 //!
 //! Invariants:
 //!
-//! - An entry that needs follow-up is returned exactly once, by the call that ended it. Follow-up is work after the end
-//!   of an exchange, such as keeping the record of a write for owners that missed it.
+//! - An entry that needs follow-up is returned exactly once, by the method of the table that ended it. Follow-up is
+//!   work after the end of an exchange, such as keeping the record of a write for owners that missed it.
 //! - The token of an ended entry never matches a later entry that reuses the same cell of the table. Each token
 //!   contains the cell's generation, which increases whenever an entry ends.
 //! - The reply that decides the outcome of an exchange always wakes its caller.
@@ -42,7 +43,7 @@ pub trait Exchange {
     /// Adds the reply of the owner at `position`.
     fn record_reply(&mut self, position: u8, reply: Self::Reply);
 
-    /// Records that the owner at `position` is late.
+    /// Records that the link to the owner at `position` has stalled (see `server.peer.stall_timeout`).
     fn stall(&mut self, position: u8);
 
     /// Called once if there is no outcome at `Schedule::hedge_at`. A read may then ask another owner as well.
@@ -66,8 +67,8 @@ pub trait Exchange {
 pub struct Token(u64);
 
 impl Token {
-    /// Token of operations whose reply is not needed. It matches no entry, because it names a stripe that does not
-    /// exist.
+    /// Token of operations whose reply is not needed. It matches no entry, because it names stripe 255, and a node's
+    /// table has fewer stripes.
     pub const NONE: Self = Self(u64::MAX);
 
     const OWNER_BITS: u32 = 8;
@@ -122,7 +123,7 @@ impl Token {
     }
 }
 
-/// The deadline of an exchange, and the time at which it is hedged.
+/// The deadline of an exchange, and the time at which it is hedged: a read then asks another owner as well.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
     /// The exchange ends at this time, even if replies are missing.
@@ -152,7 +153,7 @@ pub struct PendingTable<E> {
     stripes: Box<[Mutex<Stripe<E>>]>,
     next_stripe: AtomicUsize,
     entries: AtomicUsize,
-    /// Whether the sweep sleeps until an entry is inserted. Its waker is then in `sweeper`.
+    /// Whether the task that calls `sweep` is sleeping until an entry is inserted. Its waker is then in `sweeper`.
     idle: AtomicBool,
     sweeper: Mutex<Option<Waker>>,
 }
@@ -255,8 +256,8 @@ impl<E: Exchange> PendingTable<E> {
         }
     }
 
-    /// Waits until an exchange is pending. Cancel-safe. Only the sweep may call this. If several tasks waited, only the
-    /// last one would be woken.
+    /// Waits until an exchange is pending. Cancel-safe. Only the task that calls `sweep` may call this. If several
+    /// tasks waited, only the last one would be woken.
     pub fn occupied(&self) -> impl Future<Output = ()> {
         poll_fn(move |context| {
             *lock(&self.sweeper) = Some(context.waker().clone());
@@ -291,7 +292,7 @@ impl<E: Exchange> PendingTable<E> {
     }
 
     pub fn stall(&self, token: Token) {
-        // A stall never finishes an exchange.
+        // A stall never ends an exchange, so `update` returns nothing that needs follow-up.
         drop(self.update(token, |exchange| exchange.stall(token.owner())));
     }
 
@@ -301,7 +302,8 @@ impl<E: Exchange> PendingTable<E> {
         stripe.entry(token).map(|entry| look(&mut entry.exchange))
     }
 
-    /// Waits until the exchange is actionable or its deadline has passed. Cancel-safe: the entry stays in the table.
+    /// Waits until the exchange has an outcome or all replies, another owner must be asked, or the deadline has passed.
+    /// Cancel-safe: the entry stays in the table.
     pub fn wait(&self, token: Token) -> impl Future<Output = WakeReason> {
         poll_fn(move |context| {
             let Some(stripe) = self.stripe(token) else {
@@ -459,7 +461,7 @@ impl<E> Stripe<E> {
 /// Why a wait ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WakeReason {
-    /// The exchange is actionable or finished.
+    /// The outcome is known, another owner must be asked, or all replies have arrived.
     Actionable,
     /// The deadline has passed.
     Expired,

@@ -18,7 +18,8 @@ pub(super) struct Preference {
     owners: usize,
     /// Number of reachable owners, including this node.
     pub(super) reachable: u8,
-    /// Delay after which a reply counts as late, by position. `None` if too few replies have been measured.
+    /// Delay after which an owner's reply counts as late, so that a read may ask another owner, by position. `None` if
+    /// too few replies have been measured.
     late_after: [Option<Duration>; OWNERS_MAX],
 }
 

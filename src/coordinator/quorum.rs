@@ -8,8 +8,9 @@
 //!
 //! - One of them is *full*: it has all these writes itself.
 //! - They include a *cover* of an earlier configuration, and every owner in the cover *carries* that configuration. A
-//!   cover is enough owners of a configuration to intersect all its write quorums. An owner carries a configuration if
-//!   it was full when it left it, and can lack only writes that were acknowledged in it.
+//!   cover is enough owners of a configuration to intersect all its write quorums. An owner carries a configuration p
+//!   if the owner was full when it left p, and can lack only writes that were acknowledged in p. Each of those writes
+//!   is on at least one owner in the cover.
 
 mod read;
 mod write;
@@ -50,9 +51,9 @@ pub struct QuorumRequirement {
     /// Number of owners that must take part, 1 to `owners`.
     pub required: u8,
     /// Number of owners that suffice for a *degraded* result, which is a success below the consistency level. Equal to
-    /// `required` if the request does not accept one.
+    /// `required` if the request does not accept a degraded result.
     pub least: u8,
-    /// Whether the answering owners must together have all earlier writes.
+    /// Whether the answering owners must together have all writes that were acknowledged in earlier configurations.
     pub rule: QuorumRule,
 }
 

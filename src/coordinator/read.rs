@@ -1,5 +1,5 @@
-//! Quorum reads. One owner is asked for the record, the others only for its version, and the newest version wins. If an
-//! owner fails or is late, another one is asked in addition.
+//! Quorum reads. One owner is asked for the record, the rest of the quorum only for the record's version, and the
+//! newest version wins. If an owner fails or is late, another one is asked in addition.
 //!
 //! If fewer owners than a write quorum (W) are known to hold the newest version, the read writes it back to W owners
 //! before it returns, so that no later read returns an older version. This is the second phase of a read in Attiya,
@@ -56,8 +56,8 @@ impl ReadSummary {
     }
 }
 
-/// A record that was fetched from an owner. For a large record, `permit` is set. It counts against the limit on
-/// concurrent fetches of large records until the read returns.
+/// A record that was fetched from an owner. For a large record, `permit` is set. The fetch counts against
+/// `LARGE_READS_MAX` until the permit is dropped.
 pub(super) struct FetchedRecord<'a> {
     pub(super) record: Option<Record>,
     pub(super) permit: Option<SemaphorePermit<'a>>,
@@ -67,9 +67,10 @@ pub(super) struct FetchedRecord<'a> {
 /// settles the key (see [`SettlePolicy`]).
 const SUPERSEDED_MAX: u32 = 2;
 
-/// Whether a read may settle the key. Settling is an atomic update that keeps the value.
+/// Whether a read may settle the key. Settling is an atomic update that keeps the value, and completes or replaces any
+/// unfinished update of the key.
 ///
-/// A read needs it if the key is in doubt, or if owners keep rejecting the write-back because of a promise.
+/// A read must settle the key if the key is in doubt, or if owners keep rejecting the write-back because of a promise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SettlePolicy {
     Allowed,
@@ -80,7 +81,7 @@ pub(super) enum SettlePolicy {
 /// What a read asks of the owners.
 #[derive(Clone, Copy)]
 pub(super) struct ReadPlan<'a> {
-    /// What the read asks of the most preferred owner (see `Preference`).
+    /// Whether the most preferred owner (see `Preference`) returns the record or only its version.
     pub(super) projection: Projection,
     pub(super) settling: SettlePolicy,
     /// A read-only function, such as a Redis command, that the most preferred owner executes instead of returning a
@@ -312,8 +313,8 @@ impl Coordinator {
                 }
             }
         }
-        // A ghost, the version of an expired or evicted value, is always a miss. The record that stands for it is
-        // already expired, but may not look expired if this node's clock is behind.
+        // A ghost, the version of an expired or evicted value, is always a miss. `record_of` represents it as an
+        // already expired record, but `hit` could take that record for a live value if this node's clock is behind.
         let hit = if is_ghost {
             None
         } else {
@@ -365,7 +366,7 @@ impl Coordinator {
                     &[PROMPT_RECORD, Projection::Record]
                 };
                 let mut fetched = Box::pin(self.fetch(attempt, holder, wants)).await;
-                // The owner may have stored a newer record since it answered. That record is valid as well.
+                // The owner may have stored a newer record since it answered. The read may return that record instead.
                 fetched.record = fetched.record.filter(|record| record.version >= version);
                 return fetched;
             }
@@ -420,8 +421,8 @@ impl Coordinator {
         result
     }
 
-    /// Sends the read to the first owners. This is a separate function, so that the request's future reserves no space
-    /// for the `ReadTally`.
+    /// Sends the read to as many of the most preferred owners as the quorum requires. This is a separate function, so
+    /// that the request's future reserves no space for the `ReadTally`.
     fn begin_read(
         &self,
         attempt: Attempt<'_>,
@@ -546,7 +547,9 @@ impl Coordinator {
     }
 
     /// Fetches the record from an owner that is known to hold it. Requests each projection in `wants` in turn, until
-    /// the owner returns the record. Waits for a permit before it requests a record of unlimited size.
+    /// the owner returns the record.
+    ///
+    /// Before it requests a record of unlimited size, it waits for one of the `LARGE_READS_MAX` permits.
     async fn fetch<'a>(
         &'a self,
         attempt: Attempt<'_>,
@@ -604,7 +607,8 @@ impl Coordinator {
             rule: QuorumRule::AnyOwner,
         };
         let mut tally = ReadTally::new(requirement);
-        // Only the holder is asked. The other owners are marked as asked, so that the tally does not request them.
+        // Only the holder is asked. The other owners are marked as asked, so that the tally never returns `QueryMore`
+        // for them.
         (0..requirement.owners).for_each(|position| tally.ask(position));
         let exchange = Exchange::Read(Box::new(ReadExchange {
             tally,

@@ -160,8 +160,8 @@ impl<'a> Recorder<'a> {
             Event::HedgeRefused => Some(metrics.hedges.get(HedgeOutcome::NoBudget)),
             Event::Restamped => Some(&metrics.restamps),
             Event::WriteBack => Some(metrics.read_repairs.get(RepairMode::Blocking)),
-            // `HedgeSent` updates no metric here, because `Coordinator::next_step` counts hedges itself. It also counts
-            // a hedge if no owner is left to ask, in which case there is no `HedgeSent` event.
+            // `HedgeSent` updates no metric here, because `Coordinator::next_step` counts hedges itself. That method
+            // counts a hedge even if no owner is left to ask, in which case there is no `HedgeSent` event.
             Event::HedgeSent | Event::OwnerReplaced | Event::Reconfigured => None,
         };
         if let Some(counter) = counter {

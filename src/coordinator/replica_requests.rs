@@ -21,7 +21,7 @@ pub(super) struct ReplicaRequests {
     pub(super) since: Monotonic,
     /// In the order in which they were sent. Times are relative to `since`.
     pub(super) requests: Vec<ReplicaRequest>,
-    /// Set if the request is sampled.
+    /// Set if the client's request is sampled for tracing.
     pub(super) spans: Option<Arc<ReplicaSpans>>,
 }
 
@@ -92,7 +92,7 @@ pub(super) struct ReplicaSpans {
 }
 
 impl ReplicaSpans {
-    /// The span of the whole request.
+    /// The span of the client's whole request.
     pub(super) fn request(&self) -> TraceParent {
         self.scope.parent()
     }

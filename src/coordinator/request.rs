@@ -84,7 +84,7 @@ pub enum Degrade {
 /// The time to live that a client requested.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ttl {
-    /// Not specified. The configured default applies.
+    /// Not specified. `server.cache.default_ttl` applies.
     Default,
     /// The client sent a time to live of zero. The value never expires.
     Never,
@@ -101,7 +101,7 @@ pub struct Request {
     pub key: Key,
     pub command: Command,
     pub options: RequestOptions,
-    /// The parent span, if the request is sampled.
+    /// The parent span, if the request is sampled for tracing.
     pub trace: Option<Arc<SpanScope>>,
 }
 
@@ -133,8 +133,8 @@ pub enum Command {
 
 /// What a command requires from the owners.
 pub(super) enum Execution {
-    /// A read. One owner returns this part of the record, the others only their version. If there is a function, that
-    /// owner may execute it instead of returning the record.
+    /// A read. One owner returns what the `Projection` selects, the others only the record's version. If there is a
+    /// function, that owner may execute it instead of returning the record.
     Read(Projection, Option<Arc<dyn Function>>),
     /// A write with its time to live.
     Write(Body, Ttl),
@@ -187,7 +187,8 @@ pub struct CommandResult {
     pub version: Option<Version>,
     /// Number of owners that confirmed the write. 0 for reads.
     pub stored: u8,
-    /// Whether fewer owners took part than the consistency level requires, or those that did may lack earlier writes.
+    /// Whether fewer owners took part than the consistency level requires, or those that did may lack writes of earlier
+    /// configurations of the slot.
     pub degraded: bool,
     /// Set for atomic updates, and if an owner has executed the function of a [`Command::Evaluate`].
     pub updated: Option<Box<UpdateReply>>,
@@ -269,7 +270,7 @@ pub enum RequestError {
     /// The request had no effect: it was not sent to owners, or none of them applied it.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    /// Too few owners can answer a read. Reads have no side effects and can always be retried.
+    /// Too few owners can answer a read. A read changes no value, so it can always be retried.
     #[error("no_quorum: {}", tally(*answered, *needed, "answered", false))]
     NoQuorum {
         answered: u8,
@@ -279,7 +280,8 @@ pub enum RequestError {
     /// The deadline passed before enough owners answered a read.
     #[error("deadline exceeded: {}", tally(*answered, *needed, "answered", true))]
     ReadTimeout { answered: u8, needed: u8 },
-    /// A write was sent, but too few owners can store it. The outcome is unknown: it may still take effect.
+    /// A write was sent, but too few owners have confirmed it, and waiting longer would not help. The outcome is
+    /// unknown: it may still take effect.
     #[error("{}; the write may still take effect", tally(*stored, *needed, "stored it", false))]
     Unknown { stored: u8, needed: u8 },
     /// A write was sent, but the deadline passed before enough owners confirmed it. The outcome is unknown: it may

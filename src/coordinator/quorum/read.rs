@@ -27,10 +27,10 @@ pub enum ReadOutcome {
     },
     /// Enough owners answered.
     Answered,
-    /// The slot's configuration has changed, or enough owners have answered but may lack earlier writes. Retry with the
-    /// current configuration.
+    /// The slot's configuration has changed, or enough owners have answered but may lack writes of earlier
+    /// configurations. Retry with the current configuration.
     Reconfigured,
-    /// Too few owners can still answer.
+    /// The read has failed: even if all remaining owners answer, there are too few answers.
     Hopeless,
 }
 
@@ -79,7 +79,7 @@ impl Newest {
 pub struct ReadTally {
     requirement: QuorumRequirement,
     queried: OwnerSet,
-    /// Owners that were asked only for the version.
+    /// Owners that were asked only for the record's version, without its value.
     for_version: OwnerSet,
     stalled: OwnerSet,
     replies: [Option<ReadReply>; OWNERS_MAX],
@@ -204,8 +204,8 @@ impl ReadTally {
         self.count_by_state().0
     }
 
-    /// Whether the read is degraded: fewer owners than required have answered, or those that answered may lack earlier
-    /// writes.
+    /// Whether the read is degraded: fewer owners than required have answered, or those that answered may lack writes
+    /// of earlier configurations.
     #[must_use]
     pub fn is_degraded(&self) -> bool {
         self.answered() < self.requirement.required || !self.is_rule_met()
@@ -288,8 +288,10 @@ impl ReadTally {
                 .is_some_and(|version| self.is_unsure_about(version))
     }
 
-    /// Whether `version`, the newest one that owners returned, may be outdated. This is the case if an owner may have
-    /// forgotten a version that was at least as new, and the answers of the other owners do not suffice for a quorum.
+    /// Whether `version`, the newest one that owners returned, may be outdated.
+    ///
+    /// This is the case if an owner reports a mark at or above `version`, and the owners that answered without such a
+    /// mark are neither a majority nor a read quorum.
     fn is_unsure_about(&self, version: Version) -> bool {
         let mut unsure = false;
         let mut sure = 0;
@@ -312,11 +314,12 @@ impl ReadTally {
         unsure && sure < enough
     }
 
-    /// Number of owners that hold `version` or know that it was removed. Returns 0 if these owners do not satisfy the
-    /// `QuorumRule`.
+    /// Number of owners that hold `version`, or report it as deleted, expired or evicted. Returns 0 if these owners do
+    /// not satisfy the `QuorumRule`.
     ///
-    /// Their copies then do not prove that later reads will find this version: an owner that is still copying the slot
-    /// may hold a record that the other owners reject because they have promised a higher version to an atomic update.
+    /// Without that rule, the copies do not prove that later reads will find this version. An owner that is still
+    /// copying the slot may hold a record that the other owners reject, because they have promised an atomic update to
+    /// store nothing below a higher version.
     #[must_use]
     pub fn holders(&self, version: Version) -> u8 {
         let votes = self.votes(|reply| match reply {
@@ -386,8 +389,8 @@ impl ReadTally {
         rank(candidate) > rank(current)
     }
 
-    /// Counts the owners that have answered, those that are pending, those that are late, and those that have not been
-    /// asked.
+    /// Returns four counts of owners: answered with a record or a miss, asked and not late yet, asked and late, and not
+    /// asked. Owners that failed or refused are not counted.
     fn count_by_state(&self) -> (u8, u8, u8, u8) {
         let (mut good, mut prompt, mut late, mut unasked) = (0, 0, 0, 0);
         for (position, reply) in (0..self.requirement.owners).zip(&self.replies) {

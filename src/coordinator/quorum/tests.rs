@@ -453,7 +453,7 @@ fn a_read_asks_another_owner_if_one_has_lost_track_of_the_key() {
     agreeing.record_reply(2, holds(4));
     assert_eq!(agreeing.outcome(), ReadOutcome::Answered);
     assert_eq!(agreeing.newest().version(), Some(version(5)));
-    // No further owner can resolve the uncertainty, so the read returns a miss.
+    // Two owners may have forgotten a newer version, and no owner is left to ask, so the read returns a miss.
     tally.record_reply(2, unsure());
     assert_eq!(tally.outcome(), ReadOutcome::Answered);
     assert_eq!(tally.newest(), Newest::Unsure);

@@ -19,13 +19,13 @@ pub enum WriteOutcome {
     Acknowledged,
     /// An owner has a newer version. Retry with a version above it.
     Superseded {
-        /// The newest version of any owner.
+        /// The highest version that an owner gave as its reason for rejecting the record.
         by: Version,
     },
-    /// The slot's configuration has changed, or enough owners have stored the record but may lack earlier writes. Retry
-    /// with the current configuration.
+    /// The slot's configuration has changed, or enough owners have stored the record but may lack writes of earlier
+    /// configurations. Retry with the current configuration.
     Reconfigured,
-    /// Too few owners can still store the record.
+    /// The write has failed: even if all remaining owners store the record, there are too few copies.
     Hopeless,
 }
 
@@ -40,8 +40,10 @@ pub enum OnNewer {
     /// Used for a *write-back*, in which a read copies the newest record that it found to the owners. It only requires
     /// that owners hold this version *or a newer one*.
     Satisfied,
-    /// An atomic update must compute its value again. If an owner has stored the record, a retry could apply the change
-    /// twice. The write therefore first waits until it is known that no owner has.
+    /// Used for an atomic update, which must compute its value again before a retry.
+    ///
+    /// If another owner has stored the record, a retry could apply the change twice. The outcome is therefore
+    /// `Superseded` only when all owners have answered and none can have stored the record.
     Final,
 }
 
@@ -158,7 +160,7 @@ impl WriteTally {
         if stored + open >= self.requirement.required && open > 0 {
             return WriteOutcome::Open;
         }
-        // Enough owners have stored the record, but they may lack earlier writes.
+        // Enough owners have stored the record, but they may lack writes of earlier configurations.
         let lacks_full_owner = stored >= self.requirement.required;
         if lacks_full_owner && self.may_degrade() {
             return WriteOutcome::Acknowledged;
@@ -196,7 +198,7 @@ impl WriteTally {
     }
 
     /// Whether the write is degraded: fewer owners than required have stored the record, or those that stored it may
-    /// lack earlier writes.
+    /// lack writes of earlier configurations.
     #[must_use]
     pub fn is_degraded(&self) -> bool {
         self.stored() < self.requirement.required || !self.is_rule_met()
