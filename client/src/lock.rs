@@ -32,8 +32,8 @@ pub struct LockOptions {
     /// Time after which the lock expires if its holder crashes or loses its connection to the cluster. Default: 30 s,
     /// minimum: 2 s.
     ///
-    /// This does not limit how long you can hold the lock. The client renews it whenever a third of this time has
-    /// passed.
+    /// This does not limit how long you can hold the lock. Whenever a third of `ttl` has passed, the client renews the
+    /// lock, which restarts its time to live.
     pub ttl: Duration,
     /// How long to retry while another client holds the lock, or the cluster is unavailable. Default: zero, which means
     /// a single attempt.

@@ -107,8 +107,8 @@ impl Node {
             cache: CacheServiceClient::new(channel.clone())
                 .max_decoding_message_size(bytes_max)
                 .max_encoding_message_size(bytes_max),
-            // This stub keeps tonic's size limit of 4 MiB, because the status of a large cluster can exceed
-            // `message_bytes_max`.
+            // This stub keeps tonic's size limit of 4 MiB. An application may set `message_bytes_max` just high enough
+            // for its values, and the status of a large cluster would then exceed that limit.
             cluster: ClusterClient::new(channel.clone()),
             channel,
             credentials,
@@ -123,8 +123,8 @@ impl Node {
         self.name.get().map(String::as_str)
     }
 
-    /// Whether the node counts as ready for calls. A new connection or a passed health check sets this. A failed health
-    /// check, or a call without a response, clears it.
+    /// Whether the node counts as ready for calls. `connect` or a passed health check sets this. A failed health check,
+    /// or a call without a response, clears it.
     pub(crate) fn is_ready(&self) -> bool {
         self.is_ready.load(Ordering::Relaxed)
     }
@@ -173,7 +173,7 @@ impl Node {
         });
     }
 
-    /// Returns the members as the node sees them. `None` if it does not respond, or has not joined a ring.
+    /// Returns the members as the node sees them. `None` if the node does not respond, or has not joined a ring.
     pub(crate) async fn members(&self) -> Option<MembersResponse> {
         let mut cluster = self.cluster.clone();
         let call = cluster.members(request(MembersRequest {}, PROBE_TIMEOUT));

@@ -2,8 +2,10 @@
 
 use std::{fmt, time::Duration};
 
-/// Default limit for the size of a message, in bytes. It is well above the default `max_batch_bytes` of nodes, so that
-/// an oversized batch reaches the node, and the caller gets the node's error, which names the exceeded limit.
+/// Default limit for the size of a message, in bytes.
+///
+/// It is well above the default of the node setting `server.limits.max_batch_bytes`, so that an oversized batch reaches
+/// the node, and the caller gets the node's error, which names the exceeded limit.
 const MESSAGE_BYTES_MAX_DEFAULT: usize = 16 * 1024 * 1024;
 
 /// The node to which a client sends the calls for a key.
@@ -12,7 +14,8 @@ pub enum Routing {
     /// The node that the client is connected to, which forwards requests to the owners if necessary.
     #[default]
     Connected,
-    /// The first available owner of the key. This saves network hops, because an owner stores a copy of the key.
+    /// The first available owner of the key, in the order of `Ring::owners`. This saves network hops, because an owner
+    /// stores a copy of the key.
     ///
     /// The client refreshes the list of members every 5 seconds, and connects to all of them at their advertised
     /// addresses, which must be reachable from the client. Batches, and calls for keys without an available owner, go
@@ -41,10 +44,10 @@ pub struct ClientOptions {
     pub connect_timeout: Duration,
     /// Time limit for calls without [`CallOptions::timeout`](crate::CallOptions::timeout). Default: 500 ms.
     pub timeout: Duration,
-    /// Largest message that the client sends or accepts, in bytes. Default: 16 MiB. It must be at least the nodes'
-    /// `max_batch_bytes`, which is 2 MiB by default.
+    /// Largest message that the client sends or accepts, in bytes. Default: 16 MiB. It must be at least the node
+    /// setting `server.limits.max_batch_bytes`, which is 2 MiB by default.
     pub message_bytes_max: usize,
-    /// Whether to record a span for each call on keys. Default: false.
+    /// Whether to record a tracing span for each call that reads or writes keys. Default: false.
     ///
     /// The client uses the application's global OpenTelemetry provider. Its spans are children of the current span, and
     /// parents of the node's spans.

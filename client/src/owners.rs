@@ -26,7 +26,8 @@ pub(crate) struct Owners {
 #[derive(Debug)]
 struct ClusterMap {
     ring: Ring,
-    /// The node of each member of the ring. `None` if its address is not a valid endpoint.
+    /// The node of each member, in the order of `ring.members()`. `None` if the member's address is not a valid
+    /// endpoint.
     nodes: Vec<Option<Arc<Node>>>,
 }
 

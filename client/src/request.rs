@@ -7,21 +7,21 @@ use shard_cache_proto::cache;
 
 use crate::error::ClientError;
 
-/// Default limit for the length of keys, in bytes (`max_key_size` of the nodes).
+/// Default limit for the length of keys, in bytes (the node setting `server.cache.max_key_size`).
 pub const KEY_BYTES_MAX_DEFAULT: usize = 1024;
-/// Default limit for the size of values, in bytes (`max_value_size` of the nodes).
+/// Default limit for the size of values, in bytes (the node setting `server.cache.max_value_size`).
 pub const VALUE_BYTES_MAX_DEFAULT: usize = 1024 * 1024;
 
 /// How many owners of a key must respond before a call succeeds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Consistency {
-    /// The default level in the node's configuration, which is `QUORUM` unless the operator has changed it.
+    /// The request names no level, and the node uses `QUORUM`.
     #[default]
     Default,
     /// One owner. The fastest level, but a read may return an outdated value.
     One,
-    /// A read or write quorum. A read at this level returns the newest write that was acknowledged at this level or at
-    /// `ALL`.
+    /// A read or write quorum, by default two of the three owners. A read at this level returns the newest write that
+    /// was acknowledged at this level or at `ALL`.
     Quorum,
     /// All owners.
     All,
@@ -60,7 +60,7 @@ pub struct CallOptions {
 /// Time to live of a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Ttl {
-    /// The `default_ttl` of the node's configuration.
+    /// The value of the node setting `server.cache.default_ttl`, 1 hour by default.
     #[default]
     Default,
     /// No expiry. The value stays until it is deleted or evicted.
@@ -144,7 +144,8 @@ pub struct Version {
     pub millis: u64,
     /// Orders versions within one millisecond.
     pub counter: u32,
-    /// Boot id of the node that assigned the version: a random number that changes when the node restarts.
+    /// Boot id of the node that assigned the version: a random number that changes when the node restarts or discards
+    /// its data.
     pub writer: u64,
 }
 

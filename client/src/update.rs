@@ -90,8 +90,9 @@ impl Update {
 
     /// Applies the change only if the value has this version, for example from [`Read::version`](crate::Read::version).
     ///
-    /// A node may store an unchanged value under a new version when it completes an interrupted update. If your update
-    /// is not applied, but `Updated::value` is still the value that you expect, retry with `Updated::version`.
+    /// When a node completes another update that was interrupted, it may store an unchanged value under a new version.
+    /// The condition then fails although the value is the same. If your update is not applied, but `Updated::value` is
+    /// still the value that you expect, retry with `Updated::version`.
     #[must_use]
     pub fn if_version(self, version: Version) -> Self {
         self.on(update_request::Condition::IfVersion(version.into()))
@@ -109,7 +110,7 @@ impl Update {
     /// Sets the time to live of the value. Ignored by [`delete`](Self::delete).
     ///
     /// Without this call, an update keeps the expiry of an existing value. If the update creates the value or is a
-    /// `touch`, it uses the node's `default_ttl`.
+    /// `touch`, it uses the node setting `server.cache.default_ttl`.
     #[must_use]
     pub const fn ttl(mut self, ttl: Ttl) -> Self {
         self.ttl = ttl;
@@ -152,8 +153,10 @@ pub struct Updated {
     /// The value before the update. If the update was not applied, this is the current value. `None` after a successful
     /// `add`, `append` or `touch`.
     pub value: Option<Value>,
-    /// Why the update was not applied: `condition` (not met), `not_a_number`, `overflow` or `too_large`. Empty if it
-    /// was applied.
+    /// Why the update was not applied: `condition`, `not_a_number`, `overflow` or `too_large`. Empty if it was applied.
+    ///
+    /// `condition` means that the condition was not met. `not_a_number` and `overflow` concern `add`. `too_large` means
+    /// that the result of `append` would exceed the node setting `server.cache.max_value_size`.
     pub reason: String,
     /// The new number after `add`, or the new length in bytes after `append`.
     pub number: Option<i64>,

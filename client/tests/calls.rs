@@ -48,7 +48,7 @@ const VERSION: Version = Version {
     writer: 3,
 };
 
-/// A mock node whose responses contain what the client has sent.
+/// A mock node. The key of a read selects the response. Some responses echo a part of the request, such as its timeout.
 struct Mirror;
 
 #[tonic::async_trait]

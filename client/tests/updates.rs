@@ -122,7 +122,7 @@ async fn an_update_that_may_have_been_applied_is_never_sent_to_another_node() {
             (error, asked.load(Ordering::Relaxed) - before)
         };
         // Wait until the client knows both nodes. From then on, if an update was not applied, the client retries it at
-        // the other node, which makes two attempts.
+        // the other node, so the nodes count two attempts and this loop ends.
         while let (error, 1) = attempts("contended").await {
             assert_eq!(error.outcome(), Outcome::NotApplied);
         }

@@ -44,7 +44,7 @@ impl Entry {
         self.update(Update::touch().if_value(self.value())).await
     }
 
-    /// Removes the entry. Returns whether it still existed.
+    /// Removes the entry if the key still contains this holder's id. Returns whether it was removed.
     async fn remove(&self) -> Result<bool, ClientError> {
         let removed = self.update(Update::delete().if_value(self.value())).await;
         Ok(removed?.is_some())
@@ -59,7 +59,7 @@ impl Entry {
     /// Executes an update. Returns `None` if the update was not applied and the key does not contain this holder's id.
     async fn update(&self, update: Update) -> Result<Option<Updated>, ClientError> {
         let options = CallOptions {
-            // Set explicitly, because updates need a quorum, and the node's default may be lower.
+            // Atomic updates need the level `QUORUM` or `ALL`.
             consistency: Consistency::Quorum,
             degrade: false,
             timeout: Some(self.client.timeout.min(self.patience())),
@@ -110,7 +110,8 @@ impl Claim {
         answer
     }
 
-    /// Removes the entry. Returns whether it still existed. After an error, retries once in the background.
+    /// Removes the entry. Returns whether the key still contained this holder's id. After an error, retries once in the
+    /// background.
     pub(super) async fn release(mut self) -> Result<bool, ClientError> {
         let existed = self.entry.remove().await?;
         self.may_exist = false;

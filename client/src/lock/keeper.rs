@@ -1,4 +1,7 @@
 //! Renews a lock in the background, and detects its loss.
+//!
+//! A *renewal* here restarts the time to live of the lock's cache entry. Renewals and `Lease` are unrelated to the
+//! glossary terms of the same names.
 
 use std::{sync::Arc, time::Duration};
 

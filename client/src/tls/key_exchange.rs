@@ -38,7 +38,7 @@ struct Exchange {
 
 impl ActiveKeyExchange for Exchange {
     fn complete(self: Box<Self>, peer: &[u8]) -> Result<SharedSecret, Error> {
-        // `ring` rejects points that are compressed, have the wrong length or are not on the curve.
+        // The `ring` crate rejects points that are compressed, have the wrong length or are not on the curve.
         let peer = agreement::UnparsedPublicKey::new(self.private.algorithm(), peer);
         agreement::agree_ephemeral(self.private, &peer, |secret| SharedSecret::from(secret))
             .map_err(|_| PeerMisbehaved::InvalidKeyShare.into())

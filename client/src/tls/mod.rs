@@ -3,7 +3,7 @@
 //! `rustls` selects its default crypto provider by crate features, which Cargo unifies across a program. If these
 //! features enable two providers, rustls can panic in the application. The client therefore enables no provider
 //! feature. It uses the provider that the application has installed. If there is none, it uses its own provider, which
-//! is based on `ring`.
+//! is based on the `ring` crate.
 
 mod aead;
 mod hash;

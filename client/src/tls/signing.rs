@@ -87,7 +87,7 @@ fn ed25519(der: &PrivateKeyDer<'_>) -> Option<Key> {
     let PrivateKeyDer::Pkcs8(der) = der else {
         return None;
     };
-    // Keys from OpenSSL lack the public key, which `from_pkcs8` requires.
+    // `from_pkcs8` would reject key files from OpenSSL, because they do not include the public key.
     let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(der.secret_pkcs8_der()).ok()?;
     Some(Key {
         public: public_key_to_spki(&alg_id::ED25519, pair.public_key()),
@@ -95,7 +95,7 @@ fn ed25519(der: &PrivateKeyDer<'_>) -> Option<Key> {
     })
 }
 
-/// Converts a SEC 1 key, as `openssl ecparam -genkey` writes it, to PKCS #8, which `ring` requires.
+/// Converts a SEC 1 key, as `openssl ecparam -genkey` writes it, to PKCS #8, which the `ring` crate requires.
 fn pkcs8_of_sec1(curve: AlgorithmIdentifier, sec1: &[u8]) -> Vec<u8> {
     const INTEGER_0: [u8; 3] = [0x02, 0x01, 0x00];
     const SEQUENCE: u8 = 0x30;

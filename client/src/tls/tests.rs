@@ -53,8 +53,8 @@ fn counterpart() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// Connects two sides that use the same certificate, and exchanges a message in each direction. Returns the negotiated
-/// parameters.
+/// Connects a client with the provider `own` to a server with the provider of rustls, and sends a message each way.
+/// Both use the certificate in `pem`. Returns the negotiated parameters.
 fn shake_hands(own: CryptoProvider, pem: &str) -> (CipherSuite, NamedGroup) {
     let (chain, key) = (
         || certificates(pem.as_bytes()).unwrap(),
