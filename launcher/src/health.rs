@@ -6,8 +6,8 @@ use serde::Deserialize;
 
 use crate::http;
 
-/// The fields of `/health` that are used here. If the cluster has users, a node returns only the status, because this
-/// module sends no token.
+/// The fields of `/health` that are used here. This module sends no token, so if the cluster requires authentication, a
+/// node returns only `status` of these fields.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 pub struct Health {
     /// `ok`, `degraded`, `joining` or `draining`.
@@ -15,13 +15,13 @@ pub struct Health {
     /// Reason of a status other than `ok`.
     #[serde(default)]
     pub reason: String,
-    /// Name of the node. Empty if it is missing.
+    /// Name of the node. Empty if the response omits it.
     #[serde(default)]
     pub node: String,
     /// Number of members that the node sees alive, including itself.
     #[serde(default)]
     pub members_alive: usize,
-    /// Hash of the ring. Empty before the first ring.
+    /// Hash of the ring. Empty until the node has joined a ring.
     #[serde(default)]
     pub ring_hash: String,
 }

@@ -36,14 +36,14 @@ const OWN_PORTS: (u32, u32) = (20_000, 12_000);
 /// Prefixes of the environment variables that configure a node.
 const PREFIXES: [&str; 2] = ["SHARD_CACHE", "OTEL_"];
 
-/// Ports of a node. 0 selects a free port.
+/// Ports of a node. For a port of 0, the operating system chooses a free port when the node starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Ports {
     /// TCP port for gRPC and Redis clients.
     pub grpc: u16,
     /// TCP port for HTTP.
     pub http: u16,
-    /// UDP port for gossip, and TCP port for peer links.
+    /// UDP port for gossip, and TCP port for connections between nodes.
     pub gossip: u16,
 }
 
@@ -68,7 +68,7 @@ pub struct Addresses {
     pub grpc: SocketAddr,
     /// HTTP.
     pub http: SocketAddr,
-    /// Gossip and peer links.
+    /// Gossip, and connections between nodes.
     pub peer: SocketAddr,
 }
 
@@ -122,8 +122,8 @@ pub fn arguments(name: &str, ports: Ports, seeds: &[String], min_members: usize)
     arguments
 }
 
-/// Creates a command that does not inherit the variables `SHARD_CACHE*` and `OTEL_*`, which may be meant for another
-/// node.
+/// Creates a command that does not inherit the variables `SHARD_CACHE*` and `OTEL_*`, so that settings in the caller's
+/// environment do not configure the started node.
 #[must_use]
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
@@ -136,7 +136,7 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Repeats an attempt until it succeeds, and returns its result.
+/// Repeats an attempt until it succeeds, and returns its result. `what` names the awaited event in the error.
 ///
 /// # Errors
 /// The reason of the last failure, after `timeout`.
