@@ -10,8 +10,9 @@
 //! - No input causes a panic.
 //! - The agent fires foca's timers in the order of their deadlines. It skips only the timeout of a suspicion that the
 //!   member has already refuted.
-//! - The agent contacts seeds and last-known peers until it has left the cluster.
-//! - Equal inputs and random seeds give equal outputs.
+//! - Until it has left the cluster, the agent keeps sending requests to join to the seed nodes and former members that
+//!   it does not see as alive or suspect.
+//! - Two agents with equal inputs and equally seeded random number generators give equal outputs.
 
 mod departure;
 mod duplicates;
@@ -61,18 +62,22 @@ pub const MEMBERS_MAX: usize = 4096;
 /// Interval of periodic work: checking for suspect members, maintaining node records, lowering this node's health score
 /// (see `health`).
 const TICK: Duration = Duration::from_millis(500);
-/// How often outdated records and peers are removed.
+/// Interval at which the agent removes the node records of forgotten members, and stops contacting members that have
+/// left gracefully.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the agent remembers a member that has left gracefully. By then, no other node still lists that member as
 /// alive.
 const LEFT_MEMORY: Duration = Duration::from_secs(3600);
-/// If the call of `handle` is late by more than this, this node counts as slow, and its health score rises. With a
-/// higher score, the node waits longer before it declares other members down (see `health`).
+/// If `handle` is called more than this long after `next_deadline`, this node counts as slow, and its health score
+/// rises.
+///
+/// With a higher score, the node waits longer before it declares other members down (see `health`).
 const LATE: Duration = Duration::from_millis(100);
-/// If the call of `handle` is late by more than this, the process counts as stalled, and `Agent::note_lateness`
-/// postpones all timers.
+/// If `handle` is called more than this long after `next_deadline`, the process counts as stalled, and
+/// `Agent::note_lateness` postpones all timers.
 const STALL: Duration = Duration::from_secs(1);
-/// Shortest time between two broadcasts of this node's unchanged record.
+/// Shortest time between two broadcasts of this node's record (its description of itself) if the record has not
+/// changed.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 /// Soft limit for how far this node's bump may be ahead of the clock, in milliseconds.
 ///
@@ -109,7 +114,7 @@ pub enum Input<'a> {
         /// interpret.
         attachment: Vec<u8>,
     },
-    /// The state of a peer, from a push-pull.
+    /// The complete member state that a peer has sent in a push-pull, as encoded by `Agent::export_state`.
     MergeState(&'a [u8]),
     /// Sets a new boot id, because the node has discarded its data.
     ChangeBoot(BootId),
@@ -124,7 +129,7 @@ pub enum Input<'a> {
 /// Why an input was rejected. The agent is unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InputError {
-    /// The state of a peer was rejected.
+    /// The member state that a peer sent in a push-pull was rejected.
     #[error(transparent)]
     State(#[from] StateError),
     /// The update of the record was rejected.
@@ -153,9 +158,9 @@ pub enum AgentError {
     /// The protocol range is empty.
     #[error("protocol_min {min} is above protocol_max {max}")]
     ProtocolRange {
-        /// Oldest version.
+        /// Oldest supported protocol version.
         min: u8,
-        /// Newest version.
+        /// Newest supported protocol version.
         max: u8,
     },
 }
@@ -272,7 +277,8 @@ impl Agent {
     /// Processes all timers up to `now` and one input.
     ///
     /// # Errors
-    /// If a state or record update is rejected. All other problems are only counted.
+    /// If `Input::MergeState` or `Input::UpdateRecord` is rejected. Other problems, such as invalid datagrams, only
+    /// increase a counter.
     pub fn handle(&mut self, now: Now, input: Input<'_>) -> Result<(), InputError> {
         self.context.set_time(now.monotonic, now.wall_millis);
         let at = now.monotonic;

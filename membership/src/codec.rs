@@ -1,10 +1,11 @@
-//! Encodes the values of the SWIM library foca, and checks those that are received.
+//! Encodes and decodes the contents of gossip datagrams for the SWIM library foca: headers, updates about members, and
+//! node records (a node's description of itself). Checks all received values.
 //!
 //! The encoding is bincode with variable-length integers and a length limit. Decoding never panics: bincode checks all
-//! lengths, and this module checks the decoded values. If the sender is invalid, the whole datagram is rejected. If an
-//! update about a member is invalid, the codec replaces it with an update that says that the sender is alive. That
-//! update has no effect, because foca has just marked the sender as alive. The rest of the datagram thus remains
-//! usable, for example if one member uses an unsupported protocol version.
+//! lengths, and this module checks the decoded values. If the sender's identity is invalid, the whole datagram is
+//! rejected. If an update about a member is invalid, the codec replaces it with an update that says that the sender is
+//! alive. That update has no effect, because foca has just marked the sender as alive. The rest of the datagram thus
+//! remains usable, for example if one member uses an unsupported protocol version.
 
 use std::{
     sync::{
@@ -108,7 +109,8 @@ impl WireContext {
         }
     }
 
-    /// Merges a received record. Returns whether it is new.
+    /// Stores a received node record if it is valid and newer than the known record of that node. Returns whether it
+    /// was stored.
     pub(crate) fn merge_record(&self, record: &BorrowedRecord<'_>) -> bool {
         if record.validate().is_err() {
             self.counters.records_rejected.add(1);

@@ -1,33 +1,36 @@
 //! Timings and limits of the gossip protocol, as profiles.
 //!
 //! Invariant: the SWIM library foca accepts a configuration that passed `validate`. The only value that changes at run
-//! time is the suspicion timeout, which grows while this node is slow (see `health`). `PAYLOAD_BYTES_MAX` must not
-//! change at run time, because foca never resizes its send buffer.
+//! time is the suspicion timeout, which grows while this node is slow (see `health`). The maximum payload size is the
+//! constant `PAYLOAD_BYTES_MAX`. It must not change at run time, because foca never resizes its send buffer.
 
 use std::time::Duration;
 
-/// Maximum size of a foca payload in bytes. With its frame and encryption overhead, the datagram is within the minimum
-/// MTU of IPv6.
+/// Maximum size of a foca payload in bytes. With the header that `envelope` adds and the encryption overhead, the
+/// datagram is within the minimum MTU of IPv6.
 pub const PAYLOAD_BYTES_MAX: usize = 1100;
 
 /// The configuration of an agent. Normally the same on all nodes of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AgentConfig {
-    /// Datagrams and states with another cluster id are rejected and counted.
+    /// Datagrams and push-pulls with another cluster id are rejected and counted.
     pub cluster_id: String,
     /// Interval between probes. Each goes to one random member.
     pub probe_period: Duration,
-    /// How long to wait for a direct answer before other members are asked to probe. Below half of `probe_period`.
+    /// How long to wait for a direct answer before other members are asked to probe. Must be less than half of
+    /// `probe_period`, so that the indirect probes can finish in the same period.
     pub probe_rtt: Duration,
     /// Number of other members that are asked to probe.
     pub indirect_probes: usize,
     /// Time for which a member stays suspect before it is declared down. The agent multiplies it by (1 + the health
     /// score). This score is 0 on a healthy node, and rises while the node is slow.
     pub suspect_timeout: Duration,
-    /// Number of times that each update is sent. It does not depend on the size of the cluster, because the usual
-    /// formula, which grows with the logarithm of the size, would give only 2 transmissions for three nodes.
+    /// Number of times that this node gossips each membership update, such as a suspicion.
+    ///
+    /// The number does not depend on the size of the cluster, because SWIM's usual formula, which grows with the
+    /// logarithm of the size, would give only 2 transmissions for three nodes.
     pub max_transmissions: u8,
-    /// Gossip of pending updates.
+    /// Gossip of the membership updates that have not yet been sent `max_transmissions` times.
     pub gossip: PeriodicFanout,
     /// Requests for the member lists of random members.
     pub announce: PeriodicFanout,
@@ -36,8 +39,8 @@ pub struct AgentConfig {
     pub announce_down: PeriodicFanout,
     /// How long members that are down are remembered.
     pub down_memory: Duration,
-    /// Interval of announcements (requests to join) to seeds and last-known peers that are neither alive nor suspect.
-    /// The announcements never stop.
+    /// Interval of announcements (requests to join) to seed nodes and former members that are neither alive nor
+    /// suspect. The announcements never stop.
     pub seed_interval: Duration,
     /// Shortest time between two periodic push-pulls (exchanges of the complete member state).
     pub push_pull_min: Duration,
@@ -82,7 +85,7 @@ pub enum ConfigError {
     DownMemoryTooShort {
         /// The configured `down_memory`.
         down_memory: Duration,
-        /// Suspicion time of the profile.
+        /// The `suspect_timeout` of the profile.
         suspect_timeout: Duration,
     },
 }
@@ -140,7 +143,8 @@ impl AgentConfig {
         }
     }
 
-    /// Checks `down_memory`, the only value that operators can set. A test checks the values of the profiles.
+    /// Checks `down_memory`, the only timing that operators can set apart from choosing a profile. A test checks the
+    /// values of the profiles.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let (down_memory, suspect_timeout) = (self.down_memory, self.suspect_timeout);
         if down_memory.is_zero() || down_memory > DOWN_MEMORY_MAX {

@@ -109,18 +109,22 @@ counters! {
     rejected_protocol,
     /// Datagrams above the maximum size.
     rejected_oversize,
-    /// Plain datagrams while encryption is required.
+    /// Unencrypted datagrams that arrived while encryption was required.
     rejected_plain,
     /// Encrypted datagrams that none of this node's keys can decrypt.
     rejected_seal,
-    /// Encrypted datagrams that were received before, or are too old to check.
+    /// Encrypted datagrams that were received before, or whose sequence number is so old that this node cannot tell
+    /// whether they are replays.
     rejected_replay,
-    /// Encrypted datagrams from an unknown sender that were dropped, because this node could not ask the sender for its
-    /// current sequence number. Without that number, it cannot detect replays.
+    /// Encrypted datagrams from an unknown sender that were dropped.
+    ///
+    /// To detect replays, this node first asks such a sender for its current sequence number. It drops the datagrams if
+    /// it cannot ask, if too many of them wait, or if the sender does not answer.
     strangers_dropped,
     /// Identities or records whose bump (start time of the process) is too far in the future.
     rejected_bump,
-    /// Invalid members that were skipped in a valid datagram or push-pull.
+    /// Invalid members that were skipped in a valid datagram or push-pull, and datagrams from new senders that were
+    /// rejected because the member table had reached `MEMBERS_MAX`.
     members_rejected,
     /// Node records (a member's description of itself) that are invalid, or for which this node's table had no room.
     records_rejected,
@@ -143,9 +147,10 @@ counters! {
     members_suspect,
     /// Number of times that another member went down in a view, or left.
     members_down,
-    /// Number of times that a timer was more than 100 ms late.
+    /// Number of times that a timer was more than 100 ms late. Counted at most once per probe period.
     late_turns,
-    /// Number of stalls of more than one second, after which pending timers were postponed.
+    /// Number of times that a timer was more than one second late. The agent then postpones all pending timers by that
+    /// delay.
     stalls,
     /// A gauge from 0 (healthy) to 8 that rises while this node is slow. The suspicion timeout is multiplied by one
     /// plus this score.

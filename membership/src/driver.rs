@@ -1,6 +1,7 @@
 //! The production driver: one UDP socket and one thread that runs the event loop of [`crate::pump`].
 //!
-//! This file is allowed to read the system's clocks and to use tokio's timers. The separate thread with its own runtime
+//! The event loop gets its time from this file, so that the simulator can run it with virtual time instead. This file
+//! is therefore exempt from the lint against system clocks and tokio's timers. The separate thread with its own runtime
 //! keeps membership responsive while the rest of the node is overloaded.
 #![allow(
     clippy::disallowed_methods,
@@ -47,7 +48,7 @@ pub enum DriverError {
     Agent(#[from] AgentError),
 }
 
-/// Starts the thread. The returned receiver yields the peer addresses of nodes with which the caller should do a
+/// Starts the thread. The returned receiver yields the TCP addresses of nodes with which the caller should do a
 /// push-pull. While the receiver's queue is full, further addresses are dropped.
 ///
 /// If the system clock is behind the identity's bump (start time of the process), the bump is used as the current time.

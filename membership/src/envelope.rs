@@ -1,8 +1,8 @@
 //! The frame around every gossip payload: magic bytes, envelope version, cluster hash and checksum.
 //!
-//! It adds 17 bytes, and keeps foreign and damaged datagrams from the decoders. Without the checksum, one changed byte
-//! could create a member that does not exist, and gossip would spread it. The frame does not authenticate the sender,
-//! because any process that knows the cluster id can create it.
+//! The frame adds 17 bytes. It lets a node reject damaged datagrams, and those of other programs or clusters, before it
+//! decodes them. Without the checksum, one changed byte could create a member that does not exist, and gossip would
+//! spread it. The frame does not authenticate the sender, because any process that knows the cluster id can create it.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 

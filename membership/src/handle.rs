@@ -81,8 +81,8 @@ impl Handle {
         self.views.clone()
     }
 
-    /// Receives the peer address of a possible duplicate of this node; see [`crate::agent::Agent::duplicate_due`]. Only
-    /// the latest address is kept.
+    /// Receives a TCP address at which another process may be using this node's name or address; see
+    /// [`crate::agent::Agent::duplicate_due`]. Only the latest address is kept.
     #[must_use]
     pub fn duplicates(&self) -> watch::Receiver<Option<SocketAddr>> {
         self.duplicates.clone()
@@ -120,20 +120,20 @@ impl Handle {
             .await
     }
 
-    /// Encodes the complete member state for a peer.
+    /// Encodes this node's complete member list, to be sent to a peer in a push-pull.
     pub async fn export_state(&self) -> Result<Vec<u8>, CommandError> {
         self.ask(|reply| Command::ExportState { reply }).await
     }
 
     /// Registers another node as a sender of encrypted datagrams.
     ///
-    /// An *introduction* names the sequence number above which a sender's datagrams are recent, so that the receiver
-    /// can reject replays. Returns this node's own introduction.
+    /// An *introduction* names a recent sequence number of a sender's datagrams. The receiver rejects datagrams up to
+    /// this number, because they may be replays. Returns this node's own introduction.
     pub async fn introduce(&self, theirs: Introduction) -> Result<Introduction, CommandError> {
         self.ask(|reply| Command::Introduce { theirs, reply }).await
     }
 
-    /// Merges the state of a peer.
+    /// Merges the member list that a peer has sent in a push-pull. `bytes` is the result of the peer's `export_state`.
     ///
     /// # Errors
     /// If the bytes are not a valid state of this cluster, or membership has stopped.

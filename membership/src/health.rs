@@ -1,15 +1,16 @@
 //! Local health, as in Lifeguard: a slow node waits longer before it declares others down.
 //!
 //! The suspicion timeout is multiplied by one plus a *score*. The score rises when a timer is late, when a probe starts
-//! before the previous one has completed, and when this node has to refute a suspicion. It falls with time. Unanswered
-//! probes do not raise it. The protocol has no negative acknowledgements, so the node cannot tell whether its own
-//! network or its peers have failed. If the peers have failed, a higher score would only delay the detection.
+//! before the previous one has completed, and when other members have suspected this node or declared it down. It falls
+//! with time. Unanswered probes do not raise it. The protocol has no negative acknowledgements, so the node cannot tell
+//! whether its own network or its peers have failed. If the peers have failed, a higher score would only delay the
+//! detection.
 
 use std::time::Duration;
 
 /// Maximum score. The suspicion timeout is then nine times the configured one.
 pub(crate) const SCORE_MAX: u8 = 8;
-/// Time without problems after which the score falls by 1.
+/// The score falls by 1 whenever this time has passed without a call of `raise`.
 const DECAY: Duration = Duration::from_secs(2);
 
 /// The score, and when it last changed.
@@ -30,7 +31,7 @@ impl LocalHealth {
         self.changed = now;
     }
 
-    /// Lowers the score if enough time has passed without problems.
+    /// Lowers the score by 1 if `DECAY` has passed since the score was last raised or lowered.
     pub(crate) fn decay(&mut self, now: Duration) {
         if self.score > 0 && now.saturating_sub(self.changed) >= DECAY {
             self.score -= 1;

@@ -15,7 +15,8 @@ use std::{
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Identifies a node by the hash of its name. Stable across restarts. Ring placement depends on it.
+/// Identifies a node by the hash of its name. Stable across restarts. The rendezvous scores that assign slots to nodes
+/// are computed from it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
@@ -35,7 +36,7 @@ pub struct BootId(pub u64);
 /// The identity of a node in gossip. It is kept small: about 45 bytes with IPv4, and below 60 with IPv6.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeIdentity {
-    /// UDP address for gossip. The member table keeps one identity per address: the identity with the higher bump.
+    /// UDP address for gossip. A node's member table keeps one identity per address: the identity with the higher bump.
     pub addr: SocketAddr,
     /// Node id, stable across restarts.
     pub node_id: NodeId,

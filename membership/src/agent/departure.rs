@@ -7,8 +7,8 @@
 //! The announcement is the node's *leaving record*: its gossiped description with the phase `Leaving`. The node
 //! requests push-pulls (exchanges of the complete member state). If the state of a peer includes the leaving record,
 //! that peer has *confirmed*. The node waits for confirmations from all members that are *present* (alive or suspect)
-//! and not leaving themselves. After `CONFIRMATION_WAIT`, one confirmation is enough. At the deadline, the node leaves
-//! even without any.
+//! and not leaving themselves. After `CONFIRMATION_WAIT`, one confirmation is enough. At the *deadline*, which the
+//! `within` of `Input::Leave` sets, the node leaves even without a confirmation.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,7 +20,7 @@ use crate::{
     view::{Member, View},
 };
 
-/// Minimum number of gossip rounds between the leaving record and the departure.
+/// Minimum number of gossip rounds between the first broadcast of the leaving record and the departure.
 const LEAVE_ROUNDS: u32 = 2;
 /// Number of gossip rounds in which a node that has left repeats that it is down.
 const REPEATS_MAX: u32 = 10;
@@ -152,7 +152,8 @@ impl Agent {
         }
     }
 
-    /// Discards all confirmations after a change of the boot id, because they refer to the old record.
+    /// Discards all confirmations after a change of the boot id, because they confirm a leaving record with the old
+    /// boot id.
     pub(super) fn reset_confirmations(&mut self) {
         if let Some(announcement) = &mut self.announcement {
             announcement.confirmed.clear();
@@ -255,8 +256,8 @@ impl Agent {
         self.publication.touch(now.monotonic);
     }
 
-    /// Gossips again that this node is down. Otherwise a lost datagram would leave other members waiting for the
-    /// suspicion timeout.
+    /// Gossips again that this node is down. Otherwise, if a datagram is lost, other members would see this node as
+    /// down only after failed probes and the suspicion timeout.
     pub(super) fn repeat_departure(&mut self, now: Now, repeats_left: u32) {
         let next = now.monotonic + self.config.gossip.every;
         if let Departure::Gone { outcome, .. } = self.departure {

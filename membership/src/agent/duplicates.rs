@@ -2,16 +2,16 @@
 //! describe an earlier run of this node. The agent therefore reports an address, and the caller asks the process at
 //! this address for its identity.
 //!
-//! If two running processes have the same name, the process with the higher-ranking identity (`NodeIdentity::outranks`)
-//! keeps the name, and the other process exits. If two nodes advertise the same address, the node that answers at this
-//! address keeps it.
+//! If two running processes have the same name, the process with the higher-ranking identity (`NodeIdentity::outranks`,
+//! normally the one that started later) keeps the name, and the other process exits. If two nodes advertise the same
+//! address, the node that answers at this address keeps it.
 
 use std::{net::SocketAddr, time::Duration};
 
 use super::Agent;
 use crate::identity::NodeIdentity;
 
-/// Shortest time between two checks.
+/// Shortest time between two checks. In a check, the caller asks the process at an address for its identity.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The address of the pending check, and the earliest time of the next check.
@@ -22,9 +22,10 @@ pub(super) struct DuplicateCheck {
 }
 
 impl Agent {
-    /// A peer address at which another process may be using the name or the address of this node. The caller asks the
-    /// process there for its identity. As long as gossip suggests such a duplicate, this method returns an address at
-    /// most once every five seconds.
+    /// A TCP address at which another process may be using the name or the address of this node.
+    ///
+    /// The caller asks the process there for its identity. As long as gossip suggests such a duplicate, this method
+    /// returns an address at most once every five seconds.
     pub const fn duplicate_due(&mut self) -> Option<SocketAddr> {
         self.duplicate_check.due.take()
     }

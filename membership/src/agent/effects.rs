@@ -1,7 +1,7 @@
 //! Applies the effects that the SWIM library foca requests (datagrams, timers, notifications), and counts errors.
 //!
-//! The *bump* of an identity is the start time of the process. If other members have declared this node down, it renews
-//! its identity with a higher bump.
+//! The *bump* of an identity is a generation number that begins as the start time of the process. If other members have
+//! declared this node down, it renews its identity with a higher bump.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -17,7 +17,8 @@ use crate::{
 };
 
 impl Agent {
-    /// Applies all effects of a call into foca.
+    /// Applies all effects that foca has requested. `outcome` is the result of the last call to foca. If it is an
+    /// error, it is counted.
     pub(super) fn apply_effects(&mut self, now: Now, outcome: Result<(), foca::Error>) {
         if let Err(error) = outcome {
             self.count_error(now.monotonic, &error);
@@ -45,7 +46,7 @@ impl Agent {
 
     pub(super) fn send(&mut self, to: SocketAddr, payload: &[u8]) {
         // Do not send to this node itself. foca keeps this node's earlier identities as down members, and sends
-        // announcements to them.
+        // requests to join to them.
         if to == self.swim.identity().addr {
             return;
         }
@@ -148,8 +149,8 @@ impl Agent {
             // An indirect probe named this node both as the relay and as its origin or target. foca ignores it, so it
             // is not counted.
             Error::IndirectForOurselves => return,
-            // foca started a probe before the previous one had completed. This node's timers were late, so it counts as
-            // slow.
+            // foca started a probe before the previous one had completed. This shows that this node is slow, so its
+            // health score rises, and it waits longer before it declares other members down.
             Error::IncompleteProbeCycle => return self.raise_health(at),
             Error::NotUndead
             | Error::SameIdentity

@@ -1,7 +1,8 @@
-//! Processes the inputs of the agent: datagrams, seeds, changes of the record, and states of peers.
+//! Processes the inputs of the agent: datagrams, seed addresses, changes of this node's record (the description of
+//! itself that it gossips), and member lists that peers send in push-pulls.
 //!
-//! The *bump* of an identity or record is the start time of the process. Of two identities with the same address, the
-//! one with the higher bump wins.
+//! The *bump* of an identity or record is a generation number that begins as the start time of the process. Of two
+//! identities with the same address, the one with the higher bump wins.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -38,7 +39,7 @@ impl Agent {
         Ok((payload, codec::check_sender(&self.context, payload)?))
     }
 
-    /// The peer address of a datagram's sender, if the sender is valid.
+    /// The TCP address of a datagram's sender. `None` if the datagram or the sender's identity is invalid.
     pub(crate) fn peer_of(&self, datagram: &[u8]) -> Option<SocketAddr> {
         let (_payload, sender) = self.open(datagram).ok()?;
         Some(sender.peer_addr())
@@ -146,7 +147,7 @@ impl Agent {
         Ok(())
     }
 
-    /// The members of a peer's state that are new or newer than in this node's table.
+    /// The members of a peer's state that this node does not know yet, or about which the peer has newer information.
     pub(super) fn new_members(
         &mut self,
         now: Now,

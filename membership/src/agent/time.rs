@@ -1,5 +1,5 @@
-//! Periodic work: the timers of the SWIM library foca, announcements to seeds, push-pulls (exchanges of the complete
-//! member state) and maintenance.
+//! Periodic work: the timers of the SWIM library foca, requests to join that go to seed nodes, push-pulls (exchanges of
+//! the complete member state) and maintenance.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -153,9 +153,11 @@ impl Agent {
         self.check_duplicate_name(at);
     }
 
-    /// Removes records whose node is not a member, and stops contacting members that have left gracefully. Those
-    /// members are forgotten after [`LEFT_MEMORY`]. Otherwise, nodes that join and leave under ever new names would
-    /// fill the tables.
+    /// Removes the records (gossiped descriptions) of nodes that are no longer members, and stops contacting members
+    /// that have left gracefully.
+    ///
+    /// Members that have left are forgotten after [`LEFT_MEMORY`]. Otherwise, nodes that join and leave under ever new
+    /// names would fill the tables of members and records.
     pub(super) fn prune(&mut self, at: Duration, view: &View) {
         self.context
             .records()
@@ -166,8 +168,8 @@ impl Agent {
         }
     }
 
-    /// Schedules a new view if the set of suspect members has changed. The agent polls this set once per tick, because
-    /// foca does not report suspicions.
+    /// Schedules a new view if the set of suspect members has changed. The agent polls this set once per `TICK`,
+    /// because foca does not report suspicions.
     pub(super) fn poll_suspicions(&mut self, at: Duration) {
         let suspects: Vec<_> = (self.swim.iter_membership_state())
             .filter(|known| known.state() == State::Suspect)
@@ -179,7 +181,7 @@ impl Agent {
         }
     }
 
-    /// Requests a push-pull with a member whose record has not arrived by gossip.
+    /// Requests a push-pull with a member whose record (its description of itself) has not arrived by gossip.
     pub(super) fn request_missing_record(&mut self, at: Duration, view: &View) {
         if at < self.next_record_request {
             return;

@@ -85,7 +85,7 @@ impl Agent {
         self.publication.publish(at, members);
     }
 
-    /// Counts the members whose liveness differs between the present view and a new one.
+    /// Counts the members whose liveness differs between the last published view and `members`.
     fn count_changes(&self, members: &[Member]) {
         let known = self.publication.current();
         for member in members.iter().filter(|member| member.node_id != known.own) {
