@@ -1,5 +1,6 @@
-//! Commands on several keys (MGET, MSET, DEL and EXISTS). Each key is a separate request. The requests are executed in
-//! groups, and each group has its own deadline.
+//! Commands on several keys (MGET, MSET, DEL and EXISTS). Each key is a separate request.
+//!
+//! The requests are executed in groups of `CONCURRENT_MAX`, one group after the other. Each group has its own deadline.
 
 use std::collections::HashMap;
 
@@ -130,8 +131,8 @@ impl Requests {
             if some.is_empty() {
                 return outcomes;
             }
-            // After an error, the remaining groups share this deadline. Without a quorum, each group would otherwise
-            // wait for a deadline of its own.
+            // After an error, the next group gets no new deadline. Otherwise, if no quorum is reachable, the command
+            // would wait for one timeout per group.
             if some.iter().all(Result::is_ok) {
                 current = self.next_turn();
             }
@@ -155,7 +156,7 @@ fn deduplicate<T>(given: impl Iterator<Item = (Bytes, T)>) -> Vec<(Bytes, T)> {
     all
 }
 
-/// Returns the number of keys that have or had a value.
+/// Returns the number of keys that have a value (EXISTS), or had one before they were deleted (DEL).
 fn found(outcomes: Vec<Outcome>) -> Reply {
     match merge(outcomes) {
         Ok(done) => Reply::count(done.iter().filter(|done| done.found).count()),

@@ -102,7 +102,7 @@ pub struct Port {
     script_timeout_millis: u32,
     /// The first seed for the next batch of commands. Commands that choose random members, such as SPOP, need a seed.
     seed: AtomicU64,
-    /// Memory for clients that do not read their replies.
+    /// The memory budget for buffering the commands and replies of clients that do not read their replies.
     unread: Arc<UnreadBudget>,
 }
 

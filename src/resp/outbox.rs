@@ -37,8 +37,8 @@ pub(super) struct Outbox {
 #[derive(Default)]
 struct Chunk {
     bytes: BytesMut,
-    /// Replies with large values. They keep these values' memory reserved in the budget of `api::transit` until the
-    /// chunk is written or queued.
+    /// Replies with large values. Until the chunk is written or queued, they keep the size of these values reserved in
+    /// `api::transit`, the node's memory budget for large requests and responses.
     large: Vec<Reply>,
     /// Bytes reserved for this chunk in the connection's budget for unread replies. 0 unless the chunk is queued.
     reserved: usize,

@@ -13,7 +13,8 @@ use super::{short_bytes, words::split_words};
 const ARGUMENTS_MAX: i64 = 1 << 20;
 /// Maximum size of an inline command in bytes.
 const LINE_BYTES_MAX: usize = 64 * 1024;
-/// Maximum size of a skipped argument in bytes. A larger one is a protocol error.
+/// Maximum size in bytes of an argument that the parser skips because it exceeds `Bounds`. A larger argument is a
+/// protocol error, which closes the connection.
 const SKIPPED_BYTES_MAX: i64 = 64 << 20;
 /// Maximum number of digits of a length.
 const NUMBER_BYTES_MAX: usize = 32;
@@ -96,7 +97,7 @@ impl Arguments {
     }
 }
 
-/// Converts an offset. Commands are much smaller than 4 GiB.
+/// Converts an offset within a command to `u32`. It always fits, because commands are much smaller than 4 GiB.
 fn offset(at: usize) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
 }

@@ -64,8 +64,10 @@ fn is_scanned(options: &ScanOptions, key: &ChangedKey<'_>) -> bool {
     options.matches(&key.name) && kind.is_none_or(has_kind)
 }
 
-/// Removes the keys that the script has deleted, or that no longer match. On the last page, also adds the changed keys
-/// that match and are missing from the page.
+/// Removes from `names` the keys that the script has deleted, and the changed keys that do not pass `is_listed`, the
+/// command's filter by pattern and type.
+///
+/// On the last page, also adds the changed keys that pass it and are missing.
 fn adapt_names<'a>(
     mut names: Vec<Reply>,
     changes: impl Iterator<Item = ChangedKey<'a>>,

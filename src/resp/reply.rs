@@ -40,7 +40,7 @@ pub(super) enum Reply {
     Encoded(Bytes),
     /// A reply of a type that only RESP3 has: its form in RESP2, and its encoding in RESP3.
     Typed(Box<Self>, Bytes),
-    /// Text for people. A verbatim string in RESP3.
+    /// Human-readable text, such as the reply to INFO. A verbatim string in RESP3.
     Text(Box<str>),
     /// The header of an array with this number of elements. The elements follow as separate replies.
     ArrayHeader(usize),
@@ -91,8 +91,8 @@ impl Reply {
         Self::Array(items.map(Self::Bytes).collect())
     }
 
-    /// Total size of the strings in the reply, in bytes. Large replies must reserve this much memory in the budget of
-    /// `api::transit`.
+    /// Total size of the strings in the reply, in bytes. Large replies must reserve this much memory in `api::transit`,
+    /// the node's budget for large requests and responses.
     pub(super) fn value_bytes(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),

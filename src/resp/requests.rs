@@ -28,8 +28,8 @@ use crate::{
 
 /// Deadline of an atomic update, as a multiple of `server.limits.request_timeout`.
 ///
-/// An update takes several round trips, and clients cannot repeat it when its outcome is unknown. Owners with a low CPU
-/// limit may need a few hundred milliseconds for each round trip.
+/// An update takes several round trips, and clients cannot safely repeat it when its outcome is unknown. Owners with a
+/// low CPU limit may need a few hundred milliseconds for each round trip.
 const UPDATE_TIMEOUT_FACTOR: u32 = 4;
 
 /// Converts a key name from a client to the stored key, which includes the database. Fails if the name is too long.
@@ -65,7 +65,7 @@ pub(super) fn request_of(plain: Plain, system_millis: impl FnOnce() -> u64) -> (
 pub(super) enum Form {
     Value,
     Ok,
-    /// 1 if the key has a value, or had one before.
+    /// 1 if the key has a value (EXISTS), or had one before it was deleted (DEL). Otherwise 0.
     Found,
 }
 
@@ -166,7 +166,7 @@ impl Requests {
         self.ask_traced(key, command, span).await
     }
 
-    /// As [`Requests::ask`], with the request's span if it is sampled.
+    /// As [`Requests::ask`], with the request's span if it is sampled for tracing.
     pub(super) async fn ask_traced(
         &self,
         key: Key,
@@ -216,7 +216,8 @@ impl Requests {
         }
     }
 
-    /// Executes Sets of different keys that arrived together. Returns an array with the reply to each.
+    /// Executes unconditional SET commands on different keys that arrived together. Returns an array with the reply to
+    /// each.
     pub(super) async fn set_batch(self, sets: Vec<Set>) -> Reply {
         let set = self.route.guard.set_batch(Api::Resp, self.arrived, sets);
         let results = match set.await {
@@ -238,8 +239,8 @@ impl Requests {
         join_all(asked).await
     }
 
-    /// Deletes a key, and returns whether it had a value. A plain Delete could not tell for certain, because it only
-    /// learns what the owners that answer first had.
+    /// Deletes a key with an atomic update, and returns whether it had a value. A plain `Command::Delete` could not
+    /// tell for certain, because it only learns what the first owners to answer had stored.
     pub(super) async fn delete(&self, key: Key) -> Result<CommandResult, ApiError> {
         let what = Box::new((Condition::Present, Change::Delete));
         let ttl = Ttl::Keep(None);
@@ -265,7 +266,8 @@ impl Requests {
         }
     }
 
-    /// Executes commands on one key that may change it. `span` is their span if they are already known to be sampled.
+    /// Executes commands that may change one key, as one atomic update. `span` is set if the caller has already sampled
+    /// the request for tracing.
     pub(super) async fn change(
         &self,
         key: Key,
@@ -390,7 +392,8 @@ pub(super) fn refused(refusal: &ApiError) -> Reply {
     })
 }
 
-/// How replies begin if too few owners have answered in time.
+/// The start of the error for a command that may have been applied. Errors that start with `MASTERDOWN` mean that the
+/// command was not applied.
 const UNKNOWN: &str = "ERR shard-cache: outcome not known";
 const MASTERDOWN: &str = "MASTERDOWN";
 

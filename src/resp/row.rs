@@ -19,7 +19,7 @@ pub(super) struct Row {
     /// count from the end. All three are 0 if the command has no keys at fixed positions.
     pub(super) keys: (i8, i8, i8),
     pub(super) is_write: bool,
-    /// Optional arguments in upper case, separated by spaces.
+    /// The supported options or subcommands, for the table in `docs/redis.md`. In upper case, separated by spaces.
     #[cfg_attr(not(test), expect(dead_code, reason = "only documentation"))]
     pub(super) options: &'static str,
     pub(super) parse: fn(&Arguments) -> ParseResult,

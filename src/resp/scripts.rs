@@ -49,13 +49,13 @@ fn key_of_script(digest: &str) -> Key {
 pub(super) struct ScriptStep {
     port: Arc<Port>,
     name: ScriptName,
-    /// The script, once it is found.
+    /// The script, once its text has been found on this node or read from the cluster.
     script: OnceLock<Arc<Script>>,
-    /// The declared keys.
+    /// The keys that the command declares, which the script sees as `KEYS`.
     pub(super) keys: Vec<Key>,
     names: Vec<Bytes>,
     arguments: Vec<Bytes>,
-    /// Whether the command forbids the script to write.
+    /// Whether the command is `EVAL_RO` or `EVALSHA_RO`, or a SORT without STORE. The script may then not write.
     pub(super) is_read_only: bool,
     database: Database,
     access: Access,
@@ -216,8 +216,9 @@ fn call_on_one_key(
             return Err(Fault::MoreKeys);
         }
         let reply = result.map_err(|error| Fault::Script(error.0))?;
-        // The script itself has returned the error `MOREKEYS`. The node cannot tell this from its internal signal to
-        // run the script again as a transaction. The changes are discarded, so that they are not applied twice.
+        // The script itself has returned the error `MOREKEYS`. The node uses the same error as its internal signal to
+        // run a script again as a transaction, so it will do that. The changes of this run are discarded, so that they
+        // are not applied twice.
         if Fault::MoreKeys.is_in(&reply) {
             return Err(Fault::MoreKeys);
         }
@@ -263,8 +264,8 @@ impl Requests {
         Ok(())
     }
 
-    /// Caches a script on this node, and returns its digest. If all members support scripts, also stores its text under
-    /// an internal key, from which other nodes read it.
+    /// Caches a script on this node, and returns its digest. If all members run a release that executes Lua scripts,
+    /// also stores its text under an internal key, from which other nodes read it.
     pub(super) async fn load_script(&self, scripts: &Scripts, text: Bytes) -> Reply {
         let script = match scripts.load(&text) {
             Ok(script) => script,

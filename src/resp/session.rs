@@ -60,7 +60,8 @@ pub(super) struct Session {
     /// Remaining commands of a transaction that are executed independently, like a pipeline (see `is_pipeline`). They
     /// start before any further command from the client.
     pipeline: VecDeque<(Arguments, ParsedCommand)>,
-    /// Settings of this client and node that the commands of the current batch use. `None` until a command needs them.
+    /// Settings that commands need, such as the protocol and the script timeout. They are computed once for each batch
+    /// of commands that are parsed together. `None` until a command of the batch needs them.
     caller: Option<Caller>,
     /// The client has sent QUIT.
     pub(super) is_over: bool,

@@ -235,8 +235,8 @@ fn difference(sets: &[Set]) -> Vec<Bytes> {
     let Some((first, others)) = sets.split_first() else {
         return Vec::new();
     };
-    // Pairs the first set with each other set, and iterates over the smaller of the two, so that many small sets take
-    // little time.
+    // Pairs the first set with each other set, and iterates over the smaller of the two, so that subtracting many small
+    // sets from a large one is fast.
     let pairs = others.iter().map(|other| {
         if other.len() < first.len() {
             (other, first)
@@ -301,7 +301,8 @@ fn count_common(command: &Arguments) -> ParseResult {
     .into())
 }
 
-/// Stores the result at the first key. That key loses its value, of any type, and its expiry.
+/// Combines the sets at all keys but the first, and stores the result at the first key. That key loses its value, of
+/// any type, and its expiry.
 fn store(command: &Arguments, combine: Combine) -> ParseResult {
     let mut names = vec![command.bytes(1)];
     names.extend(distinct(command.bytes_from(2)));

@@ -178,8 +178,10 @@ impl Options {
         }
     }
 
-    /// The values of the reply: the sorted elements within LIMIT, once for each GET option. A GET pattern other than
-    /// `#` gives `None`, which stands for nil.
+    /// The values of the reply: the sorted elements within LIMIT, once for each GET option.
+    ///
+    /// A GET pattern other than `#` gives `None` (nil). It names no key, because commands with `*` in a GET pattern run
+    /// as a script.
     fn results(&self, entry: &Entry) -> Result<impl Iterator<Item = Option<Bytes>>, Fault> {
         let mut elements = elements(entry)?;
         match self.order {

@@ -279,7 +279,7 @@ fn scan(command: &Arguments) -> ParseResult {
         }
         let options = options.clone()?;
         let members = set.iter().filter(|(member, _)| options.matches(member));
-        // Scores are strings in RESP3, too.
+        // ZSCAN returns scores as strings, even in RESP3.
         let parts = members.flat_map(|(member, score)| [member, double(score).into()]);
         Ok(single_page(parts))
     })

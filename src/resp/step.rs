@@ -29,7 +29,7 @@ pub(super) enum Step {
     Delete(Key),
     /// A command that computes its reply, and possibly a new value, from the current value of one key.
     Call(Key, Call, Caller),
-    /// Requests on several keys.
+    /// MGET, MSET, DEL or EXISTS, executed as a separate request for each key.
     Each(Database, Keys),
     /// A command on the whole cluster, such as KEYS, FLUSHDB or SCRIPT LOAD.
     Ask(Database, Question),
@@ -57,7 +57,8 @@ impl Step {
         }
     }
 
-    /// The key of a single-key command, or the first key of a script. `None` for a transaction.
+    /// The key of a single-key command, or the first key of a script. `None` for all other steps, including
+    /// transactions.
     pub(super) fn first_key(&self) -> Option<&Key> {
         match self {
             Self::Delete(key) => Some(key),
@@ -92,7 +93,7 @@ impl Step {
     }
 
     /// Returns the parts of this step if it is a `Call` that may change its key. If such calls on one key follow each
-    /// other, they are executed together.
+    /// other, they are executed as one atomic update.
     pub(super) const fn change(&self) -> Option<(&Key, &Call, Caller)> {
         match self {
             Self::Call(key, call, caller) if call.is_write => Some((key, call, *caller)),
@@ -179,8 +180,8 @@ impl Requests {
         }
     }
 
-    /// Executes consecutive commands on one key together. Returns an array with the reply to each, or a null array if
-    /// the commands are a transaction whose watched key has changed.
+    /// Executes consecutive commands on one key as one atomic update. Returns an array with the reply to each, or a
+    /// null array if the commands are a transaction whose watched key has changed.
     pub(super) async fn change_together(&self, key: Key, function: Arc<KeyFunction>) -> Reply {
         let count = function.calls.len();
         match self.ask(key, update_of(function)).await {
@@ -194,8 +195,8 @@ impl Requests {
         }
     }
 
-    /// Executes consecutive commands of a pipeline on one key together. If their replies are too large for one request,
-    /// further requests execute the remaining commands.
+    /// Executes consecutive commands of a pipeline on one key as one atomic update. If their replies are too large for
+    /// one update, further updates execute the remaining commands.
     pub(super) async fn change_pipeline(mut self, key: Key, function: KeyFunction) -> Reply {
         let (mut function, mut replies) = (Arc::new(function), Vec::new());
         loop {

@@ -182,7 +182,7 @@ fn append(command: &Arguments) -> ParseResult {
             Some(present) => [&present[..], &suffix].concat().into(),
         };
         let len = value.len();
-        // As in Redis, a watched key counts as changed even if nothing is appended.
+        // Writes even if the suffix is empty, so that WATCH sees a change, as in Redis.
         entry.put_string(value)?;
         Ok(Reply::count(len))
     })

@@ -30,7 +30,7 @@ impl<'a> Subcommand<'a> {
         }
     }
 
-    /// Checks the number of arguments, which includes both names.
+    /// Checks the number of arguments, which includes the names of the command and the subcommand.
     pub(super) fn check(&self, arity: i8) -> Result<(), Fault> {
         if has_count(self.command, arity) {
             Ok(())

@@ -58,15 +58,18 @@ const MEMORY_BYTES_MAX: usize = 16 << 20;
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
-    /// Absent before the first script, and while a script runs.
+    /// The interpreter of this thread. `None` before the first script, and while a script is using it.
     static INTERPRETER: Cell<Option<Interpreter>> = const { Cell::new(None) };
 }
 
 /// Executes the commands of a script.
 pub(super) trait Host: 'static {
-    /// Executes `redis.call` and `redis.pcall`. An error is a [`Reply::Error`] with the message that Redis uses in
-    /// scripts, like "ERR Unknown Redis command called from script". A [`Reply::Encoded`] must be in RESP3. Encoded
-    /// pairs are not flattened for scripts that use RESP2, so return pairs as [`Reply::Pairs`].
+    /// Executes `redis.call` and `redis.pcall`.
+    ///
+    /// An error is a [`Reply::Error`] with the message that Redis uses in scripts, like "ERR Unknown Redis command
+    /// called from script". A [`Reply::Encoded`] must be in RESP3. Return pairs, such as members with their scores, as
+    /// [`Reply::Pairs`]. Scripts that use RESP2 expect them as one flat array, but encoded pairs would stay nested
+    /// arrays.
     fn call(&mut self, command: Arguments) -> Reply;
 
     /// Whether the script has exceeded its time limit. Called after every 1000 instructions or an equivalent amount of

@@ -174,7 +174,7 @@ struct Reader<'a> {
 /// An array or a map that is not complete.
 struct OpenTable {
     table: Table,
-    /// The number of values that it has, and that it will have. A key and its value count as two.
+    /// Number of values decoded so far. The table is complete at `length` values. A key and its value count as two.
     count: usize,
     length: usize,
     /// The last key of a map. Absent in an array.
@@ -311,7 +311,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Adds a value to the innermost table. Returns the outermost one once it is complete.
+/// Adds a value to the innermost table of `open`, and closes each table that this completes. If no table remains open,
+/// returns the top-level value.
 fn complete(open: &mut Vec<OpenTable>, mut value: Value) -> mlua::Result<Option<Value>> {
     while let Some(innermost) = open.last_mut() {
         if !innermost.add(value)? {

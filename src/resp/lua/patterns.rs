@@ -83,7 +83,7 @@ impl<'a> Matcher<'a> {
         self.count
     }
 
-    /// A capture of the last match. If the pattern has no captures, the first one is the whole match.
+    /// A capture of the last match. If the pattern has no captures, index 0 returns the whole match.
     pub(super) fn capture(&self, index: usize) -> Result<CapturedValue<'a>, Failure> {
         match self.captures[..self.count].get(index) {
             Some(&Capture::Text { begin, end }) => Ok(CapturedValue::Text(&self.text[begin..end])),

@@ -104,7 +104,7 @@ enum Argument {
 
 impl FromLua for Argument {
     fn from_lua(value: Value, _: &Lua) -> mlua::Result<Self> {
-        /// Larger integers are printed with an exponent.
+        /// Integers of this magnitude or more are printed with an exponent.
         const PLAIN_MAX: u64 = 10_u64.pow(17);
         Ok(match value {
             Value::String(text) => Self::Bytes(text.as_bytes().to_vec()),

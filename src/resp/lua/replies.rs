@@ -16,8 +16,8 @@ use crate::resp::reply::{Protocol, Reply, double};
 
 /// Maximum depth of nested tables in a result.
 const DEPTH_MAX: usize = 128;
-/// Maximum size of a result, in bytes. A result can be larger than the memory of the script, because a table that
-/// occurs several times is copied.
+/// Maximum size of a result, in bytes. A result can be larger than the memory of the script, because the reply has a
+/// separate copy of a table or string for each reference to it.
 const RESULT_BYTES_MAX: usize = 4 * super::MEMORY_BYTES_MAX;
 
 /// Makes values of Lua from the parts of replies.
@@ -260,7 +260,7 @@ impl<'a> ReplyBuilder<'a> {
     }
 }
 
-/// A reply of one line. Line ends in the text are replaced.
+/// Encodes a reply of one line with the RESP type byte `kind`. Replaces CR and LF in the text with spaces.
 fn line(kind: u8, text: &[u8]) -> Bytes {
     let text = text.iter().map(|byte| match byte {
         b'\r' | b'\n' => b' ',

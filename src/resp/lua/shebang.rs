@@ -12,7 +12,7 @@ const FLAGS: &[&str] = &[
 
 #[derive(Debug)]
 pub(super) struct Shebang<'a> {
-    /// The text from the end of the first line on, so that lines keep their numbers.
+    /// The script without its `#!` line. The line break stays, so that error messages have the right line numbers.
     pub(super) code: &'a [u8],
     /// Whether the script has the flag `no-writes`.
     pub(super) is_read_only: bool,

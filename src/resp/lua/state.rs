@@ -1,5 +1,5 @@
-//! State that the Rust functions of a Lua interpreter share: the host, the limits and the settings of the running
-//! script.
+//! State that the Rust functions of a Lua interpreter share: the limits and settings of the running script, and the
+//! `Host` that executes its Redis commands.
 
 use std::{
     any::Any,
@@ -32,7 +32,7 @@ pub(super) struct State {
     pub(super) random: Cell<u64>,
     /// A panic in a function that the script has called.
     pub(super) panic: Cell<Option<Box<dyn Any + Send>>>,
-    /// Units since the last check.
+    /// Units of work since the time and memory limits were last checked.
     units: Cell<u32>,
     /// Bytes that the interpreter may use.
     memory_limit: Cell<usize>,
@@ -78,7 +78,8 @@ impl State {
         host.as_ref().is_some_and(|host| host.borrow().is_over())
     }
 
-    /// Counts work whose amount depends on the script. Fails if the script has exceeded its time or its memory.
+    /// Counts work that a Rust function does for the script. After every `UNITS` units, checks the script's time and
+    /// memory limits, and fails if one is exceeded.
     pub(super) fn spend(&self, lua: &Lua, units: u32) -> Result<(), Failure> {
         let units = self.units.get().saturating_add(units);
         if units < UNITS {

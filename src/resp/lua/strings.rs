@@ -118,7 +118,7 @@ fn replace(call: &Call<'_>) -> Result<(LuaString, i64), Failure> {
 enum Replacement {
     /// `%1` stands for a capture.
     Text(LuaString),
-    /// A function or a table, which gets the captures.
+    /// A function that receives the captures and returns the replacement. A `Table` is indexed by the first capture.
     Function(Function),
     Table(Table),
 }
@@ -163,7 +163,7 @@ impl Replacement {
     }
 }
 
-/// Writes a replacement with the captures in it.
+/// Appends `replacement` to `output`. Replaces `%0` with the whole match, and `%1` to `%9` with the captures.
 fn expand(replacement: &[u8], matcher: &Matcher<'_>, output: &mut Vec<u8>) -> Result<(), Failure> {
     matcher.steps(replacement.len())?;
     let mut bytes = replacement.iter();

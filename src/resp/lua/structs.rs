@@ -11,7 +11,7 @@ use super::{
     state::{OUTPUT_BYTES_MAX, State, VALUE, out_of_memory},
 };
 
-/// Bytes of the largest integer.
+/// Maximum size in bytes that a format may give an integer, as in `i32`.
 const INTEGER_BYTES_MAX: usize = 32;
 const ALIGNMENT_MAX: usize = 8;
 
@@ -23,11 +23,11 @@ pub(super) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     Ok(library)
 }
 
-/// A value in a format.
+/// The type of one value, as a letter in the format string describes it.
 #[derive(Clone, Copy)]
 enum Item {
     Padding,
-    /// An integer of this size. Signed if the letter is in lower case.
+    /// An integer of this size. Signed if its letter in the format is in lower case.
     Integer {
         bytes: usize,
         is_signed: bool,
@@ -36,8 +36,8 @@ enum Item {
     Double,
     /// A string up to its first NUL.
     Terminated,
-    /// A string of this size. If the size is 0, `pack` writes the whole string, and `unpack` uses the previous value as
-    /// the size.
+    /// A string of this size. If the size is 0, `pack` writes the whole string, and `unpack` takes the size from the
+    /// value that it has read just before.
     Text(usize),
 }
 
@@ -70,7 +70,7 @@ impl<'a> Format<'a> {
         }
     }
 
-    /// The next value with its letter. Applies the options before it.
+    /// Returns the next item with its letter. Applies the options for byte order and alignment that precede it.
     fn next_item(&mut self) -> Result<Option<(u8, Item)>, Failure> {
         while let [letter, rest @ ..] = self.rest {
             self.rest = rest;
@@ -153,7 +153,7 @@ impl<'a> Format<'a> {
         (bytes - (at & (bytes - 1))) & (bytes - 1)
     }
 
-    /// Converts between the order of the format and little-endian.
+    /// Converts between the byte order of the format and little-endian.
     fn order(&self, bytes: &mut [u8]) {
         if self.is_big_endian {
             bytes.reverse();

@@ -17,7 +17,8 @@ use crate::resp::{
     reply::{OK, Reply},
 };
 
-/// A host that records commands. After `checks_max` checks, it reports that the script has exceeded its time limit.
+/// A host that records commands. After `checks_max` calls of `is_over`, it reports that the script has exceeded its
+/// time limit.
 #[derive(Default)]
 struct Recorder {
     commands: Vec<String>,
@@ -145,7 +146,7 @@ fn memory_is_limited() {
         check_error(code, "its memory exceeded the limit of 16 MiB");
         assert_eq!(result("return 1"), Ok(Reply::Integer(1)));
     }
-    // Garbage does not count.
+    // Values that the garbage collector can free do not count towards the limit.
     let garbage = "local s = '' for i = 1, 200 do s = string.rep(i, 1e6) end return #s";
     assert_eq!(result(garbage), Ok(Reply::Integer(3_000_000)));
     let garbage =
@@ -274,7 +275,7 @@ thread_local! {
 }
 
 proptest! {
-    /// Compares searches with those of the standard library.
+    /// Compares the matcher in `patterns.rs` with the one in Lua's own `string` library.
     #[test]
     fn patterns_match_as_in_lua(searched in parts(TEXT, 10), pattern in parts(PATTERN, 7)) {
         let code = format!(

@@ -73,7 +73,7 @@ impl Missing {
     }
 }
 
-/// Parses a command of a script. Its errors differ from those that clients get.
+/// Parses a command that a script calls. As in Redis, some error texts differ from those for a command from a client.
 fn parse_in_script(command: &Arguments, is_read_only: bool) -> Result<ParsedCommand, Fault> {
     const UNKNOWN: Fault = Fault::Other("ERR Unknown Redis command called from script");
     const COUNT: Fault = Fault::Other("ERR Wrong number of args calling Redis command from script");

@@ -23,7 +23,7 @@ const KNOWN: &[KnownScript] = &[
             "2e47b373b4dbd63ee966d2eb9fe24ed6a138ad4e", // DistributedLock.Redis: release.
             "ae3671744a5dbb24ea37ef607b8b10ac7856d43e", // aiocache: RedLock release.
             "647c65a442733a1aa440f99908d249d13b4d6c4a", // Laravel cache: lock release.
-            "a50243715157b186c5162c69e02eff3bf0c7994a", // Laravel Redis::funnel: release a slot.
+            "a50243715157b186c5162c69e02eff3bf0c7994a", // Laravel Redis::funnel: release.
             "4e92fdc63815b3a0a2dd1c1df3694de73607c88d", // redlock-py: release.
             "a4aada0b36710970eedaaaeec4a6b7d8c78c4f80", // pottery Redlock: release.
             "8e4905cee18e7c3188d10f2b8b170e403baed34f", // redlock-rb: release.

@@ -9,14 +9,14 @@ use crate::{
 
 /// An estimate of the run time of scripts. Its unit is the time that copying one byte takes.
 ///
-/// Unlike a measured time, the estimate is the same on every node and under any load, unless the lower bound
-/// `MEASURED_SHARE` applies.
+/// Unlike a measured time, the estimate is the same on every node and under any load. The exception is a script that
+/// uses far more CPU time than estimated: see `MEASURED_SHARE`.
 #[derive(Default)]
 pub(in crate::resp) struct ScriptWork {
     done: Cell<u64>,
     /// The limit for one script: `server.resp.script_timeout`, converted to the unit of the estimate.
     script_max: u64,
-    /// The CPU time of the thread at the first check.
+    /// The CPU time of the thread at the first call of `is_over`.
     started: Cell<Option<Duration>>,
 }
 
@@ -25,7 +25,7 @@ impl ScriptWork {
     const PER_MILLISECOND: u64 = 10 << 20;
     /// All scripts of a transaction may do this many times the work of one script.
     const SCRIPTS_PER_TRANSACTION: u64 = 10;
-    /// The work between two calls of [`Self::is_over`].
+    /// The work that each call of [`Self::is_over`] adds. The interpreter calls it about every 20 microseconds.
     const CHECK: u64 = (1 << 20) / 5;
     /// The estimate is at least the measured CPU time divided by this number. Some instructions take far longer than
     /// others, such as those that join large strings.

@@ -175,7 +175,8 @@ fn increment_if(command: &Arguments, place: usize, condition: Condition) -> Pars
         let mut set = entry.sorted_set()?;
         let present = set.score(&member);
         let sum = present.map_or(increment, |present| present + increment);
-        // With NX, the reply for an existing member is null.
+        // Only an existing member can have a sum of NaN. NX leaves such a member unchanged, so the reply is then null
+        // and not this error.
         if sum.is_nan() && condition.exists != Some(false) {
             return Err(Fault::Other("ERR resulting score is not a number (NaN)"));
         }

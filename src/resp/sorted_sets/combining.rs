@@ -131,8 +131,8 @@ fn difference(sources: &[Source]) -> Vec<(Bytes, f64)> {
     let Some((first, others)) = sources.split_first() else {
         return Vec::new();
     };
-    // Pairs the first source with each other source, and iterates over the smaller of the two, so that many small
-    // sorted sets take little time.
+    // Pairs the first source with each other source, and iterates over the smaller of the two, so that subtracting many
+    // small sorted sets from a large one is fast.
     let pairs = others.iter().map(|other| {
         if other.len() < first.len() {
             (other, first)
@@ -155,8 +155,8 @@ fn difference(sources: &[Source]) -> Vec<(Bytes, f64)> {
 /// A key of a command, by its place among the keys, with the weight of its scores.
 type WeightedKey = (usize, f64);
 
-/// Merges the weights of keys that are given several times, so that each key is read at most three times. Otherwise, a
-/// short command could read a large value many times.
+/// Merges the weights of keys that are given several times, so that a short command cannot read a large value many
+/// times. At most three weights remain for each key.
 fn merged(keys: &[Bytes], mut sources: Vec<WeightedKey>, aggregate: Aggregate) -> Vec<WeightedKey> {
     sources.sort_by(|one, other| {
         let names = keys[one.0].cmp(&keys[other.0]);
@@ -165,8 +165,9 @@ fn merged(keys: &[Bytes], mut sources: Vec<WeightedKey>, aggregate: Aggregate) -
     let mut merged = Vec::with_capacity(sources.len());
     for same in sources.chunk_by(|one, other| keys[one.0] == keys[other.0]) {
         if aggregate == Aggregate::Sum {
-            // Adds up positive, negative and zero weights separately. A single total would give another result for
-            // infinite scores.
+            // Adds up positive, negative and zero weights separately. A single total would be wrong for infinite
+            // scores: with the weights 2 and -1, the sum is inf - inf, which counts as 0, but the total weight 1 gives
+            // inf.
             let sign = |weight: f64| weight.partial_cmp(&0.0);
             let by_sign = same.chunk_by(|one, other| sign(one.1) == sign(other.1));
             merged.extend(by_sign.map(|same| {

@@ -34,7 +34,7 @@ pub(super) enum Form {
     /// Like `Any`, but WITHSCORES is not allowed. For ZRANGESTORE.
     Stored,
     Forward(By),
-    /// From the highest to the lowest score. The upper limit comes first.
+    /// From the highest to the lowest score. The command names the upper limit before the lower one.
     Reversed(By),
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The algorithm uses a table. A cell has the length of the longest common subsequence of a prefix of the first string
 //! (its row) and a prefix of the second one (its column). From one column to the next, the length grows by 0 or 1. So
-//! one word holds 64 columns of a row: a bit is 0 if the length grows there.
+//! one `u64` holds 64 columns of a row: a bit is 0 if the length grows there.
 //!
 //! The table is computed in strips of 64 columns. A row is computed from the previous one by an addition, and only the
 //! carry bits of these additions are kept between strips. [`common_parts`] computes the rows of a strip again when it
@@ -25,9 +25,9 @@ const COLUMNS: usize = u64::BITS as usize;
 struct Options {
     /// Return only the length.
     has_only_len: bool,
-    /// Return the places of the common parts.
+    /// Return the index ranges of the substrings (parts) that form the subsequence.
     has_places: bool,
-    /// Minimum length of the parts whose places are returned.
+    /// Minimum length of the parts whose index ranges are returned.
     part_len_min: usize,
     /// Return the length of each part, too.
     has_part_len: bool,

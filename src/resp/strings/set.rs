@@ -66,8 +66,10 @@ impl SetOptions {
 }
 
 /// Parses an option of SET or GETEX that concerns the expiry: EX, PX, EXAT, PXAT, or the option without a time that
-/// `timeless` names (KEEPTTL or PERSIST). Returns the place of the next option. `expiry` is the place of the last such
-/// option. The same option may be repeated, and the last one counts.
+/// `timeless` names (KEEPTTL or PERSIST).
+///
+/// Returns the argument index of the next option, and stores the index of this one in `expiry`. The same option may be
+/// repeated, and the last one counts.
 fn expiry_option(
     command: &Arguments,
     place: usize,

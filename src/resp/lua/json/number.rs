@@ -1,4 +1,4 @@
-//! Numbers in JSON, as C reads them.
+//! Parses the numbers in JSON text like C's `strtod`, which the `cjson` library of Redis uses.
 
 /// Whether a number is one that C reads, but JSON forbids: infinite, NaN, hexadecimal, or with leading zeros or a plus
 /// sign.
