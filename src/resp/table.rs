@@ -18,7 +18,7 @@ use super::{
     transactions,
 };
 
-/// In the order of `docs/redis.md`.
+/// All groups of commands, in the order in which `docs/redis.md` lists them.
 pub(super) const GROUPS: &[&[Group]] = &[
     strings::GROUPS,
     bits::GROUPS,

@@ -1,4 +1,4 @@
-//! MULTI, EXEC and WATCH, and commands on several keys, which are executed in the same way.
+//! MULTI, EXEC and WATCH, and commands on several keys. Such a command is executed as a transaction of its own.
 //!
 //! If each command has one key, the commands on each key are combined into a *function*, which computes the replies and
 //! the new value from the key's value in one atomic update. All other transactions read their keys, execute their
@@ -58,7 +58,7 @@ impl Watched {
 /// A command of a transaction.
 #[derive(Debug)]
 pub(super) enum Item {
-    /// The reply is known.
+    /// A command whose reply is known without reading a key, such as PING or a rejected command.
     Answer(Reply),
     /// A command on these keys.
     Call(Vec<Key>, Call),
@@ -69,7 +69,7 @@ pub(super) enum Item {
 }
 
 impl Item {
-    /// The keys that it declares.
+    /// The keys that the command names in its arguments. A script may access further keys.
     fn keys(&self) -> &[Key] {
         match self {
             Self::Call(keys, _) => keys,
@@ -148,7 +148,7 @@ enum Unfinished {
     Failed(Reply),
 }
 
-/// Combines the commands at these indexes, which all use the same key, into one function of its value.
+/// Combines the commands at these indexes, which all use the same key, into one atomic update of that key.
 fn function_of(transaction: &Transaction, places: &[usize]) -> KeyFunction {
     let calls = places
         .iter()
@@ -218,7 +218,8 @@ impl Requests {
                 match self.transact(part).await {
                     Reply::Array(more) => replies.extend(more),
                     failed if replies.is_empty() => return failed,
-                    // Earlier parts have been executed, so the error must not stand for the whole transaction.
+                    // Earlier parts have been executed, and a single error reply would suggest that nothing was. Each
+                    // command of the failed part gets the error instead.
                     failed => replies.extend(vec![failed; count]),
                 }
             }
@@ -231,7 +232,7 @@ impl Requests {
         }
     }
 
-    /// Executes the commands on each key as one function of its value.
+    /// Executes the commands on each key as one atomic update of that key.
     async fn transact_by_key(
         &self,
         transaction: &Transaction,
@@ -272,7 +273,9 @@ impl Requests {
     }
 
     /// Executes the commands of a transaction on one key. `is_refused` means that earlier replies have exceeded the
-    /// size limit. The commands are then not executed, and each gets an error.
+    /// size limit of `ReplyLimit`.
+    ///
+    /// The commands are then not executed, and each gets an error.
     async fn answer_together(&self, key: Key, function: KeyFunction, is_refused: bool) -> Reply {
         if is_refused {
             return Reply::Array(vec![Fault::LargeReplies.into(); function.calls.len()]);

@@ -1,7 +1,10 @@
 //! Memory budget for clients that send commands without reading the replies. It limits unread replies, and the commands
-//! that wait behind them. Most clients read the replies to a pipeline only after they have sent all of it.
+//! that wait until the client has read those replies.
 //!
-//! A connection reserves memory here before it buffers a chunk. The node does not evict entries for these bytes.
+//! Most clients read the replies to a pipeline only after they have sent all of it.
+//!
+//! A connection reserves memory here before it buffers a *chunk*, a block of encoded replies or of received commands.
+//! The node does not evict cache entries to make room for these bytes.
 
 use std::sync::{
     Arc,
@@ -25,8 +28,8 @@ pub(super) struct UnreadBudget {
     reserved: AtomicUsize,
     /// Number of connections whose last reservation failed because of the limit per node.
     waiting: AtomicUsize,
-    /// The metric for [`Self::reserved`]. The memory guard (`overload::memory`) reads it, so that it evicts no entries
-    /// for these bytes.
+    /// The metric for [`Self::reserved`]. The memory guard (`overload::memory`) reads it, so that it evicts no cache
+    /// entries to make room for these bytes.
     gauge: Gauge,
 }
 
@@ -74,7 +77,8 @@ impl UnreadBudget {
 }
 
 impl ConnectionBudget {
-    /// Limit on the unread replies of a connection, in bytes. The rest of the limit per connection is for its commands.
+    /// Limit on the unread replies of a connection, in bytes. This is a third of the limit per connection. The rest is
+    /// for its buffered commands.
     pub(super) fn reply_bytes_max(&self) -> usize {
         self.node.connection_bytes_max() / 3
     }

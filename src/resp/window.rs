@@ -53,7 +53,8 @@ type ReplyFuture = ReusableBoxFuture<'static, Reply>;
 
 enum State {
     Running(ReplyFuture),
-    /// The first command of a running batch. The future returns an array with one reply for each command.
+    /// The first command of a running *batch*: consecutive commands that one future executes. The future returns an
+    /// array with one reply for each command.
     RunningBatch(ReplyFuture),
     /// Another command of a running batch.
     InBatch,
@@ -64,7 +65,7 @@ struct Command {
     access: AccessSet,
     protocol: Protocol,
     state: State,
-    /// Memory reservation for the arguments.
+    /// Memory that large arguments have reserved in the node's budget for data in transit (`api::transit`).
     reservation: Reservation,
 }
 
@@ -81,7 +82,8 @@ impl Window {
         self.commands.is_empty()
     }
 
-    /// Whether a command or its reply holds a reservation for a large value.
+    /// Whether a command or its reply holds memory of the `api::transit` budget, which values above `SMALL_BYTES` must
+    /// reserve.
     pub(super) fn holds_reservation(&self) -> bool {
         self.commands.iter().any(|command| {
             let has_large =
@@ -133,7 +135,7 @@ impl Window {
         None
     }
 
-    /// Number of commands that may start before the limit is reached.
+    /// Number of commands that may start before `COMMANDS_MAX` is reached.
     pub(super) fn available(&self) -> usize {
         COMMANDS_MAX - self.commands.len()
     }

@@ -17,8 +17,8 @@ use crate::{
     version::Version,
 };
 
-/// Maximum size in bytes of the values that were read, plus all that commands have added to them.
-/// [`Fault::LargeValues`] names this limit.
+/// Maximum size in bytes of the values that were read, plus all that commands have added to them. Beyond it, the client
+/// gets [`Fault::LargeValues`], whose message repeats this value.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 
 /// A change that is stored only if the key is as it was read.
@@ -26,7 +26,7 @@ const VALUE_BYTES_MAX: usize = 64 << 20;
 pub(super) struct PendingChange {
     pub(super) key: Key,
     pub(super) read: WatchedState,
-    /// Its expiry is in system time.
+    /// The value to store. Its expiry is in system time.
     pub(super) new: NewValue,
     pub(super) keeps_expiry: bool,
     /// Whether the new value is shorter than the one that was read.
@@ -133,7 +133,7 @@ impl Workspace {
         self.entries.clone()
     }
 
-    /// Undoes the changes since [`Self::save`]. No key must have been added meanwhile.
+    /// Undoes the changes since [`Self::save`]. The caller must not add keys between the two calls.
     pub(super) fn restore(&mut self, saved: Vec<Entry>) {
         self.entries = saved;
     }
@@ -149,7 +149,7 @@ impl Workspace {
         keys.any(|(found, entry)| found.differs_from(entry))
     }
 
-    /// All keys. Those that have changed come first.
+    /// All keys. Those that have changed come first, because a transaction leases only a limited number of keys.
     pub(super) fn keys(&self) -> Vec<Key> {
         let mut keys: Vec<_> = self.found.iter().zip(&self.entries).collect();
         keys.sort_by_key(|(found, entry)| !found.differs_from(entry));

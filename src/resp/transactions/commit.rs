@@ -24,12 +24,12 @@ use crate::{
 /// The reply of a [`ConditionalChange`] whose key is still as it was read.
 const STORED: Bytes = Bytes::from_static(b"stored");
 
-/// The change of one key, as a function of its present value.
+/// An atomic update that stores `new` only if the key is still in the state `read`.
 #[derive(Debug)]
 struct ConditionalChange {
     read: WatchedState,
     is_watched: bool,
-    /// Its expiry is in hybrid time.
+    /// The value to store. Its expiry is in hybrid time.
     new: NewValue,
     keeps_expiry: bool,
 }
@@ -71,7 +71,7 @@ impl Function for ConditionalChange {
 }
 
 impl Requests {
-    /// Stores all changes as one request, so that an overloaded node cannot shed some of them.
+    /// Stores all changes as one request, so that load shedding rejects either all of them or none.
     pub(super) async fn commit(
         &self,
         transaction: &Transaction,
@@ -115,7 +115,8 @@ impl Requests {
     /// Stores the first change alone, and then the others concurrently.
     ///
     /// If the first change has a conflict, nothing is stored yet, so the transaction can start again. The outer error
-    /// means that the request for the first change has failed.
+    /// means that the request for the first change has failed. If a later change fails or has a conflict, the inner
+    /// error is `Fault::PartlyStored`.
     async fn store_all(
         &self,
         changes: &[(Key, Arc<ConditionalChange>)],

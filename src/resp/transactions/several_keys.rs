@@ -26,12 +26,14 @@ use crate::{
     },
 };
 
-/// How long a node retries a transaction whose keys other clients keep changing. [`Fault::Contended`] names this limit.
+/// How long a node retries a transaction whose keys other clients keep changing. The client then gets
+/// [`Fault::Contended`], whose message repeats this value.
 const RETRY_TIME: Duration = Duration::from_secs(10);
-/// Bounds of the random pause before the next try, in microseconds. The upper bound doubles with each try.
+/// Initial and highest upper bound of the random pause before the next try, in microseconds. The bound doubles after
+/// each conflict.
 ///
-/// It stays below `YIELD_MILLIS` in `store::shard::leases`. For that time, owners deny a contended lease to the node
-/// that has just released it, so that a waiting node can take it.
+/// The pause stays below `YIELD_MILLIS` in `store::shard::leases`. For that time, owners deny a contended lease to the
+/// node that has just released it, so that a waiting node can take it.
 const PAUSE_MICROS_MIN: u64 = 250;
 const PAUSE_MICROS_MAX: u64 = 2_000;
 
@@ -39,7 +41,7 @@ const PAUSE_MICROS_MAX: u64 = 2_000;
 struct Try<'a> {
     requests: &'a Requests,
     transaction: &'a Transaction,
-    /// `None` while the transaction is not known to write.
+    /// `None` if this try takes no leases, because no command is known to write a key.
     leases: Option<Leases<'a>>,
     state: TransactionState,
 }
@@ -75,7 +77,7 @@ impl Requests {
                 Err(Unfinished::NeedsLeases(used)) => (keys, is_leasing) = (used, true),
                 Err(Unfinished::Conflict) => {
                     guard.metrics.update_retries.inc();
-                    // The time makes the pause differ between tries, and between nodes with equal seeds.
+                    // Hashing the current time makes the pause differ between tries, even if `caller.seed` is the same.
                     let nanos = guard.clock.monotonic().subsec_nanos().to_le_bytes();
                     let random = xxh3_64_with_seed(&nanos, transaction.caller.seed);
                     let pause = Duration::from_micros(1 + random % pause_micros);
@@ -89,7 +91,7 @@ impl Requests {
 }
 
 impl Try<'_> {
-    /// `keys` are those that the transaction is known to use.
+    /// Runs the try. `keys` are read before any command is executed. Scripts may need further keys.
     async fn run(mut self, keys: &[Key]) -> Result<Reply, Unfinished> {
         let transaction = self.transaction;
         self.load(keys).await?;
@@ -120,7 +122,7 @@ impl Try<'_> {
     /// Executes the commands on the values that were read (the *workspace*). If scripts need further keys, reads them
     /// and starts again.
     async fn execute(&mut self) -> Result<Vec<Reply>, Unfinished> {
-        // The errors of scripts that cannot be run, by their places.
+        // Error replies for scripts that cannot be run (such as an unknown SHA1), by index in the transaction.
         let mut not_run = HashMap::new();
         for (place, item) in self.transaction.items.iter().enumerate() {
             if let Item::Script(script) = item
