@@ -2,7 +2,7 @@
 //! when the loss of slots was last accepted (`cluster accept-losses`). With `cluster.on_loss: manual`, slots that have
 //! lost their data stay unavailable until an operator accepts the loss. They then start empty.
 //!
-//! Every node stores all commands that it knows of and sends them with its state, so that nodes that were offline
+//! Every node stores all commands that it knows of and sends them in each push-pull, so that nodes that were offline
 //! receive them, too. Commands merge by union, in any order and any number of times.
 
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,8 @@ use shard_cache_membership::identity::{BootId, NodeId};
 
 use super::RingMember;
 
-/// Maximum number of forgotten members. Beyond it, the members that were forgotten first are removed from the list.
+/// Maximum number of members that are stored as permanently lost (*forgotten*). Beyond it, the members that were
+/// forgotten first are removed from the list.
 pub const FORGOTTEN_MAX: usize = 1024;
 /// Maximum length of the encoded commands in bytes. Allows for the longest encoding of every integer.
 pub const COMMANDS_BYTES_MAX: usize = 32 + 32 * FORGOTTEN_MAX;

@@ -5,15 +5,15 @@
 //! lowest id forms the first ring. From then on, the roster adds and removes members as the views change. A member is
 //! *present* if it is alive or suspect. A member that is down stays in the ring for a grace period
 //! (`cluster.ring_down_grace`), so short outages move no data. Failures never shrink a ring below the replication
-//! factor, so a lost node does not reduce the number of owners that a quorum needs.
+//! factor, because slots would then have fewer owners and smaller quorums.
 //!
 //! Invariants:
 //! - The result depends only on the inputs.
 //! - A ring never becomes empty.
 //! - A ring admits only members that announce its *bootstrap*, which says when and by which node the first ring was
 //!   formed.
-//! - A node gives up its ring in three cases only: another member has an older ring, an operator has removed the node,
-//!   or all members of the ring have lost their memory ([`Roster::is_void`]).
+//! - A node gives up its ring in three cases only: another member has a ring with an older bootstrap, an operator has
+//!   removed the node, or all members of the ring have lost their memory ([`Roster::is_void`]).
 //! - The zone of a member is the one that it announced under its present boot id, a random number that the member
 //!   chooses when it starts.
 //!
@@ -117,8 +117,10 @@ impl Roster {
         }
     }
 
-    /// Declares members permanently lost. They leave the ring with the next update, even if the ring is small, unless
-    /// it would become empty. They never enter it again under the same boot id.
+    /// Declares members permanently lost. They leave the ring with the next update, unless it would become empty. They
+    /// never enter it again under the same boot id.
+    ///
+    /// Unlike a failure, this can shrink the ring below the replication factor.
     pub fn forget(&mut self, members: impl Iterator<Item = RingMember>) {
         self.forgotten.extend(members);
     }
@@ -169,8 +171,9 @@ impl Roster {
     }
 
     /// Adopts the ring of another node. If this node already has a ring with the same bootstrap, it keeps that ring,
-    /// and only learns which absent members the other node has dropped. Call [`update`](Self::update) with the same
-    /// view afterwards.
+    /// and only learns which absent members the other node has dropped from its ring.
+    ///
+    /// Call [`update`](Self::update) with `view` afterwards.
     ///
     /// # Errors
     /// [`AdoptError`]; the ring of this node is unchanged. [`AdoptError::HaveRing`] is the normal result for a node
@@ -214,7 +217,8 @@ impl Roster {
             .map(|following| Arc::clone(&following.ring))
     }
 
-    /// Whether this is still the first ring of the cluster. Its owners form the first configuration of every slot.
+    /// Whether the ring still has the members that it was formed with. The owners in this first ring form the first
+    /// configuration of every slot.
     pub fn is_first_ring(&self) -> bool {
         self.following().is_some_and(|following| following.is_first)
     }
@@ -231,7 +235,7 @@ impl Roster {
     }
 
     /// Whether the ring includes some absent members and excludes other absent members. Until the nodes have exchanged
-    /// their states, other nodes may have made a different choice.
+    /// their states, other nodes may have kept different absent members.
     pub fn needs_agreement(&self) -> bool {
         self.following().is_some_and(Following::needs_agreement)
     }
@@ -291,8 +295,9 @@ fn zoned(member: &Member) -> Option<ZonedMember> {
     })
 }
 
-/// The other present members that are in a ring, each with the bootstrap of its ring, by ascending node id. Excludes
-/// members that are still joining, because the ring that they announce may have no members left.
+/// The other present members that are in a ring, each with the bootstrap of its ring, by ascending node id.
+///
+/// Excludes members that are still joining, because all members of the ring that they announce may have restarted.
 fn holders(view: &View, own: NodeId) -> impl Iterator<Item = (Bootstrap, NodeId)> {
     view.present()
         .filter(move |member| member.node_id != own)

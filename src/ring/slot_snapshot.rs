@@ -48,8 +48,8 @@ pub(super) struct Role {
     /// The slot is about to change its configuration, or its data is about to be deleted. Meanwhile, this node does not
     /// answer operations on it.
     pub(super) is_closed: bool,
-    /// The earlier configuration that this node carries. Boxed to keep entries small, because requests access them at
-    /// random and few slots have this value.
+    /// The earlier configuration that this node carries. Boxed because few slots have one, and smaller entries cause
+    /// fewer CPU cache misses when requests look up slots.
     pub(super) carry: Option<Box<Carry>>,
 }
 
@@ -331,7 +331,9 @@ impl PublishedSlots {
     }
 
     /// Returns and clears the slot's flag in `carried`. The flag is set if this node has answered operations on the
-    /// slot while it carried an earlier configuration. The result is reliable only if the slot is closed.
+    /// slot while it carried an earlier configuration.
+    ///
+    /// Close the slot first (`Role::is_closed`). Otherwise an operation can set the flag again after this call.
     #[must_use]
     pub fn take_carried(&self, slot: Slot) -> bool {
         let carried = self.carried.get(slot.index());

@@ -8,7 +8,7 @@
 //! all of its owners are full. A settled slot causes no messages and no work.
 //!
 //! The ring determines the *wanted* owners of a slot. A slot *moves* when this node adopts a higher configuration of
-//! it. This happens if the present owners are not the wanted ones, or if a peer is in a higher configuration with the
+//! it. This happens if the current owners are not the wanted ones, or if a peer is in a higher configuration with the
 //! wanted owners.
 //!
 //! A *root* identifies the origin of a slot's data, and changes when the slot is declared lost. While a slot is
@@ -68,7 +68,7 @@ pub struct SlotTable {
     rechecks: SlotSet,
     /// Slots that this node has to copy, and that requests on this or another node wait for.
     awaited: SlotSet,
-    /// Number of slots that have been added to `awaited` so far.
+    /// Number of times that a slot has been added to `awaited`.
     await_count: u64,
     /// Slots whose data has to be deleted. They are closed until then.
     drops: SlotSet,
@@ -81,21 +81,24 @@ pub struct SlotTable {
     is_leaving: bool,
     /// Number of rounds so far. In each round, this node asks its peers about some of the slots that are not settled.
     round: u32,
-    /// Incremented when anything changes that operations or peers depend on.
+    /// Counts changes of the slots' state, such as a move or an owner that becomes full. Callers compare two readings
+    /// to detect progress.
     changes: u64,
 }
 
 #[derive(Clone, Default)]
 struct Cell {
     state: Option<SlotState>,
-    /// Owners that are known to be full in the present configuration.
+    /// Owners that are known to be full in the current configuration. Emptied when the slot is settled.
     full: Vec<RingMember>,
     /// The highest configuration number seen in this root.
     number: u32,
-    /// The highest configuration above the present one that a peer has reported.
+    /// The highest configuration above the current one that a peer has reported.
     higher: Option<Configuration>,
-    /// A peer is in a lower configuration that already has the wanted owners. The peer will therefore not move to this
-    /// node's configuration, so this node moves directly to the wanted owners.
+    /// A peer is in a lower configuration that already has the wanted owners.
+    ///
+    /// The peer will therefore not move to this node's configuration, whose owners are not the wanted ones. This node
+    /// skips the gradual steps and creates a higher configuration with the wanted owners, which the peer adopts.
     is_peer_staying_below: bool,
     /// Number of rounds with questions about this slot since its last change, including the current round.
     idle_rounds: u8,
@@ -163,7 +166,8 @@ impl SlotTable {
         self.dirty = SlotSet::all(self.slots());
     }
 
-    /// Declares members permanently lost. Their memory then counts as lost (rule 16).
+    /// Declares members permanently lost. When this node decides whether a slot is lost (rule 16), it then treats their
+    /// data as lost, as if they had restarted.
     pub fn forget(&mut self, members: impl Iterator<Item = RingMember>) {
         self.forgotten.extend(members);
     }
@@ -229,7 +233,7 @@ impl SlotTable {
         }
     }
 
-    /// Records that a member is full in the slot's present configuration. When all owners are full, the slot becomes
+    /// Records that a member is full in the slot's current configuration. When all owners are full, the slot becomes
     /// settled (rule 15).
     fn note_full(&mut self, slot: Slot, member: RingMember) {
         let cell = &mut self.cells[slot.index()];
@@ -431,7 +435,8 @@ impl SlotTable {
         if owners.contains(&self.own) {
             return true;
         }
-        // If the full owners form a cover, the slot tolerates as many lost owners as a settled one.
+        // If the full owners form a cover, the slot tolerates as many lost owners as a settled one, and no longer needs
+        // this node's copy.
         let is_covered = || cell.full.len() >= self.quorums.cover(owners.len());
         let is_present = |owner: &RingMember| {
             let present = self.present.as_ref();

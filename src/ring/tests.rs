@@ -116,8 +116,8 @@ fn every_member_owns_its_share_within_ten_percent() {
     }
 }
 
-/// Every member is the first owner of its share of slots. Allows five standard deviations, because ten percent would be
-/// too strict here.
+/// Every member is the first owner of about the same number of slots. Allows five standard deviations, because these
+/// counts are small enough to deviate by ten percent by chance.
 #[test]
 fn every_member_comes_first_for_its_share_of_slots() {
     for count in 3..=20_u32 {

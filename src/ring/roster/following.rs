@@ -25,7 +25,7 @@ use crate::{
     },
 };
 
-/// How long a leaving member stays in the ring while another node is joining to replace it.
+/// Maximum time that a leaving member stays in the ring to wait for a joining node that replaces it.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 
 /// State of a node with a ring.
@@ -191,9 +191,10 @@ impl Following {
         self.entries.iter().map(state_of).collect()
     }
 
-    /// Adds an active member to the ring, or updates its boot id. The member must announce the same bootstrap as this
-    /// node. Otherwise its data belongs to another cluster, and either the member or this node is about to discard its
-    /// data.
+    /// Adds an active member to the ring, or updates its boot id.
+    ///
+    /// The member must announce the same bootstrap as this node. Otherwise its data belongs to another cluster, and the
+    /// node with the newer bootstrap is about to discard its data.
     fn admit(&mut self, member: &Member) {
         let admissible = current_record(member).is_some_and(|record| {
             record.phase == Phase::Active

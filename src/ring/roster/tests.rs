@@ -24,7 +24,7 @@ struct ViewMember {
     zone: &'static str,
 }
 
-/// The record that a member announces.
+/// The gossip record that a member announces.
 #[derive(Clone, Copy, Debug)]
 struct Announced {
     boot: u64,
@@ -445,7 +445,7 @@ fn a_ring_of_no_more_members_than_owners_never_shrinks_by_failure() {
         assert_eq!(nodes(&roster), [1, 2, 3]);
         assert_eq!(roster.next_deadline(), None);
     }
-    // A new member replaces one whose grace period is over.
+    // A new member replaces one that has been down for longer than `ring_down_grace`.
     let newcomer = active(4, bootstrap);
     let members = all_but(3, bootstrap, &[down[0], down[1], newcomer]);
     roster.update(&members, seconds(100_001), WALL);
@@ -544,7 +544,8 @@ fn a_ring_whose_members_have_all_restarted_is_void_and_another_is_formed() {
     );
     assert!(roster.is_void(&seen));
     roster.abandon();
-    // The other member still announces the old ring, which may still have members. No new ring is formed yet.
+    // The other member still announces the old ring. Having abandoned that ring, this node cannot tell whether it still
+    // has members with data, and forms no new ring yet.
     assert_eq!(roster.update(&seen, seconds(4), WALL), None);
     assert_eq!(roster.update(&seen, seconds(6), WALL), None);
     let seen = view(&[

@@ -60,8 +60,10 @@ pub struct Root {
     pub bootstrap: Bootstrap,
     /// Number of times that the slot was declared lost.
     pub generation: u32,
-    /// Hash of the owners of the first configuration, which distinguishes two concurrent declarations of the same loss.
-    /// 0 in generation 0, where the first ring determines the owners.
+    /// Hash of the owners of the root's first configuration. 0 in generation 0.
+    ///
+    /// If two nodes declare the same loss in different configurations, this hash and `first_number` tell their roots
+    /// apart. Generation 0 needs no hash, because the first ring determines its owners.
     pub first_owners: u64,
     /// Number of the root's first configuration.
     pub first_number: u32,

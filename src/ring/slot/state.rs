@@ -21,12 +21,14 @@ pub struct SlotState {
     configuration: Configuration,
     /// The data includes every write that was acknowledged in a lower configuration.
     is_full: bool,
-    /// Whether other nodes may depend on an answer that this node gave in this configuration. Set when this node
-    /// answers a pull, or answers an operation while it carries an earlier configuration.
+    /// Whether an answer of this node may have enabled a quorum in this configuration. If so, the configuration becomes
+    /// a predecessor when this node leaves it (rule 2).
+    ///
+    /// Set when this node answers a pull, or answers an operation while it carries an earlier configuration.
     is_seen: bool,
     /// The highest configuration in which this node was full under its present boot id.
     top: Option<Configuration>,
-    /// Present only while the owners change.
+    /// `None` unless the slot's owners are changing.
     motion: Option<Box<TransitionState>>,
 }
 
@@ -137,8 +139,10 @@ impl SlotState {
     }
 
     /// Creates the state of a node that joins without data (rule 13). `grant` must be the state with the highest
-    /// configuration among those that reachable members have returned. Returns `None` if this node would count as full
-    /// without having copied anything.
+    /// configuration among those that reachable members have returned.
+    ///
+    /// Returns `None` if the configuration names this node, is not the first of its root, and comes without
+    /// predecessors. This node would then count as full without having copied anything.
     pub fn join(grant: JoinState, own: RingMember) -> Option<Self> {
         let JoinState {
             configuration,
@@ -203,7 +207,7 @@ impl SlotState {
     }
 
     /// Creates a configuration with other owners (rule 1). Its number is above that of this node's configuration and
-    /// above `highest_seen`.
+    /// above `highest_seen`, the highest number that this node has seen for the slot.
     pub fn propose(
         &self,
         owners: impl Into<Box<[RingMember]>>,

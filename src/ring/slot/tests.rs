@@ -1,4 +1,5 @@
-//! Tests single rules and short examples. `sim/model` explores complete schedules.
+//! Tests single rules of `docs/internals/slots.md` with short examples. `sim/model` tests the rules together, under
+//! many orders of messages and failures.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use shard_cache_membership::identity::{BootId, NodeId};

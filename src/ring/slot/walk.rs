@@ -15,9 +15,9 @@ use crate::ring::RingMember;
 #[derive(Clone, Copy)]
 pub(super) struct PeerReport<'a> {
     pub(super) member: RingMember,
-    /// Lower configurations whose writes this node may lack. Empty if it is full.
+    /// Lower configurations whose writes the answering node may lack. Empty if it is full.
     pub(super) predecessors: &'a [Configuration],
-    /// The highest configuration in which this node was full under its present boot id.
+    /// The highest configuration in which the answering node was full under its present boot id.
     pub(super) top: Option<&'a Configuration>,
 }
 
@@ -31,8 +31,8 @@ pub(super) struct PeerReport<'a> {
 /// configuration *passes* if a cover of its owners confirms it. An owner *confirms* a configuration if all of the
 /// owner's predecessors above that configuration have passed.
 ///
-/// An owner can confirm a configuration that it has not adopted yet. Failed owners therefore do not block the result,
-/// as long as the other owners form a cover.
+/// An owner can confirm a configuration that it has skipped, because it has acknowledged no writes there. Failed owners
+/// do not keep a configuration from passing, as long as its other owners form a cover.
 pub(super) fn covers_everything(reports: &[PeerReport<'_>], quorums: Quorums) -> bool {
     let known = mentioned(reports);
     let base = match tops(reports).max() {
@@ -100,8 +100,10 @@ pub(super) fn may_still_cover(
     !offline.is_empty() && tops.any(covers_if_full_in)
 }
 
-/// Whether the answers include every acknowledged write although the slot is lost (end of rule 16). This requires that,
-/// for each predecessor in the answers, enough owners have answered to intersect every write quorum.
+/// Whether the answers include every acknowledged write although the slot is lost (end of rule 16).
+///
+/// This requires that, for each predecessor in the answers, enough of its owners have answered to intersect each of its
+/// write quorums.
 pub(super) fn has_every_write(reports: &[PeerReport<'_>], quorums: Quorums) -> bool {
     let has_base = tops(reports).next().is_some()
         || predecessors(reports).any(Configuration::is_first_of_root);

@@ -41,7 +41,8 @@ enum Missing {
 }
 
 impl SlotTable {
-    /// Counts the slots that have a quorum if exactly these members are reachable, including this node.
+    /// Counts the slots that lack a quorum if only the members in `reached` are reachable. `reached` must include this
+    /// node.
     pub fn availability(&self, reached: &BTreeSet<RingMember>) -> Availability {
         let members = self.ring.as_ref().map_or(&[][..], |ring| ring.members());
         if self.unsettled.is_empty() && members.iter().all(|member| reached.contains(member)) {

@@ -6,8 +6,8 @@
 //! faster than their data is copied. A leaving node remains an owner until other owners have copied the data. Moves do
 //! not wait for owners that are offline.
 //!
-//! Gradual moves need the support of all members. While a member is present whose release does not support them, slots
-//! move directly to the wanted owners.
+//! Gradual moves need the support of all members. While a member that supports only protocol version 1 is *present*
+//! (online: alive or suspect), slots move directly to the *wanted* owners, which the ring determines.
 //!
 //! A node that is not full in its configuration *carries* the earlier one that it left, if it was full there.
 
@@ -30,8 +30,9 @@ pub struct Move {
 }
 
 /// Configurations that were created in one call of [`SlotTable::moves`], so that slots with equal owners share them.
-/// The key is the slot's present configuration, the highest number seen, the hash of the wanted owners, and whether the
-/// slot moves to them directly.
+///
+/// The key is the slot's current configuration, the highest configuration number seen for it, the hash of the wanted
+/// owners, and whether the slot moves to them directly.
 type Created = HashMap<(SlotConfiguration, u32, u64, bool), Configuration>;
 
 impl SlotTable {
@@ -110,7 +111,7 @@ impl SlotTable {
         state.may_adopt(to, own).then(|| to.clone())
     }
 
-    /// Whether the slot may leave its present configuration. With gradual moves, a slot may leave only if it is settled
+    /// Whether the slot may leave its current configuration. With gradual moves, a slot may leave only if it is settled
     /// or one of its owners is offline.
     fn may_leave(&self, slot: Slot) -> bool {
         let Some(present) = &self.present else {
@@ -158,9 +159,11 @@ impl SlotTable {
     }
 }
 
-/// Returns the owners for the next step of a gradual change from `current` to `wanted`. Enough online owners stay to
-/// form a cover, and serve requests while the new owners copy. If a cover would leave no room for a new owner, one
-/// owner fewer stays. The wanted owners come first in the result, in the order of `wanted`.
+/// Returns the owners for the next step of a gradual change from `current` to `wanted`.
+///
+/// Enough online owners stay to form a cover, and serve requests while the new owners copy. If a cover needs
+/// `replication_factor` owners, one owner fewer stays, to leave room for a new owner. The wanted owners come first in
+/// the result, in the order of `wanted`.
 fn next_owners(
     current: &[RingMember],
     wanted: &[RingMember],

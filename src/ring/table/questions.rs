@@ -57,8 +57,10 @@ pub struct Reply {
     pub is_answered: bool,
     /// Whether the replying node knows that all owners are full in its configuration.
     pub is_settled: bool,
-    /// Digest of everything that the replying node stores for the slot, computed after the other fields. 0 unless
-    /// `is_answered`.
+    /// Digest of everything that the replying node stores for the slot, or 0 unless `is_answered`.
+    ///
+    /// It is computed after the other fields, so that it includes every write that the node has acknowledged in a lower
+    /// configuration.
     pub summary: u64,
 }
 
@@ -97,8 +99,8 @@ impl SlotTable {
         let is_due = |slot: &Slot| is_due(self.round, *slot, self.cells[slot.index()].idle_rounds);
         let rechecks = self.rechecks.iter_from(from).take(EXCHANGE_SLOTS_MAX);
         let unsettled = self.unsettled.iter_from(from).filter(is_due);
-        // Includes rechecks, because this node may consider a slot settled although a peer has entered another root. If
-        // no request accesses the slot, this node would not learn of the root otherwise.
+        // Includes `rechecks`, to which `observe` adds a slot if a peer reports a higher root. If that slot is settled
+        // here and no request accesses it, this node would otherwise never ask about it and follow that root.
         let open: SlotSet = rechecks.chain(unsettled.take(EXCHANGE_SLOTS_MAX)).collect();
         open.iter().take(EXCHANGE_SLOTS_MAX).collect()
     }
@@ -200,8 +202,8 @@ impl SlotTable {
         }
     }
 
-    /// Replies to a question. The caller has to set `summary`. A pull is answered only in its own configuration (rule
-    /// 9).
+    /// Replies to a question. The caller has to set `summary`. A pull is answered only if this node is in the
+    /// configuration that the pull names (rule 9).
     pub fn reply(&mut self, question: &Question) -> Option<Reply> {
         let own = self.own;
         if question.is_awaited {
@@ -237,7 +239,7 @@ impl SlotTable {
         Some(reply)
     }
 
-    /// Counts the answer to a pull in the slot's present configuration, after its data has been merged (rules 9 to 11).
+    /// Counts the answer to a pull in the slot's current configuration, after its data has been merged (rules 9 to 11).
     pub fn take_reply(&mut self, peer: RingMember, reply: &Reply) {
         let (own, quorums) = (self.own, self.quorums);
         let Some(cell) = self.cells.get_mut(reply.slot.index()) else {

@@ -100,7 +100,7 @@ fn the_next_step_follows_when_owners_are_full_or_one_is_offline() {
     table.apply_moves(moves);
     table.set_ring(ring(SLOTS, &[3, 4, 5]));
     assert_eq!(table.moves(), vec![], "the owners are still copying");
-    // Node 2 is an owner of all slots.
+    // Node 2, an owner of all slots, goes offline.
     table.set_present_members(Some(members(&[1, 3, 4, 5])));
     assert_eq!(table.moves().len(), usize::from(SLOTS));
 }
