@@ -6,7 +6,7 @@
 //! | request | required |
 //! |---|---|
 //! | probes, `grpc.health.v1` | nothing |
-//! | single keys, scans by prefix, in any database | `read` or `write` permission, and a prefix that covers the keys |
+//! | single keys, scans by prefix, in any database | `read` or `write` permission, and a matching key prefix |
 //! | metrics, details of health, members, reflection | any user |
 //! | flushes, key counts, profiles, operator commands | `admin` permission |
 
@@ -144,7 +144,7 @@ impl AccountSettings {
         self.users.as_ref().map_or(0, Users::count)
     }
 
-    /// Whether a connection has the certificate that it needs.
+    /// Whether a connection has a valid client certificate (`is_certified`), or needs none.
     const fn allows_connection(&self, is_certified: bool) -> bool {
         is_certified || !self.asks_certificate || !self.is_required
     }
