@@ -1,7 +1,7 @@
 //! Fuzz targets: a node must accept or reject any received bytes without a panic.
 //!
-//! `make fuzz` runs them with a fuzzer. The test below only mutates the seeds in `fuzz/seeds`, which is fast and needs
-//! no special compiler.
+//! `make fuzz` runs them with a fuzzer. The test below only mutates the *seeds*, the sample inputs in `fuzz/seeds`.
+//! This is fast and, unlike the fuzzer, needs no C++ compiler.
 
 use std::{
     io::Cursor,

@@ -195,7 +195,7 @@ impl Coordinator {
         unchanged(current.as_ref(), newest)
     }
 
-    /// Converts the result of a read to a record.
+    /// Converts the result of a read to a record. Returns `None` for a miss.
     fn record_read(&self, done: CommandResult, version: Version) -> Option<Record> {
         let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
         let hit = done.hit?;
@@ -221,7 +221,8 @@ impl Coordinator {
         self.check_reachable(&placement, requirement, options)
             .await
             .map_err(not_applied)?;
-        // Each update gets its own version, because clients may compare versions. Only the last version is stored.
+        // Each update gets its own version, because its client may use the version as a fencing token or in a
+        // condition. Only the last version is stored.
         let versions: Vec<Version> = updates.iter().map(|_| self.next_version()).collect();
         let Some((first, ballot)) = versions.first().zip(versions.last()) else {
             return Ok(RoundsOutcome::Done(Vec::new()));
@@ -342,8 +343,8 @@ impl Coordinator {
         } else {
             Projection::Version
         };
-        // A busy link may delay the requests that the quorum probably does not need, to send them in a batch. Requests
-        // for a lease are not delayed, so that all owners grant it to the same transaction.
+        // If the connection to a peer is busy, it may delay a request that the quorum probably does not need, to send
+        // it in a batch. Requests for a lease are not delayed, so that all owners grant it to the same transaction.
         let now = self.clock.monotonic();
         let peer_health = |peer| self.transport.peer_health(peer, now);
         let preference = Preference::new(attempt.placement, self.own, peer_health);
@@ -397,9 +398,10 @@ impl Coordinator {
         Ok(RoundsOutcome::Done(outcomes))
     }
 
-    /// Checks whether an update took effect although too few owners have stored it, by writing its record back. Returns
-    /// `true` if each owner of a write quorum holds the record, or a newer record from a Set or Delete. In the second
-    /// case, the update counts as applied just before that write.
+    /// Sends the record of an update to the owners again (a *write-back*), after too few of them have stored it.
+    ///
+    /// The update took effect, and this returns `true`, if each owner of a write quorum holds the record, or a newer
+    /// record from a Set or Delete. In the second case, the update counts as applied just before that write.
     ///
     /// An owner that has promised a higher ballot to a competing update does not count, because the competing update
     /// may have computed its value without seeing this record.

@@ -1,6 +1,7 @@
 //! The fast path for keys that only this node owns. Requests on this path need no *exchange* (an entry in the table of
 //! pending operations and replies), because there are no replies to wait for. A request takes the *general path*, with
-//! an exchange, if it needs a retry, is sampled for tracing, or asks for an explanation.
+//! an exchange, if it needs a retry, is sampled for tracing, or is *explained* (the client has asked for a report of
+//! how it was executed).
 
 use std::{sync::RwLockReadGuard, time::Duration};
 
@@ -94,7 +95,7 @@ impl SingleOwner<'_> {
         Some(())
     }
 
-    /// The time since the first request.
+    /// The time since this `SingleOwner` was created.
     pub fn taken(&self) -> Duration {
         let now = self.coordinator.clock.monotonic();
         now.saturating_sub(self.now.monotonic)
@@ -113,7 +114,8 @@ impl SingleOwner<'_> {
 }
 
 impl Coordinator {
-    /// Starts executing requests with these options. Returns `None` if the key of the first request has other owners.
+    /// Returns a `SingleOwner` that executes requests with these options. Returns `None` if `first`, the key of the
+    /// first request, has other owners.
     pub fn single_owner(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
         let now = self.local_slot_at(first, || self.clock.now())?.now;
         Some(SingleOwner {

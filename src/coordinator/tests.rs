@@ -506,7 +506,7 @@ async fn exists_transfers_no_values() {
 #[tokio::test]
 async fn owners_in_another_configuration_do_not_count() {
     let world = TestCluster::new();
-    // Node 3 has restarted. Its peers know its new boot id, but it still answers for the old configuration.
+    // The third node has restarted. Its peers know its new boot id, but it still answers for the old configuration.
     world.use_ring(0, ring([11, 12, 99]));
     world.use_ring(1, ring([11, 12, 99]));
     let outcome = world.ask(set_to("one"), world.options(100)).await;
@@ -531,8 +531,8 @@ async fn owners_in_another_configuration_do_not_count() {
 #[tokio::test]
 async fn a_restarted_node_does_not_answer_under_its_old_boot_id() {
     let world = TestCluster::new();
-    // Node 2 has the boot id 12, but all rings list it with the boot id 77, as if it had restarted since they were
-    // built.
+    // The second node has the boot id 12, but all rings list it with the boot id 77, as if it had restarted since they
+    // were built.
     (0..3).for_each(|node| world.use_ring(node, ring([11, 77, 13])));
     world.set_behaviour(2, Behaviour::Unreachable);
     let error = world.set("one").await.unwrap_err();

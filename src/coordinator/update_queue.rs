@@ -79,8 +79,8 @@ pub struct UpdateLimits {
     pub value_bytes_max: usize,
     /// Values above this size in bytes count as large, and are not sent between nodes where that can be avoided.
     ///
-    /// An update sends only a patch. An owner executes a read-only function, such as a Redis command, itself instead of
-    /// returning the value.
+    /// An update of a large value sends only a patch to the other owners. For a read-only Redis command, an owner
+    /// executes the command and returns its reply instead of the value.
     pub large_value_bytes: usize,
     /// Decodes the functions in updates that other nodes forward. A function, such as a Redis command, computes the new
     /// value from the current one.
@@ -221,8 +221,8 @@ impl Coordinator {
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> std::result::Result<CommandResult, RequestError> {
-        // Records the owners, in case the client has asked for an explanation. The explanation omits the two rounds,
-        // because another node may execute them.
+        // Records the owners, in case the client has asked for an explanation of how the request was executed. The
+        // explanation omits the two rounds, because another node may execute them.
         let placement = self.placement(key)?;
         recorder.attempt();
         recorder.planned(

@@ -187,7 +187,7 @@ impl Coordinator {
         }
     }
 
-    /// Stores the record that a read found on a write quorum, before the read returns. Owners with a newer version
+    /// Copies the record that a read has found to a write quorum, before the read returns. Owners with a newer version
     /// count towards the quorum as well. Returns `None` if the deadline passed first or the table of in-flight requests
     /// is full.
     pub(super) async fn write_back(
@@ -381,7 +381,8 @@ impl Coordinator {
     }
 }
 
-/// Lowers the quorum to one owner if a test has planted a bug that requires it (see `planted.rs`).
+/// Lowers the quorum to one owner if a test has enabled the intentional bug `AckBeforeStore` or `HintsDropped` (see
+/// `planted.rs`).
 #[cfg(feature = "planted-bugs")]
 fn with_planted_bugs(requirement: QuorumRequirement) -> QuorumRequirement {
     if planted::one_owner_suffices() {

@@ -7,15 +7,16 @@
 //! after a lost answer, because merging a record twice has no effect.
 //!
 //! Each target has its own rate limit. The limit starts low when the target becomes reachable again. It rises while the
-//! target responds quickly, and falls otherwise (see `background`).
+//! target responds quickly, and falls otherwise (see `background::Ramp`).
 //!
 //! Failed deliveries are retried after growing pauses of up to [`RETRY_PAUSE_MAX`]. A failed call delays all hints of
-//! its target. A target refuses a record if it has no configuration of the slot yet, if its clock is behind, or if an
-//! update of the key is in progress. Refused records do not delay the other hints of the target.
+//! its target. A target refuses a record if it has no configuration of the slot yet, if the record's version is too far
+//! ahead of the target's clock, or if an update of the key is in progress. Refused records do not delay the other hints
+//! of the target.
 //!
 //! In this module, the *marks* of a target are the slots for which this node has dropped hints. They are unrelated to
-//! the glossary's *mark*. After this node has delivered all hints that the target accepts, it asks the target to repair
-//! these slots.
+//! the glossary's *mark*. After this node has delivered all hints that the target accepts, it asks the target to
+//! *repair* these slots: to compare them with the other owners and copy the missing records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -208,7 +209,8 @@ impl HintDelivery {
         let sent = batch.len();
         let mut span = self.begin_span(target, &batch);
         let begun = self.context.clock.monotonic();
-        // A hint may be for this node itself, if it became an owner after the write was sent.
+        // A hint may be for this node itself, for example if its first target has left the cluster and this node now
+        // owns the key.
         let delivered = if target == self.context.own {
             Ok(self.merge_locally(&batch, root))
         } else {

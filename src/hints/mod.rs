@@ -35,9 +35,9 @@ use crate::{
 /// The pending hints of one node, shared by coordinators and hint delivery. Locks are held for one map operation or one
 /// batch of limited size.
 ///
-/// If a hint is dropped before delivery, its slot is marked, and the target is later asked to repair the slot. These
-/// *marks* (unrelated to the glossary's *mark*) take a fixed amount of memory per target, however many hints were
-/// dropped.
+/// If a hint is dropped before delivery, its slot is marked, and the target is later asked to *repair* the slot: to
+/// compare it with the other owners and copy the missing records. These *marks* (unrelated to the glossary's *mark*)
+/// take a fixed amount of memory per target, however many hints were dropped.
 pub struct PendingHints {
     store: Mutex<HintStore>,
     /// The marked slots of each target. Contains only targets with marked slots. To hold both locks, lock `store`
@@ -142,8 +142,11 @@ impl PendingHints {
         lock(&self.store).targets()
     }
 
-    /// Returns hints of one queue for a target, with at most `bytes_max` bytes of keys and values. The first hint is
-    /// returned even if it is larger. The hints remain pending until [`PendingHints::delivered`] confirms them.
+    /// Returns hints for a target, with at most `bytes_max` bytes of keys and values. The first hint is returned even
+    /// if it is larger.
+    ///
+    /// `which` selects the hints that the target has refused, or those that it has not refused. The hints remain
+    /// pending until [`PendingHints::delivered`] confirms them.
     pub fn batch(&self, target: NodeId, which: HintQueue, bytes_max: usize) -> Vec<(Key, Record)> {
         let now_millis = self.clock.wall_millis();
         lock(&self.store).take_batch(target, which, bytes_max, now_millis)

@@ -4,7 +4,8 @@
 //! For each target and key, only the newest record is kept, so delivery takes one write per key. Hints that a target
 //! has refused are in a separate queue, so that they do not delay others. If a size limit is exceeded, the oldest hints
 //! are dropped, in the order in which their keys first became pending. Writes never fail because of hints. Dropped
-//! hints are returned with their keys, so that the caller can have the slots repaired.
+//! hints are returned with their keys, so that the caller can ask the target to copy the missing records of these slots
+//! from the other owners.
 //!
 //! A record that expires while it waits is delivered as a ghost, which is its version without the value, so that the
 //! target removes older records.

@@ -100,7 +100,7 @@ struct Connection {
 impl Port {
     /// Creates the shared state of the port.
     ///
-    /// `guard` admits and executes the requests, and `debugging` serves the profiles. `leaving` is cancelled when the
+    /// `guard` admits and executes the requests, and `debugging` serves `/debug/pprof`. `leaving` is cancelled when the
     /// node starts to drain, and `notice_over` when the notice period has ended.
     #[must_use]
     pub fn new(

@@ -1,7 +1,8 @@
 //! `GET|PUT|POST|DELETE /v1/keys/{key}`, with the value as the raw body.
 //!
 //! Keys are percent-decoded and must be valid UTF-8, as in gRPC. A body with the content type `text/*` that is valid
-//! UTF-8 is stored as text, every other body as bytes. Reads return the matching content type. A miss is 404.
+//! UTF-8 is stored as text, every other body as bytes. Reads return text as `text/plain`, bytes as
+//! `application/octet-stream`, and collections, such as Redis lists, as `application/json`. A miss is 404.
 
 use std::{pin::pin, sync::Arc};
 

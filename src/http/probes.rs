@@ -44,8 +44,10 @@ pub(super) async fn metrics(
     ([(header::CONTENT_TYPE, format.content_type())], body).into_response()
 }
 
-/// `/api/v1/overview`: the cluster status, in the same format as `cluster status -o json`. Only operators see hot keys
-/// by name. Other clients see their hashes.
+/// `/api/v1/overview`: the cluster status, in the same format as `cluster status -o json`.
+///
+/// Only operators see hot keys by name: users with the `admin` permission, or local clients if the node requires no
+/// authentication. Other clients see the hashes of the keys.
 pub(super) async fn overview(
     State(guard): State<Arc<RequestGuard>>,
     ConnectInfo(caller): ConnectInfo<Caller>,
@@ -106,7 +108,8 @@ fn probe(health: &NodeHealth, passes: bool, caller: &Caller) -> Response {
     (status, Json(report(health, caller))).into_response()
 }
 
-/// The body of a probe. Clients without access to the cluster status see only the health of this node.
+/// The body of a probe. If the node requires authentication, unauthenticated clients see only `ready`, `copied` and
+/// `status`.
 fn report(health: &NodeHealth, caller: &Caller) -> Value {
     if caller.access.cluster_state().is_err() {
         return json!({

@@ -41,8 +41,8 @@ struct Upload<'a> {
 
 /// Reads a body to its end. Also returns the reservation for it.
 ///
-/// Nothing is read before the announced size is checked and reserved. A client that sends `Expect: 100-continue`
-/// therefore does not send a body that would be rejected.
+/// Nothing is read before the announced size (`Content-Length`) is checked against `server.cache.max_value_size` and
+/// reserved. A client that sends `Expect: 100-continue` therefore does not send a body that would be rejected.
 pub(super) async fn receive(
     guard: &RequestGuard,
     request: Request,
@@ -129,7 +129,8 @@ impl Upload<'_> {
         }
     }
 
-    /// Rejects an upload that exceeds the time limit, or makes no progress while other requests wait for room.
+    /// Rejects an upload that takes longer than `server.limits.max_request_timeout`, or makes no progress while other
+    /// requests wait for room.
     fn check_progress(&mut self) -> Result<(), ApiError> {
         let waited = self.guard.clock.monotonic().saturating_sub(self.began);
         if waited >= self.guard.limits.max_request_timeout {

@@ -22,15 +22,15 @@ use crate::{
 
 /// If a database has more keys than this, the count is an estimate.
 const NAMES_MAX: u64 = 10_000;
-/// If this node stores more entries than this in all databases together, the count is an estimate.
+/// If this node stores more values than this in all databases together, the count is an estimate.
 const ENTRIES_MAX: usize = 200_000;
 
 impl Keyspace {
     /// Number of keys in a database. Exact if there are at most [`NAMES_MAX`], this node stores at most [`ENTRIES_MAX`]
-    /// entries, and a read quorum of the owners answers. Otherwise an estimate.
+    /// values, and a read quorum of the owners answers. Otherwise an estimate.
     ///
     /// # Errors
-    /// [`RequestError`] if a member is too old to count keys, or if no owner of any slot answers.
+    /// [`RequestError`] if a member runs a release that cannot count keys, or if no owner of any slot answers.
     pub async fn count(
         &self,
         database: Database,
@@ -39,8 +39,9 @@ impl Keyspace {
         self.check_members()?;
         let count = self.count_at(0, database, deadline).await?;
         if count > NAMES_MAX {
-            // The owners that were asked may have missed a flush, so ask the second owner of each slot, too. If
-            // the second count is less than half of the first, it is returned instead.
+            // An owner that has missed a flush still counts the flushed keys, so a second owner of each slot is asked
+            // too. If the second count is less than half of the first, that suggests a missed flush, and the second
+            // count is returned.
             let next = self.count_at(1, database, deadline).await;
             return Ok(next.ok().filter(|next| *next < count / 2).unwrap_or(count));
         }

@@ -1,5 +1,5 @@
 //! Cursors of scans, as clients see them: the position where the next page starts, as a number below 2^53. A *position*
-//! consists of a key's slot and a part of its hash.
+//! has a key's slot in its highest 16 bits, and a part of the key's hash in the other 48.
 //!
 //! JavaScript represents numbers as floats, which are exact up to 2^53. Positions have up to 64 bits, so a cursor
 //! contains only the highest [`POSITION_BITS`] bits of its position. The next page therefore starts up to
@@ -16,10 +16,10 @@ const MARK_BITS: u32 = 13;
 /// Last bits of an encoded cursor. The first position of a slot has zeros there, so it never looks like an encoded
 /// cursor.
 const MARK: u64 = 0x0ace;
-/// All cursors are below this value.
+/// All encoded cursors are below this value, 2^53.
 const CURSOR_LIMIT: u64 = 1 << (POSITION_BITS + MARK_BITS);
 
-/// The cursor of a position, rounded down.
+/// The encoded cursor of a position. The lowest `DROPPED_BITS` bits of the position are lost.
 pub(super) const fn encode(position: u64) -> u64 {
     (position >> DROPPED_BITS) << MARK_BITS | MARK
 }

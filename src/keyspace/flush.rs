@@ -1,9 +1,9 @@
 //! Flushes: every write that was acknowledged before a flush is removed, even on owners that are offline.
 //!
-//! First, the coordinator reads the clocks of a read quorum of each slot's owners. No acknowledged write has a
-//! timestamp above the highest of these clocks. The coordinator then chooses a higher version, the *flush version*.
-//! Owners ignore every record up to the flush version. They pass it on whenever they copy data from each other, so
-//! hints and returning nodes cannot restore flushed keys.
+//! First, the coordinator reads the hybrid logical clocks of a read quorum of each slot's owners. No acknowledged write
+//! has a timestamp above the highest of these clocks. The coordinator then chooses a higher version, the *flush
+//! version*. Owners ignore every record up to the flush version. They pass it on whenever they copy data from each
+//! other, so hints and returning nodes cannot restore flushed keys.
 //!
 //! An atomic update can read a value before the flush and write its result after it, which would restore flushed data.
 //! Each update runs under a version, its *ballot*, and owners promise to store nothing older for its key. When owners
@@ -164,9 +164,11 @@ impl Keyspace {
         Version::new(stamp, self.context.boot.load(Ordering::Acquire))
     }
 
-    /// Makes sure that owners that have not answered learn of the flush. For each of them, schedules the repair of one
-    /// slot that it shares with this node, because a repair also transfers the flush. `informed` are the owners that
-    /// have answered.
+    /// Makes sure that owners that have not answered learn of the flush.
+    ///
+    /// For each of them, schedules a *repair* (an anti-entropy comparison) of one slot that it shares with this node.
+    /// One slot is enough, because a repair also transfers the flush version, which applies to all slots. `informed`
+    /// are the owners that have answered.
     fn schedule_repair(&self, mut informed: BTreeSet<RingMember>) {
         let snapshot = self.context.map.snapshot.load();
         let own = snapshot.slots().filter(|slot| snapshot.is_full(*slot));

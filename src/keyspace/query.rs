@@ -89,7 +89,7 @@ impl Keyspace {
             let answer = context.transport.survey(owner, survey);
             pending.push(async move { (owner, indices, answer.await) });
         }
-        // The requests to peers are sent first, so that peers work in parallel with this node.
+        // This node answers its own part first. The requests to peers are sent when the loop below polls `pending`.
         if let Some((owner, indices, survey)) = own {
             let result = context.replica.survey(&survey, context.clock.now());
             tally.add(owner, OwnerReply { indices, result });
@@ -165,8 +165,8 @@ impl Keyspace {
         (reach, node != own, node.0 ^ own.0)
     }
 
-    /// If the query asked for the owner's clock, advances this node's clock to `clock`. Returns `false` if `clock` is
-    /// too far ahead. For other queries, does nothing and returns `true`.
+    /// If the query asked for the owner's clock, advances this node's hybrid logical clock to `clock`. Returns `false`
+    /// if `clock` is more than 500 ms ahead of node time. For other queries, does nothing and returns `true`.
     fn observe(&self, subject: &SurveyKind, clock: Stamp) -> bool {
         let wall_millis = self.context.clock.wall_millis();
         *subject != SurveyKind::Clock || self.context.hybrid.observe(clock, wall_millis).is_ok()

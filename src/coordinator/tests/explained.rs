@@ -1,4 +1,5 @@
-//! Explanations name the requests to owners and their outcome, and the durations of their stages add up.
+//! Tests of *explanations*, which report to a client how its request was executed. An explanation lists the requests to
+//! owners with their outcomes. The durations of its stages add up to the duration of the request.
 
 use super::*;
 use crate::coordinator::explanation::{Choice, Explanation, Hint, Purpose, ReplicaRequest, Stage};
@@ -16,7 +17,7 @@ fn to(explanation: &Explanation, node: usize) -> Vec<&ReplicaRequest> {
         .collect()
 }
 
-/// Returns the stages of a request, and checks that their durations add up.
+/// Returns the stages of a request, and checks that their durations add up to the duration of the request.
 fn stages(world: &TestCluster, explanation: &Explanation) -> Vec<Stage> {
     let (stages, total) = explanation.micros(world.clock.monotonic());
     assert_eq!(stages.iter().map(|(_, taken)| taken).sum::<u64>(), total);

@@ -146,7 +146,7 @@ async fn requests_have_the_same_results_with_and_without_an_exchange() {
         set(Ttl::After(millis(5))),
         Command::Get,
     ];
-    // Explained requests use an exchange.
+    // The requests to `long` ask for a report of their execution (`Detail::Explained`), which forces an exchange.
     let (short, long) = (
         TestCluster::with_single_owner(),
         TestCluster::with_single_owner(),

@@ -123,7 +123,7 @@ async fn a_set_gets_a_version_above_existing_promises() {
     assert!(world.nodes.iter().all(|node| node.store.promises() == 0));
 }
 
-/// The coordinator has failed after one of three owners had stored the new value.
+/// Simulates an update whose coordinator failed after one of three owners had stored the new value.
 #[tokio::test]
 async fn a_read_settles_an_unfinished_update() {
     let world = TestCluster::new();

@@ -67,7 +67,8 @@ async fn only_refused_hints_are_retried_after_growing_pauses() {
     );
     assert!(pauses.last() >= Some(&(RETRY_PAUSE_MAX / 2)), "{pauses:?}");
     assert_eq!(retried(&world, RetryReason::Refused), sends.len() as u64);
-    // The target accepts the rest soon after its clock has caught up.
+    // The version of "ahead" is 30 s ahead of the initial time. The target accepts this hint soon after its clock has
+    // caught up.
     run_until_retried(&mut delivery, HALF_A_MINUTE).await;
     assert!(world.peers.holds(PEER, "ahead"));
     assert_eq!(world.pending_hints(PEER), 0);

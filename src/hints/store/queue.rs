@@ -133,7 +133,8 @@ impl TargetQueues {
         }
     }
 
-    /// Sets the times of hints that are in the future to `now_millis`.
+    /// Lowers all timestamps that are later than `now_millis` to `now_millis`. Called after the wall clock was set
+    /// back.
     pub(super) fn date_back(&mut self, now_millis: u64) {
         let back = |(millis, sequence): AgeKey| (millis.min(now_millis), sequence);
         for which in [HintQueue::Fresh, HintQueue::Refused] {
