@@ -1,6 +1,8 @@
-//! Patches: the difference between two values of a key. An update of a large value sends a patch to the other owners,
-//! which apply it to their copy of the previous value, the *base*. A version identifies exactly one value, so an owner
-//! that holds the version of the base gets the same bytes as the coordinator.
+//! Patches: the difference between two values of a key.
+//!
+//! An update of a large value sends a patch to the other owners, which apply it to their copy of the previous value,
+//! the *base*. A version identifies exactly one value, so an owner that holds the version of the base reconstructs
+//! exactly the coordinator's new value.
 //!
 //! A patch is a list of parts. Each part has three varints and some bytes:
 //!
@@ -29,7 +31,7 @@ const ANCHOR_BYTES: usize = 16;
 /// the distance is multiplied by `REACH_GROWTH` for the next attempt.
 const REACH_BYTES_MIN: usize = 32;
 const REACH_GROWTH: usize = 4;
-/// Maximum number of parts. The last one contains the rest of the value as new bytes.
+/// Maximum number of parts. If a patch reaches this number, its last part contains the rest of the value as new bytes.
 const PARTS_MAX: usize = 256;
 /// Number of bytes that are compared at a time.
 const BLOCK_BYTES: usize = 256;
@@ -119,7 +121,7 @@ fn difference(before: &[u8], after: &[u8]) -> Option<Vec<u8>> {
     (parts.len() <= after.len() / 2).then_some(parts)
 }
 
-/// The positions in `old` and in `new` from which they are equal again.
+/// The positions in `old` and in `new` at which the next run of equal bytes starts. `None` if no anchor is found.
 fn next_match(old: &[u8], new: &[u8]) -> Option<(usize, usize)> {
     let last_anchor = new.len().checked_sub(ANCHOR_BYTES)?;
     let mut reach = REACH_BYTES_MIN;

@@ -79,7 +79,7 @@ impl FromStr for Bug {
 /// Activates the bug with this name for the rest of the process.
 ///
 /// # Errors
-/// If there is no such bug, or the process already has another one. Nothing changes then.
+/// If `name` is `None` or unknown, or if the process already has another bug. Nothing changes then.
 pub fn plant(name: Option<&str>) -> Result<Bug, PlantError> {
     let bug = name.ok_or(PlantError::NotSet)?.parse()?;
     let planted = *PLANTED.get_or_init(|| bug);

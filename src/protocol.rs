@@ -1,4 +1,4 @@
-//! Versions of the protocol between nodes. Each member announces the range that it supports by gossip.
+//! Versions of the protocol between nodes. Each member gossips the range of versions that it supports.
 //!
 //! A new kind of message gets a new version and a [`Feature`]. Nodes send the new message only while every member
 //! that is not down supports its version, so that a cluster can be upgraded node by node.
@@ -14,7 +14,7 @@ pub const NEWEST: u8 = 6;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Feature {
-    /// The owners of a slot change in several steps. Older members replace all owners at once.
+    /// The owners of a slot change in several steps. Members with an older protocol version replace all owners at once.
     GradualMoves = 2,
     /// Atomic updates. Older members do not support promises, and would store records that an owner has promised to
     /// reject.

@@ -35,8 +35,8 @@ use crate::{
 /// Maximum size in bytes of a function's reply that an owner returns.
 ///
 /// A *function* is a computation on the value, such as a Redis command, that a read asks the owner to execute. If the
-/// reply is larger, the owner returns only the version, and the coordinator fetches the value within its limit on large
-/// reads.
+/// reply is larger, the owner returns only the version, and the coordinator fetches the value and executes the function
+/// itself. A coordinator limits the number of such fetches in flight (`LARGE_READS_MAX`).
 const FUNCTION_REPLY_BYTES_MAX: usize = 64 * 1024;
 
 /// Applies operations to a node's store.
@@ -46,7 +46,7 @@ pub struct Replica {
     snapshot: Arc<PublishedSlots>,
     tracer: Tracer,
     decode_function: DecodeFunction,
-    /// Maximum size of a value in bytes, for functions.
+    /// Maximum size of a value in bytes (`server.cache.max_value_size`). Passed to the functions that reads include.
     value_bytes_max: usize,
 }
 
@@ -164,9 +164,9 @@ impl Replica {
                 };
                 let Some(vote) = vote else {
                     // This node is not in the coordinator's configuration, so its answer cannot count towards a quorum.
-                    // It still stores a client's write or a write-back that has the same root. It does not store the
-                    // result of an atomic update, because in the present configuration another coordinator may have
-                    // settled the key without this result.
+                    // It still stores a client's write or a write-back (read repair) if the slot has the same root on
+                    // both nodes. It does not store the result of an atomic update, because in the present
+                    // configuration another coordinator may have settled the key without this result.
                     if *origin != Origin::Update
                         && self.snapshot.root(operation.slot) == Some(configuration.root)
                     {
@@ -243,8 +243,8 @@ impl Replica {
         }
     }
 
-    /// Reads a key. If its value exceeds the limit of the projection, returns the version and the reply of `function`
-    /// instead of the value.
+    /// Reads a key. If its value is larger than `projection` allows a reply to contain, returns the version and the
+    /// reply of `function` instead of the value.
     fn evaluate(
         &self,
         key: &Key,
@@ -272,10 +272,12 @@ impl Replica {
         read_reply(found, projection, vote)
     }
 
-    /// Updates a key directly in the store, with a function of its value.
+    /// Executes an atomic update directly in the store: computes the key's new value from the current one, and stores
+    /// it.
     ///
     /// Returns `false` and changes nothing if another request changes the key at the same time, if the key is leased or
-    /// in doubt, or if the store rejects the new record. The update must then use a ballot and promises.
+    /// in doubt, or if the store rejects the new record. The caller must then run the update's normal prepare and
+    /// accept rounds.
     ///
     /// Call this only if this node is both the coordinator and the only owner of the key. The caller must block changes
     /// of slot configurations during the call.
@@ -309,7 +311,7 @@ impl Replica {
         matches!(applied, Applied::Stored { .. })
     }
 
-    /// Removes a record that was just stored if the root of its slot has changed.
+    /// Removes a record that was just stored, if its slot no longer has the root that `operation` names.
     fn discard_if_root_changed(&self, operation: &Operation, key: &Key, record: &Record) {
         if self.snapshot.root(operation.slot) != Some(operation.configuration.root) {
             self.store.discard(key, record.version);
@@ -334,7 +336,8 @@ impl Replica {
         self.merge_with(Store::merge, root_of, records, now)
     }
 
-    /// Merges records of a slot that this node copies from another owner. See [`Store::take_over`].
+    /// Merges the records that this node pulls from another node to become a full owner of their slot. See
+    /// [`Store::take_over`].
     pub fn take_over(
         &self,
         root_of: impl Fn(Slot) -> Option<u64>,
@@ -481,8 +484,8 @@ impl Replica {
         })
     }
 
-    /// Advances the clock to a version. Rejects versions that are too far ahead, so that one wrong clock cannot advance
-    /// the clocks of other nodes.
+    /// Advances the clock to a version. Rejects versions that are more than `DRIFT_MAX_MILLIS` ahead of node time, so
+    /// that one wrong clock cannot advance the clocks of other nodes.
     fn admit(&self, version: Version, wall_millis: u64) -> Result<(), Failure> {
         self.clock
             .observe(version.stamp, wall_millis)
@@ -528,7 +531,8 @@ pub struct MergeResult {
     pub refused: Vec<RefusedRecord>,
     /// Indexes of records whose slot has another root on this node, or no root yet.
     pub foreign: Vec<usize>,
-    /// Indexes of records that were rejected because of a promise to an update.
+    /// Indexes of records that were rejected because this node has promised a higher ballot to an atomic update of the
+    /// key.
     pub promised: Vec<usize>,
 }
 
@@ -541,8 +545,8 @@ impl MergeResult {
     }
 }
 
-/// A record that was rejected because its version is too far ahead. It can be merged later, when the local clock has
-/// caught up.
+/// A record that was rejected because its version is too far ahead of the local clock. It can be merged later, when
+/// that clock has caught up.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RefusedRecord {
     /// Its index among the records to merge.

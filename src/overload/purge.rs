@@ -11,10 +11,10 @@
 
 use std::time::Duration;
 
-/// A purge is useful only if the overhead has grown by more than this many bytes.
+/// A purge is useful only if the overhead exceeds its minimum since the last purge by more than this many bytes.
 const FREE_BYTES_MIN: u64 = 8 << 20;
-/// How long the growth must persist before a purge. On a busy node, the allocator returns free memory by itself within
-/// this time.
+/// How long the overhead must stay that high (see `FREE_BYTES_MIN`) before a purge. On a busy node, the allocator
+/// returns free memory by itself within this time.
 const DURATION_MIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]

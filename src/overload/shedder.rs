@@ -1,4 +1,4 @@
-//! Rejects an exact share of the requests of one class, evenly spread and without randomness.
+//! Rejects an exact share of the requests of one class (reads or writes), evenly spread and without randomness.
 //!
 //! Each request adds the share to an accumulator. The request is rejected if the accumulator overflows (error
 //! diffusion). For example, at a share of 95 %, any 100 consecutive requests contain 94 to 96 rejections.

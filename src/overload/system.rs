@@ -44,7 +44,7 @@ pub struct NodeThreads {
     io_threads: Vec<Handle>,
     /// Reads the CPU quota of the process's cgroup, in CPUs.
     quota_cpus: fn() -> Option<f64>,
-    /// Last readings of the main thread and of the I/O threads.
+    /// Busy time of the main thread, and mean busy time of the I/O threads, at the last reading.
     last: [Duration; 2],
     /// CPU time of the process at the last reading.
     last_cpu_time: Duration,

@@ -1,4 +1,4 @@
-//! The task that measures CPU utilisation and sets the shedding pressure.
+//! The task that measures CPU utilisation and sets the *pressure*: how much load the node sheds, from 0 (none) to 1.
 
 use std::{sync::Arc, time::Duration};
 
@@ -38,7 +38,8 @@ pub struct CpuWatch {
 }
 
 impl CpuWatch {
-    /// Keeps the mean utilisation over `window` at the threshold of `admission`, as far as shedding can.
+    /// Keeps the mean utilisation over `window` from exceeding `server.limits.cpu_threshold`, as far as shedding can.
+    /// Reads that threshold from `admission`.
     pub fn new(
         source: Box<dyn CpuSource>,
         admission: Arc<Admission>,
@@ -227,7 +228,7 @@ mod tests {
             }
         }
 
-        /// The highest pressure while clients demand this percentage of the CPU.
+        /// The highest pressure during `windows` simulated seconds in which clients demand `demand` percent of the CPU.
         fn highest_pressure(&mut self, demand: u64, windows: usize) -> f64 {
             self.demand.store(demand, Ordering::SeqCst);
             let readings = (0..10 * windows).map(|_| {

@@ -20,8 +20,8 @@ const SHARED_MEMORY: &str = "/dev/shm";
 
 /// Returns the memory in use, grouped by the stack that allocated it.
 ///
-/// The allocator takes one sample for every 2 MiB allocated, at all times. Resolving function names takes about a
-/// second of CPU time. Call this on a thread that serves no requests.
+/// Sampling is always on: the allocator takes one sample for every 2 MiB allocated. Resolving function names takes
+/// about a second of CPU time. Call this on a thread that serves no requests.
 ///
 /// # Errors
 /// [`ProfileError`] if the allocator takes no samples or cannot write them.
@@ -41,8 +41,8 @@ pub(crate) fn heap() -> Result<Vec<u8>, ProfileError> {
     GzDecoder::new(dumped.as_slice()).read_to_end(&mut bytes)?;
     let mut profile = Profile::decode(bytes.as_slice()).map_err(std::io::Error::other)?;
     for mapping in &mut profile.mapping {
-        // Marks the names as complete. Otherwise pprof resolves them again if it finds the binary, and drops the names
-        // of modules.
+        // Marks the names as complete. Otherwise pprof resolves them again if it finds the binary, and the function
+        // names then lack their module paths.
         mapping.has_functions = true;
         mapping.has_filenames = true;
         mapping.has_line_numbers = true;

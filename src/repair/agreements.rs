@@ -14,7 +14,7 @@ use crate::sync::{Mutex, lock};
 /// member copies the records that it lacks. This node uses these times to keep each tombstone until all members have
 /// received it, even if a member is offline for a long time.
 ///
-/// Clones share the state. Its size is bounded by the number of members that a roster remembers.
+/// Clones share the state. It has at most one entry for each member that the roster remembers.
 #[derive(Clone, Default)]
 pub struct Agreements {
     state: Arc<Mutex<State>>,
@@ -37,8 +37,10 @@ impl Agreements {
         agreed.retain(|member, _| members.contains(member));
     }
 
-    /// Records that a member has everything that this node had at the time `millis`. Ignores a member whose boot id is
-    /// unknown. This is harmless, because the member reports again after its next comparison.
+    /// Records that a member has everything that this node had at the time `millis`.
+    ///
+    /// Ignores a member that the last call of `set_members` did not list. This is harmless, because the member reports
+    /// again after its next comparison.
     pub fn record(&self, member: BootId, millis: u64) {
         let mut state = lock(&self.state);
         if state.members.contains(&member) {

@@ -1,12 +1,12 @@
 //! Anti-entropy: the owners of a slot compare digests of it, and copy the records that they lack.
 //!
 //! A node compares the slots that it shares with a peer once per `repair.interval`. It also compares them soon after
-//! the peer has become reachable or the ring has changed. If hints for this node were dropped, it compares their slots
-//! without delay.
+//! the peer has become reachable or the ring has changed. If another node has dropped hints for this node, this node
+//! compares the slots of those hints without delay.
 //!
 //! A slot is copied only if its digests differ in two consecutive comparisons, because a single difference may be a
-//! write in progress. The peer does not send records that this node has, or has had and removed. [`RateLimiter`] limits
-//! the rate of copies and reduces it under load.
+//! write in progress. The peer does not send records that this node has, or that it has already evicted or expired.
+//! [`RateLimiter`] limits the rate of copies and reduces it under load.
 //!
 //! If two nodes have evicted different values of a slot, their digests differ even after a copy. The slot is not copied
 //! again until its data changes on one of the nodes.
@@ -70,8 +70,8 @@ pub struct Repair {
     limiter: RateLimiter,
     /// Reachable peers, and when the next comparison with each is due.
     due: BTreeMap<RingMember, Monotonic>,
-    /// Slots with records that were refused because their timestamps are too far ahead of the local clock, and when to
-    /// compare them again.
+    /// For each peer, the slots with records that this node refused because their timestamps are too far ahead of the
+    /// local clock, and when to compare them again.
     refused: BTreeMap<RingMember, (SlotSet, Monotonic)>,
     /// The slot at which the last comparison with a peer failed.
     resume_at: BTreeMap<RingMember, Slot>,
@@ -164,9 +164,11 @@ impl Repair {
         }
     }
 
-    /// Reports to a peer that this node has everything that the peer had at `agreed_millis`. The peer purges a
-    /// tombstone only after such a report. Sends no report if this node has refused records of the peer, or if any slot
-    /// is unsettled. An owner of an unsettled slot may not be full, so the comparison may have skipped that slot.
+    /// Reports to a peer that this node has everything that the peer had at `agreed_millis`.
+    ///
+    /// The peer keeps a tombstone until such a report shows that this node has received it. Sends no report if this
+    /// node has refused records of the peer, or if any slot is unsettled. An owner of an unsettled slot may not be
+    /// full, so the comparison may have skipped that slot.
     async fn report_agreement(&self, peer: RingMember, agreed_millis: u64) {
         if self.slots.counts().unsettled > 0 || self.refused.contains_key(&peer) {
             return;
@@ -337,8 +339,10 @@ impl Repair {
         with_timeout(&**clock, differing).await
     }
 
-    /// Copies the records of some slots that a peer has and this node lacks. Adds slots with refused records to
-    /// `refused`. Returns whether all copies succeeded.
+    /// Copies the records of some slots that a peer has and this node lacks.
+    ///
+    /// Adds a slot to `refused` if this node refused a version in it as too far ahead of the local clock. Returns
+    /// whether all copies succeeded.
     async fn copy_all(
         &mut self,
         peer: RingMember,
