@@ -40,7 +40,7 @@ pub(super) fn answer(port: &Port, question: About) -> Reply {
 }
 
 /// The settings whose names match one of the patterns, ignoring case. If a pattern equals the name of a setting, the
-/// reply repeats it as the client has written it.
+/// reply spells that name with the client's upper and lower case.
 fn matching_settings(settings: &[(&str, String)], patterns: &[Pattern]) -> Vec<(Reply, Reply)> {
     let find = |name: &str| {
         patterns.iter().find_map(|pattern| {

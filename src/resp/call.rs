@@ -1,5 +1,7 @@
-//! Commands that only read and change the values of their keys. The parser of a command returns a function of these
-//! values. The same function serves clients, transactions and scripts.
+//! Commands whose only effect is to read or change the values of their keys.
+//!
+//! Parsing such a command yields a closure that takes these values and returns the reply. The same closure runs whether
+//! the command is sent alone, in a transaction or by a script.
 
 use std::{fmt, iter, sync::Arc};
 
@@ -172,16 +174,16 @@ impl fmt::Debug for Call {
     }
 }
 
-/// What was known of a key when a client began to watch it.
+/// The state of a key at the time of a client's WATCH.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct WatchedState {
-    /// The newest version, if one was known.
+    /// The newest version of the key that WATCH found, if any.
     pub(super) newest: Option<Version>,
     pub(super) has_value: bool,
 }
 
 impl WatchedState {
-    /// Whether the key has not changed, and its value has not expired.
+    /// Whether the key has neither changed nor expired since WATCH. The arguments are its present state.
     pub(super) fn holds(&self, newest: Option<Version>, has_value: bool) -> bool {
         newest <= self.newest && has_value == self.has_value
     }
@@ -193,7 +195,7 @@ impl WatchedState {
 pub(super) enum Replies {
     /// There is only one command.
     Single,
-    /// A transaction. If the replies are too large, no command is executed.
+    /// A transaction. If the replies are too large, all its commands fail and change nothing.
     Transaction,
     /// Consecutive commands of a pipeline. If the replies are too large, the last commands are not executed.
     Pipeline,
@@ -239,7 +241,7 @@ pub(super) fn split_replies(mut encoded: Bytes) -> Vec<Reply> {
     replies
 }
 
-/// Commands on one key that are executed together, as one function of its value.
+/// Commands on one key that are executed in order, as one read or one atomic update of the key.
 #[derive(Clone, Debug)]
 pub(super) struct KeyFunction {
     pub(super) calls: SmallVec<[Call; 1]>,

@@ -22,7 +22,7 @@ use crate::{
     telemetry::{Api, Op},
 };
 
-/// Timeout of a command on the whole cluster, unless `server.limits.request_timeout` is longer.
+/// Timeout of a command on the whole cluster. If `server.limits.request_timeout` is longer, that timeout applies.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum number of keys that SCAN requests for a page, even if COUNT is lower, because each page takes a round trip
 /// to other nodes.
@@ -95,7 +95,7 @@ impl Requests {
         Ok(found)
     }
 
-    /// Returns a random key of the first page.
+    /// Returns a random key from the first page of a scan of the database.
     async fn random_key(&self, database: Database) -> Result<Reply, ApiError> {
         let seed = self.route.guard.clock.now().monotonic.subsec_nanos();
         let page = self.page(database, Bytes::new(), 0, usize::MAX).await?;

@@ -18,9 +18,9 @@ use crate::{key::Database, security::TokenHash};
 pub(super) enum ParsedCommand {
     /// A read, write or delete of one key that computes nothing from the stored value.
     Plain(Bytes, Plain),
-    /// Plain reads, writes or deletes of several keys. Each key is a request of its own.
+    /// As `Plain`, but for several keys, as in MGET. Each key is a request of its own.
     Each(Keys),
-    /// Reads or changes the values of keys.
+    /// A command that computes its reply or new values from the stored values of its keys, such as INCR.
     Call(Call),
     /// A command on the whole cluster, such as SCAN, FLUSHDB or SCRIPT LOAD.
     Cluster(Question),
@@ -43,8 +43,8 @@ impl From<Call> for ParsedCommand {
 impl ParsedCommand {
     /// Whether this is a command without keys that Redis refuses while the server loads its data.
     ///
-    /// In Redis, such commands lack the flag `loading`. This node refuses them while it cannot serve requests. Commands
-    /// on keys are checked later, by the coordinator.
+    /// In Redis, such commands lack the flag `loading`. This node refuses them while it cannot serve requests. The
+    /// coordinator refuses commands on keys in that state, so they need no check here.
     pub(super) const fn is_refused_while_loading(&self) -> bool {
         matches!(
             self,

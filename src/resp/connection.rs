@@ -1,12 +1,12 @@
 //! A client connection. It executes pipelined commands and sends the replies in the order of the commands.
 //!
 //! [`super::window`] limits the number of commands in flight. [`super::unread`] limits the memory for a client that
-//! sends commands without reading the replies. The node first executes such commands and buffers the replies. At a
-//! limit, it buffers the commands instead, and executes them when the client reads.
+//! sends commands without reading the replies. The node first executes such commands and buffers the replies. When the
+//! replies reach their memory limit, it buffers the commands instead, and executes them when the client reads.
 //!
 //! A large argument or reply needs a *reservation* in the node's memory budget for data in transit (`api::transit`). If
-//! a read gets no reservation for its value, it drops the value. The connection reads the key again when that reply is
-//! the next one to send.
+//! a read gets no reservation for its value, it drops the value. The connection reads the key again when the reply to
+//! that read is the next one to send.
 
 mod inline;
 mod transfer;
@@ -49,7 +49,9 @@ use crate::{
 /// Maximum number of commands that are parsed before the first of them starts. Their keys are prefetched as one batch.
 const PARSED_MAX: usize = 32;
 /// After this many consecutive timeouts or rejections, commands that have already arrived no longer get a new deadline
-/// when they start. A cluster without a quorum thus rejects a long pipeline quickly.
+/// when they start, but keep the previous one.
+///
+/// A cluster without a quorum thus rejects a long pipeline quickly.
 const FAILURES_MAX: u32 = 16;
 /// Maximum size of the values of one command, such as an MSET, in bytes. If `server.limits.max_batch_bytes` or
 /// `server.cache.max_value_size` is larger, the larger limit applies.
@@ -70,7 +72,8 @@ pub(super) struct Connection {
     /// Memory reservation for the command that is arriving, and its size.
     reservation: Reservation,
     reserved_bytes: usize,
-    /// A command that exceeds this size reserves [`COMMAND_BYTES_MAX`].
+    /// The larger of `server.limits.max_batch_bytes` and `server.cache.max_value_size`. A command that exceeds this
+    /// size reserves [`COMMAND_BYTES_MAX`].
     usual_bytes_max: usize,
     /// The deadlines of the pending commands count from this time.
     arrived: Monotonic,
@@ -100,8 +103,9 @@ struct PendingCommand {
     reservation: Reservation,
 }
 
-/// The consecutive commands at the front of `pending` that may change one and the same key, with that key and their
-/// `Caller`. `None` if the first command is of another kind, or is sampled for tracing.
+/// The consecutive commands at the front of `pending` that are a write `Call`, such as INCR, on the same key.
+///
+/// Also returns that key and their `Caller`. `None` if the first command is no such call, or is sampled for tracing.
 fn changes_of_one_key(
     pending: &VecDeque<PendingCommand>,
 ) -> Option<(&Key, Caller, impl Iterator<Item = &Call> + Clone)> {
@@ -381,7 +385,7 @@ impl Connection {
         true
     }
 
-    /// Starts consecutive Sets of different keys as a batch. Returns `false` if they must start one by one.
+    /// Starts consecutive SET commands on different keys as a batch. Returns `false` if they must start one by one.
     fn set_batch(&mut self) -> bool {
         let guard = &self.port.guard;
         let mut sets: Vec<Set> = Vec::new();
@@ -419,7 +423,7 @@ impl Connection {
     }
 
     /// Parses commands that have arrived, up to [`PARSED_MAX`], and prefetches the entries of their keys into the CPU
-    /// cache. The cache misses then overlap.
+    /// cache. The CPU then waits for these memory loads in parallel, not one by one.
     fn parse_pending(&mut self) {
         self.session.begin_batch();
         while self.pending.len() < PARSED_MAX
@@ -477,11 +481,12 @@ impl Connection {
         Some(step)
     }
 
-    /// Buffers a reply. If its value must be read again, returns an event instead.
+    /// Buffers a reply. Returns an event if a value for the reply must still be read: one that was dropped for lack of
+    /// memory, or the rest of a large MGET.
     fn push_reply(&mut self, protocol: Protocol, reply: Reply) -> Option<Event> {
         if self.session.is_undecided() && self.pending.is_empty() && self.window.is_empty() {
             // A transaction that changes the protocol or the database is in progress. This is its reply, because no
-            // later command has been parsed. An array means that it was executed.
+            // later command has been parsed. If the reply is an array, the transaction was executed.
             self.session.decide(matches!(reply, Reply::Array(_)));
         }
         if let Reply::Deferred(deferred) = reply {

@@ -163,7 +163,8 @@ impl Entry {
     /// The string, or `None` if the key has no value.
     ///
     /// # Errors
-    /// [`Fault::WrongType`] if the value is a collection, as in all following methods.
+    /// [`Fault::WrongType`] if the value is a collection. Likewise, `hash`, `list`, `set` and `sorted_set` return it
+    /// for a value of another type.
     pub(super) fn string(&self) -> Result<Option<&Bytes>, Fault> {
         match self.raw() {
             Some(value) if kind_of(value).is_some() => Err(Fault::WrongType),
@@ -171,7 +172,7 @@ impl Entry {
         }
     }
 
-    /// The hash. Empty if the key has no value, as in all following methods.
+    /// The hash. If the key has no value, this method, `list`, `set` and `sorted_set` return an empty collection.
     pub(super) fn hash(&self) -> Result<Hash, Fault> {
         self.collection(Hash::read)
     }
@@ -198,7 +199,8 @@ impl Entry {
     /// Replaces the value with a string. The expiry stays the same.
     ///
     /// # Errors
-    /// [`Fault::TooLarge`] if the value exceeds the limit. The following methods return [`Fault::LargeCollection`].
+    /// [`Fault::TooLarge`] if the value exceeds `server.cache.max_value_size`. The `put_` methods for collections
+    /// return [`Fault::LargeCollection`] in that case.
     pub(super) fn put_string(&mut self, value: Bytes) -> Result<(), Fault> {
         self.put(value_of(value))
     }
@@ -208,8 +210,8 @@ impl Entry {
         self.put_collection(hash.is_empty(), || hash.into_value())
     }
 
-    /// As [`Entry::put_hash`]. Fails while a member of the cluster runs a release without lists, as the following
-    /// methods do for sets and sorted sets.
+    /// As [`Entry::put_hash`]. Fails while a member of the cluster runs a release without lists, sets and sorted sets.
+    /// So do `put_set` and `put_sorted_set`.
     pub(super) fn put_list(&mut self, list: List) -> Result<(), Fault> {
         self.check_collections()?;
         self.put_collection(list.is_empty(), || list.into_value())
@@ -342,7 +344,7 @@ impl Entry {
 pub(super) struct Entries<'a> {
     /// The entries of all keys of a transaction.
     all: &'a mut [Entry],
-    /// The entry of each key of the command.
+    /// For each key of the command, the index of its entry in `all`.
     places: &'a [usize],
 }
 

@@ -65,7 +65,8 @@ pub(super) fn positive(
     life.ok_or(Fault::Expiry(command))
 }
 
-/// Reduces times that are too far away to the latest possible one. `None` if the expiry exceeds 64 bits.
+/// Limits a time to live or an expiry time to `MILLIS_MAX`. `None` if the present time plus the time to live overflows
+/// an `i64`.
 pub(super) fn bounded(life: Life) -> Option<Life> {
     match life {
         Life::For(millis) if millis > i64::MAX - PRESENT_MILLIS => None,

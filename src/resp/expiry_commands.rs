@@ -55,7 +55,8 @@ pub(super) const GROUPS: &[Group] = &[Group {
     differences: "Expiries are accurate to a few milliseconds. A time to live of more than about 4400 years is reduced to this limit.",
 }];
 
-/// Absolute expiry times that differ by at most this many milliseconds count as equal.
+/// For the options GT and LT of EXPIREAT and PEXPIREAT, expiry times that differ by at most this many milliseconds
+/// count as equal.
 ///
 /// Expiries are stored in hybrid time, whose offset from the system time varies. An expiry that is converted back to
 /// system time can therefore differ from the one that the client set.

@@ -70,8 +70,8 @@ pub(super) enum Fault {
     /// An error of a script. The text includes the error code.
     #[error("{0}")]
     Script(String),
-    /// A script uses keys besides the one that it declares. This error is never sent to clients, because the script is
-    /// then executed again as a transaction.
+    /// A script that runs as a read or an atomic update of its one declared key has accessed another key. This error is
+    /// never sent to clients, because the script is then executed again as a transaction.
     #[error("MOREKEYS")]
     MoreKeys,
     /// Any other error. The text includes the error code.
@@ -182,7 +182,7 @@ impl Fault {
         }
     }
 
-    /// Whether an encoded reply is this error.
+    /// Whether `reply` is this error, in encoded form or not.
     pub(super) fn is_in(&self, reply: &Reply) -> bool {
         match reply {
             Reply::Encoded(encoded) => {

@@ -115,7 +115,7 @@ fn put_field(entry: &mut Entry, mut hash: Hash, name: &[u8], value: &[u8]) -> Re
     entry.put_hash(hash)
 }
 
-/// `HSET key field value [field value...]`. HMSET has a fixed reply.
+/// `HSET key field value [field value...]`. `reply` replaces the number of new fields as the reply: HMSET passes OK.
 fn set(command: &Arguments, name: &'static str, reply: Option<Reply>) -> ParseResult {
     if !command.len().is_multiple_of(2) {
         return Err(Fault::LateCount(name));
@@ -188,7 +188,8 @@ fn remove_all(hash: &mut Hash, names: &[Bytes]) -> usize {
     before - hash.len()
 }
 
-/// A hash with these fields, in this order if they are few. Large hashes have no defined order, as in Redis.
+/// A hash with these fields, in this order if there are at most `ORDERED_MAX`. Larger hashes have no defined order, as
+/// in Redis.
 fn hash_of(mut fields: Vec<(Bytes, Bytes)>) -> Hash {
     /// Redis keeps the order up to this number of fields.
     const ORDERED_MAX: usize = 512;

@@ -77,8 +77,8 @@ impl Identity {
         self.is_certified
     }
 
-    /// Returns an error if the client must authenticate first. If the security settings were reloaded, first checks the
-    /// client's credentials again.
+    /// Returns an error if the client must authenticate first. If the security settings were reloaded since the last
+    /// check, first checks the client's credentials again.
     pub(super) fn unauthenticated(&mut self, accounts: &Accounts) -> Option<Denied> {
         let changes = accounts.changes();
         if changes != self.accounts_changes {

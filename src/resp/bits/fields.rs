@@ -210,7 +210,7 @@ pub(super) fn parse_read_only(command: &Arguments) -> ParseResult {
     look(command, operations)
 }
 
-/// Operations that only read.
+/// Builds the command for `operations` that are all GET.
 fn look(command: &Arguments, operations: Vec<Operation>) -> ParseResult {
     on_key(command, move |entry| {
         let value = entry.string()?.cloned().unwrap_or_default();

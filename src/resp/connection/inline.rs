@@ -40,7 +40,7 @@ impl Connection {
                 }
                 for reply in replies.drain(..) {
                     let protocol = self.pending.pop_front()?.protocol;
-                    // There is no event to handle: only plain reads of large values cause one.
+                    // There is no event to handle: only a GET or MGET of large values causes one.
                     let _none = self.push_reply(protocol, reply);
                 }
                 continue;
@@ -96,8 +96,8 @@ fn execute(
     }
 }
 
-/// Executes commands on one key as one update, and stores their replies in `replies`. If the replies become too large,
-/// the last commands are not executed.
+/// Executes commands on one key as one atomic update, and stores their replies in `replies`. If the replies become too
+/// large, the last commands are not executed.
 fn change<'a>(
     inline: &mut InlineRequests<'_>,
     key: &Key,

@@ -68,8 +68,8 @@ impl Transfer {
         }
     }
 
-    /// Queues the buffered replies for a later write, so that the buffer accepts more. Returns `false` if a memory
-    /// limit is reached.
+    /// Moves the replies from the reply buffer to the queue of unread replies, so that the buffer accepts more. Returns
+    /// `false` if a memory limit is reached.
     pub(super) fn queue_replies(&mut self, out: &mut Outbox) -> bool {
         out.enqueue(&mut self.budget)
     }
@@ -114,7 +114,8 @@ impl Connection {
         Poll::Ready(())
     }
 
-    /// Reads commands into the backlog, where they wait until the client reads replies. Pending if a limit is reached.
+    /// Reads commands into the backlog, where they wait until the client reads replies. Pending if a memory limit for
+    /// unread replies and waiting commands is reached.
     pub(super) fn poll_read_backlog(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.is_ended {
             return Poll::Pending;

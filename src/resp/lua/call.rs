@@ -88,7 +88,7 @@ impl Call<'_> {
     }
 }
 
-/// The number of keys of a table that is an array, and its highest key.
+/// The number of keys and the highest key of a table whose keys are all positive integers.
 pub(super) struct Indexes {
     pub(super) count: i64,
     pub(super) last: i64,

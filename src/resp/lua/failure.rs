@@ -99,7 +99,8 @@ impl LuaError {
     }
 }
 
-/// The caught error as scripts see it: a string, or a table for the error reply of a command if `as_table` is set.
+/// Converts an error that a script has caught to the value that the script sees. The error reply of a command becomes a
+/// table if `as_table` is set, and a string otherwise.
 pub(super) fn caught(lua: &Lua, (error, as_table): (Value, bool)) -> mlua::Result<Value> {
     match error {
         Value::Error(error) => match LuaError::of(&error) {

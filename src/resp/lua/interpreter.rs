@@ -28,7 +28,7 @@ use super::{
 };
 use crate::resp::reply::Reply;
 
-/// Instructions between two checks of the time limit.
+/// Number of Lua VM instructions between two checks of the time limit (`server.resp.script_timeout`).
 const INSTRUCTIONS: u32 = 1000;
 /// Maximum number of compiled scripts that an interpreter caches, and maximum total size of their texts in bytes.
 const COMPILED_MAX: usize = 500;
@@ -160,7 +160,7 @@ impl Interpreter {
         outcome
     }
 
-    /// The panic that has ended the last script.
+    /// Takes the panic of a Rust function that the last script called, if there was one.
     pub(super) fn take_panic(&self) -> Option<Box<dyn Any + Send>> {
         self.state.panic.take()
     }

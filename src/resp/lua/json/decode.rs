@@ -23,7 +23,7 @@ pub(super) fn decode(call: &Call<'_>, settings: &mut Settings) -> Result<Value, 
     call.state.unchecked(call.lua, || decoder.document())
 }
 
-/// A part of a document, as errors name it.
+/// A token of a JSON document. `name` returns its name for error messages.
 #[derive(Debug)]
 enum Token {
     ObjectBegin,
@@ -59,7 +59,7 @@ impl Token {
     }
 }
 
-/// A table that is not complete.
+/// The table of an array or object whose closing bracket has not been read yet.
 enum OpenTable {
     /// An array and its length.
     Array(Table, i64),
@@ -126,7 +126,8 @@ impl Decoder<'_> {
         }))
     }
 
-    /// Adds a value to the innermost table, which may complete it. Returns the outermost value once it is complete.
+    /// Adds a value to the innermost open table, and closes the tables that end after it. Returns the whole document
+    /// once no table is open.
     fn complete(
         &mut self,
         mut value: Value,
@@ -191,7 +192,7 @@ impl Decoder<'_> {
         self.at += blanks.count();
     }
 
-    /// Takes the next byte that is not blank, if it is this one.
+    /// Skips whitespace, then consumes the next byte if it is `expected`. Returns whether it was.
     fn takes(&mut self, expected: u8) -> bool {
         self.skip_blanks();
         let is_next = self.text.get(self.at) == Some(&expected);
@@ -199,7 +200,7 @@ impl Decoder<'_> {
         is_next
     }
 
-    /// The next token and its place, from 1.
+    /// The next token and its byte position in the text, counted from 1.
     fn token(&mut self) -> Result<(Token, usize), Failure> {
         self.skip_blanks();
         let begin = self.at;
