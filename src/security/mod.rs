@@ -1,7 +1,7 @@
 //! Authentication and encryption: the cluster secret for nodes, TLS and users for clients.
 //!
-//! Nodes never use the secret itself as a key. Each purpose has its own key, derived from the secret and the cluster
-//! id.
+//! Nodes never use the secret itself as a key. Each purpose, such as gossip or TLS between nodes, has its own key,
+//! derived from the secret and the cluster id.
 
 mod access;
 mod bytes;
@@ -134,8 +134,8 @@ impl Security {
         }
     }
 
-    /// Replaces the settings while the node runs. Returns the changes, and whether the links between nodes must be
-    /// reopened to use the new secrets or mode.
+    /// Replaces the settings while the node runs. Returns the changes, and whether the connections between nodes must
+    /// be reopened, because the secrets or `security.mode` have changed.
     pub fn put(&self, settings: SecuritySettings) -> (Vec<FileChange>, bool) {
         let SecuritySettings {
             peers,

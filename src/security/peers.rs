@@ -1,5 +1,5 @@
-//! Protects the traffic between nodes: links with mutual TLS, gossip datagrams with authenticated encryption. A node is
-//! admitted if it has one of the cluster's secrets.
+//! Protects the traffic between nodes: TCP connections (links) with mutual TLS, gossip datagrams with authenticated
+//! encryption. A node is admitted if it has one of the cluster's secrets.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -179,7 +179,7 @@ impl PeerSecurity {
     }
 
     /// Completes when the settings have disallowed a connection for the duration [`GRACE`]. A connection is disallowed
-    /// if its secret was removed, or if it is unencrypted and the mode is now `require`. Cancel-safe.
+    /// if its secret was removed, or if it is unencrypted and `security.mode` is now `require`. Cancel-safe.
     pub(crate) async fn revoked(&self, proof: Authentication, clock: &dyn Clock) {
         let mut changes = self.changes.subscribe();
         loop {

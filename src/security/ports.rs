@@ -2,10 +2,11 @@
 //!
 //! The first byte of a connection shows whether the client uses TLS. Unencrypted connections are accepted unless
 //! `security.mode` is `require`. From loopback addresses, they are always accepted, because this traffic does not leave
-//! the machine. Clients without TLS still need a token if users are configured.
+//! the machine. This exception applies only to TLS: these clients need the same credentials as all others.
 //!
 //! If `client_ca_file` is set, a client without a certificate can still connect, because health probes have no
-//! certificate. The module `access` then rejects all requests of this client except probes.
+//! certificate. If `security.mode` is `require`, the module `access` then rejects all requests of this client except
+//! health probes.
 
 use std::{fs, io, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
@@ -47,7 +48,7 @@ pub(super) struct PortSettings {
     chain: Vec<CertificateDer<'static>>,
     /// Certificates of the CAs that issue client certificates. Empty if clients need none.
     authorities: Vec<CertificateDer<'static>>,
-    /// Earliest expiry of all these certificates, as time since the Unix epoch. 0 without TLS.
+    /// Earliest expiry of the certificates in `chain` and `authorities`, as time since the Unix epoch. 0 without TLS.
     expires: Duration,
     acceptor: Option<TlsAcceptor>,
     handshakes_per_second: u32,

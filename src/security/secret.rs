@@ -65,8 +65,8 @@ impl Secret {
         })
     }
 
-    /// Derives a key for one purpose in one cluster, with HKDF-SHA256. It reveals neither the secret nor other derived
-    /// keys.
+    /// Derives a key for one purpose in one cluster, with HKDF-SHA256. The key reveals neither the secret nor other
+    /// derived keys.
     pub(super) fn derive<const BYTES: usize>(
         &self,
         cluster_id: &str,

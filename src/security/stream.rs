@@ -28,8 +28,8 @@ pub(crate) enum Authentication {
 }
 
 impl Stream {
-    /// Polls for received bytes or the end of the stream, without consuming anything. With TLS, the bytes are
-    /// encrypted.
+    /// Polls for received bytes or the end of the stream, without consuming anything. With TLS, `buffer` receives the
+    /// bytes still encrypted.
     pub(crate) fn poll_peek(
         &self,
         context: &mut Context<'_>,

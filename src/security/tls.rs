@@ -151,7 +151,8 @@ impl Members {
 const ONLY_13: Error =
     Error::PeerIncompatible(PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig);
 
-/// The methods that rustls requires of both verifiers. They accept only raw public keys and signatures of TLS 1.3.
+/// The methods that rustls requires of both `ServerCertVerifier` and `ClientCertVerifier`. They accept only raw public
+/// keys and signatures of TLS 1.3.
 macro_rules! signature_methods {
     () => {
         fn verify_tls12_signature(
