@@ -18,12 +18,13 @@ pub struct Survey {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SurveyKind {
-    /// Requests nothing but the node's hybrid clock. The results of the other kinds contain the clock as well.
+    /// Requests nothing but the node's hybrid clock. A flush begins with this survey, to choose a version above all
+    /// acknowledged writes. The results of the other kinds contain the clock as well.
     Clock,
     Keys(KeysWanted),
     /// Counts the keys of a database.
     Count(Database),
-    /// Flushes each of these databases: all its records up to the version count as deleted.
+    /// Flushes each of these databases: all its records up to the given version count as deleted.
     Flush(Vec<(Database, Version)>),
 }
 
@@ -38,6 +39,6 @@ pub struct SurveyResult {
     pub keys: KeyPage,
     pub count: u64,
     /// After a flush, the highest ballot that the node has promised for any key. If it is above the flush's version, an
-    /// atomic update could restore flushed data, so the coordinator repeats the flush.
+    /// atomic update could restore flushed data, so the coordinator repeats the flush with a higher version.
     pub promised: Option<Version>,
 }

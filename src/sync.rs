@@ -1,5 +1,5 @@
-//! Locks and atomics. With the feature `race` they are those of `shuttle`, so that the models in `tests/race/` explore
-//! interleavings of the production code. Otherwise they are those of `std`.
+//! Locks and atomics. With the feature `race` they are those of `shuttle`, so that the tests in `tests/race/` can
+//! explore thread interleavings of the production code. Otherwise they are those of `std`.
 
 #[cfg(not(feature = "race"))]
 pub(crate) use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, atomic};
@@ -9,8 +9,8 @@ pub(crate) use shuttle::sync::{Arc, Mutex, MutexGuard, atomic};
 #[cfg(feature = "race")]
 pub(crate) use std::sync::{PoisonError, TryLockError};
 
-/// Locks a mutex and ignores poisoning. A panic cannot leave the data behind these locks inconsistent, and one failed
-/// request must not disable a shard of the store.
+/// Locks a mutex and ignores poisoning. A panic cannot leave the data behind these locks inconsistent, and with
+/// poisoning, one request that panics would make the data, such as a shard of the store, unusable for all others.
 pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,11 +4,12 @@
 //! chooses its own sources and timeouts. Each also decides what to do with records that this node refuses because their
 //! timestamps are too far ahead of its clock.
 //!
-//! Pages have a maximum size, and [`RateLimiter`] slows them down under load. Records that this node already has are
-//! not sent. If a request for a page fails, only this page is requested again.
+//! Pages have a maximum size, and [`RateLimiter`] lengthens the pauses between pages if slow transfers indicate that
+//! the CPU or the network is busy. Records that this node already has are not sent. If a request for a page fails, only
+//! this page is requested again.
 //!
-//! *Ghosts*, *floors* and *marks* are versions that a node keeps of removed values, without their data. They make it
-//! reject older copies (see the glossary in `docs/internals/architecture.md`).
+//! *Ghosts*, *floors* and *marks* are versions that a node keeps of removed values, without their data. With them, the
+//! node rejects outdated records of the same keys (see the glossary in `docs/internals/architecture.md`).
 
 use std::time::Duration;
 
@@ -44,7 +45,8 @@ pub(crate) struct SlotCopy {
     held: Inventory,
     /// Where the next page begins; `None` after the last one.
     cursor: Option<u64>,
-    /// When the next page was first requested.
+    /// When the next page was first requested. Retries keep this time, so the rate limiter counts them as part of the
+    /// page's duration. `None` before the first request.
     asked: Option<Monotonic>,
     /// Versions of removed values from the pages so far, for [`finish`](Self::finish).
     remnants: Remnants,
@@ -113,11 +115,13 @@ impl SlotCopy {
         })
     }
 
-    /// Takes over the versions of removed values that the source remembers (ghosts, floors and marks). Call it after
-    /// the last page. If it were called earlier, these versions would make this node reject the records of later pages.
-    /// `root_of` returns the root of a slot on the source, which identifies the origin of its data. Slots with another
-    /// root on this node are left out. Returns how many versions were skipped because their timestamps are too far
-    /// ahead of the local clock.
+    /// Takes over the versions of removed values that the source remembers (ghosts, floors and marks), and the source's
+    /// promises and flushes.
+    ///
+    /// Call it after the last page. If it were called earlier, these versions would make this node reject the records
+    /// of later pages. `root_of` returns the root of a slot on the source, which identifies the origin of its data.
+    /// Slots with another root on this node are left out. Returns how many versions were skipped because their
+    /// timestamps are too far ahead of the local clock.
     pub(crate) fn finish(
         self,
         context: &NodeContext,

@@ -3,8 +3,9 @@
 //! - `copier`: copies some slots from one source, page by page.
 //! - [`pull`]: the bulk pull, in which a joining node copies its future slots before it owns them.
 //! - [`polling`]: asks peers about the state of unsettled slots, in which an owner may still lack acknowledged writes.
-//! - [`rounds`]: slot handoff, which copies the data that this node lacks.
-//! - [`slots`]: the slots of one node, and the effects of their changes.
+//! - [`rounds`]: slot handoff, in which this node copies the data that it lacks after the owners of a slot have
+//!   changed.
+//! - [`slots`]: this node's state of each slot, and the effects of its changes, such as deleting data.
 
 pub(crate) mod copier;
 pub mod polling;

@@ -1,6 +1,7 @@
 //! Asks peers about the state of *unsettled* slots, in which an owner may still lack acknowledged writes. A *question*
-//! asks one peer about one slot. [`rounds`](super::rounds) sends questions in periodic *rounds*. If requests wait for a
-//! slot, [`SlotPoller::follow_stale`] sends the questions about it at once.
+//! asks one peer about one slot. [`rounds`](super::rounds) sends questions in periodic *rounds*. If an owner rejects a
+//! request because it is in another configuration of the slot, [`SlotPoller::follow_stale`] asks about this slot
+//! without waiting for the next round.
 
 use std::{sync::Arc, time::Duration};
 
@@ -81,7 +82,8 @@ impl SlotPoller {
         }
     }
 
-    /// Asks peers about all slots that are due in this round, in batches, and applies the replies.
+    /// Asks peers about all slots that are due in this round, in batches, and applies the replies. An unsettled slot is
+    /// due in every round while its state changes, and less often otherwise.
     pub(super) async fn query_all(&self, mut peers: Vec<RingMember>) -> PollResult {
         let (mut result, mut from) = (PollResult::default(), Slot(0));
         loop {

@@ -83,8 +83,8 @@ impl Pull {
     }
 
     /// Copies all slots of the plan. Skips sources that are down, because slot handoff copies whatever is missing.
-    /// Records are merged only into slots with this root, which identifies the origin of their data. Returns the number
-    /// of records received.
+    /// Records are merged only into slots whose root on this node is `root`. A root identifies the origin of a slot's
+    /// data. Returns the number of records received.
     ///
     /// The future can be dropped at any time. Records that were copied by then stay in the store.
     pub async fn run(mut self, plan: PullPlan, root: u64) -> u64 {
@@ -148,13 +148,17 @@ impl Pull {
                 }
             }
         }
-        // `finish` skips versions of removed values whose timestamps are too far ahead. Slot handoff copies them later.
+        // `finish` skips versions of removed values whose timestamps are too far ahead of the local clock. Slot handoff
+        // copies them later.
         let _ahead = copy.finish(&self.context, |_slot| Some(root));
         records
     }
 
-    /// Merges refused records when the local clock has caught up with their timestamps. They must not be dropped: if
-    /// the local clock is behind, they may be acknowledged writes from nodes with correct clocks.
+    /// Merges records that this node has refused because their timestamps are too far ahead of its clock. Retries until
+    /// the clock has caught up.
+    ///
+    /// The records must not be dropped: if the local clock is behind, they may be acknowledged writes from nodes with
+    /// correct clocks.
     async fn merge_refused(&mut self, mut refused: Vec<RefusedRecord>, root: u64) {
         if refused.is_empty() {
             return;
@@ -184,8 +188,8 @@ impl Pull {
 
     /// Waits until the source is alive or suspect under the boot id that the ring names.
     ///
-    /// A restarted source has another boot id, and no data. Returns false if it is not present by `until`. A node that
-    /// has just started may know the ring before it has seen all members.
+    /// A restarted source has another boot id, and no data. Returns false if the source is not alive or suspect under
+    /// the expected boot id by `until`. A node that has just started may know the ring before it has seen all members.
     async fn wait_for(&self, source: RingMember, until: Monotonic) -> bool {
         while !self.is_present(source) {
             if self.context.clock.monotonic() >= until {

@@ -11,8 +11,8 @@
 //!
 //! A round first asks all reachable peers about unsettled slots, a few hundred at a time. If the state of a slot has
 //! not changed for several rounds, only some of the next rounds ask about it. Then the round copies data for a limited
-//! time. Slots that requests wait for are copied first and without pauses. The others are copied below a maximum rate,
-//! and more slowly under load (see `background`).
+//! time. Slots that client requests wait for are copied first and without pauses. The other slots are copied below a
+//! maximum rate, and more slowly under load (see `background`).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -36,8 +36,8 @@ use crate::{
     telemetry::traces,
 };
 
-/// How long one round may copy slots that no request waits for. If the round took long to ask the peers, the limit is
-/// longer: at least `ROUND_COPY_TIMES` times the duration of that polling.
+/// How long one round may copy slots that no request waits for. The actual limit is the longer of `ROUND_COPY_TIME`,
+/// and `ROUND_COPY_TIMES` times the time that the round took to ask the peers.
 const ROUND_COPY_TIME: Duration = Duration::from_secs(1);
 const ROUND_COPY_TIMES: u32 = 4;
 /// How often a copy checks, during the pause between two pages, whether a request has begun to wait for another slot.
@@ -60,7 +60,8 @@ pub struct SlotHandoff {
 struct Outcome {
     /// Number of failed copies.
     failures: usize,
-    /// Whether some slots were not copied, because the time was up or a request began to wait for another slot.
+    /// Whether some slots were not copied, because the round's time limit for copying (see `ROUND_COPY_TIME`) was
+    /// reached, or a request began to wait for another slot.
     is_cut_short: bool,
     /// Number of questions that the round sent. Each asks one peer about one slot.
     questions: u32,
@@ -118,8 +119,8 @@ impl SlotHandoff {
         }
     }
 
-    /// Asks each reachable peer about the slots that are due in this round, applies the replies, and copies the data
-    /// that this node lacks.
+    /// Asks each reachable peer about the unsettled slots that are due in this round (see the module comment), applies
+    /// the replies, and copies the data that this node lacks.
     async fn round(&mut self) -> Outcome {
         let peers = self.poller.peers();
         {
@@ -234,7 +235,8 @@ impl SlotHandoff {
         self.count(source, &set, &slots).await
     }
 
-    /// Fails the copy if it contains records with timestamps too far ahead of the local clock.
+    /// Fails the copy unless `records` is 0. It is the number of copied records whose timestamps are too far ahead of
+    /// the local clock.
     fn check_drift(&self, records: usize) -> Result<(), CopyError> {
         if records == 0 {
             return Ok(());

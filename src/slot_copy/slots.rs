@@ -1,8 +1,9 @@
 //! The slots of one node: the [`SlotTable`] behind a lock, and the effects of its changes.
 //!
 //! After each change of the table, [`Slots`] moves slots to new configurations (lists of owners), deletes data that
-//! this node no longer needs, and publishes a new snapshot for requests. The rules are in `ring::slot` and
-//! `ring::table`. [`rounds`](super::rounds) decides which peers to ask and what to copy.
+//! this node no longer needs, and publishes a new *snapshot*: a read-only copy of the slots' states, which requests use
+//! without locking the table. The rules are in `ring::slot` and `ring::table`. [`rounds`](super::rounds) decides which
+//! peers to ask and what to copy.
 //!
 //! An owner is *full* if it has every write that was acknowledged under earlier owners. A slot is *settled* when all of
 //! its owners are full. A *pull* asks a peer for its state of a slot. The data is copied separately. A *root*
@@ -89,18 +90,22 @@ impl Slots {
         slots
     }
 
-    /// Enters the first configurations of a cluster, for all slots without a configuration.
+    /// Puts each slot that has no configuration yet into its first one, with the owners that `ring` assigns. `ring` is
+    /// the first ring of a new cluster.
     pub fn form(&self, ring: &Ring) {
         self.change(|table| table.form(ring));
     }
 
-    /// Sets the ring, which determines the wanted owners of each slot.
+    /// Sets the ring, which determines the owners that each slot should have.
     pub fn set_ring(&self, ring: Arc<Ring>) {
         self.change(|table| table.set_ring(ring));
     }
 
-    /// Sets the members that are alive or suspect, or `None` if one of them does not support gradual moves, which
-    /// change the owners of a slot in several steps.
+    /// Sets the members that are alive or suspect. The table needs them for gradual moves, which change the owners of a
+    /// slot in several steps.
+    ///
+    /// Pass `None` if one of the members does not support gradual moves. Slots then move to their new owners in one
+    /// step.
     pub fn set_present_members(&self, present: Option<BTreeSet<RingMember>>) {
         // This method is called after every change of the member view. If the present members are still the same, the
         // tasks that ask peers must not wake up.
@@ -109,8 +114,11 @@ impl Slots {
         }
     }
 
-    /// Applies the commands of operators. With `OnLoss::Manual`, this node may declare slots lost until the time
-    /// `losses_accepted_until`, in milliseconds since the Unix epoch.
+    /// Applies the commands of operators: the data of members that an operator has declared permanently lost counts as
+    /// lost.
+    ///
+    /// With `OnLoss::Manual`, this node may declare slots lost until the time `losses_accepted_until`, in milliseconds
+    /// since the Unix epoch.
     pub fn apply_commands(&self, commands: &OperatorCommands, losses_accepted_until: u64) {
         self.losses_accepted_until
             .store(losses_accepted_until, Ordering::Relaxed);
@@ -131,7 +139,8 @@ impl Slots {
         lock(&self.table).counts()
     }
 
-    /// Marks this node as shutting down. It then waits until other nodes have copied its slots.
+    /// Marks this node as shutting down. From then on, it asks peers about all unsettled slots in every round, to learn
+    /// early when they have copied its data. This call does not wait.
     pub fn leave(&self) {
         self.change(SlotTable::leave);
     }
@@ -171,8 +180,9 @@ impl Slots {
         if is_changed {
             self.has_news.notify_one();
         }
-        // The digests are computed only now, after the table has answered the pulls. Each digest therefore covers every
-        // write that this node has acknowledged in a lower configuration.
+        // `summary` is a digest of this node's data of the slot. It is computed only now, after the table has answered
+        // the pulls. It therefore includes every write that this node has acknowledged in a configuration below the one
+        // that the pull names.
         for reply in replies.iter_mut().filter(|reply| reply.is_answered) {
             reply.summary = self.store.slot_summary(reply.slot);
         }
@@ -218,14 +228,14 @@ impl Slots {
         self.publish(table, &SlotSet::new());
     }
 
-    /// Closes slots. When it returns, all operations that this node has begun on them have completed, and it rejects
-    /// further ones.
+    /// Closes slots. When the call returns, all operations that this node has begun on them have completed. The node
+    /// rejects further operations until the next `apply_changes` opens the slots again.
     fn close(&self, table: &mut SlotTable, slots: &SlotSet) {
         self.publish(table, slots);
         self.store.fence(slots);
     }
 
-    /// Publishes a new snapshot if anything has changed.
+    /// Publishes a new snapshot if anything has changed. In it, the slots in `closed` reject operations.
     fn publish(&self, table: &mut SlotTable, closed: &SlotSet) {
         let before = self.map.snapshot.load();
         if let Some(snapshot) = table.refresh(&before, closed) {
@@ -282,8 +292,8 @@ impl Slots {
         }
     }
 
-    /// Switches slots to the higher roots that peers have reported. The slots are closed while their old data is
-    /// deleted.
+    /// If a peer has reported a higher (newer) root for a slot than this node has, switches the slot to that root. The
+    /// slots are closed while their old data is deleted.
     fn follow(&self, table: &mut SlotTable, replies: &[(RingMember, Vec<Reply>)]) {
         let below: Vec<(Slot, &JoinState)> = replies
             .iter()
@@ -324,8 +334,9 @@ impl Slots {
             if !table.is_wanting(reply.slot) {
                 continue;
             }
-            // The digest also covers the versions that nodes keep of removed values. If this node lacked these
-            // versions, it would accept older records from other owners.
+            // `summary` is a digest of the slot's data. It also includes the versions that nodes keep of removed values
+            // (ghosts, floor and mark). If this node lacked these versions, it would accept older records from other
+            // owners.
             let is_equal = reply.summary == self.store.slot_summary(reply.slot);
             #[cfg(feature = "planted-bugs")]
             let is_equal = is_equal || planted::Bug::EmptyIsFull.is_planted();

@@ -48,8 +48,8 @@ impl Node {
     }
 }
 
-/// The source sends its page first, and only then receives the records that make it full. The page therefore lacks an
-/// acknowledged write.
+/// The node under test (`OWN`) copies a slot from `PEER`. `PEER` sends its page first, and only then receives the
+/// records that make it full. The page therefore lacks an acknowledged write.
 #[tokio::test]
 async fn a_source_that_becomes_full_during_the_copy_is_copied_again() {
     let (first, second) = (
@@ -69,8 +69,8 @@ async fn a_source_that_becomes_full_during_the_copy_is_copied_again() {
         .map(|number| key(&format!("unrelated-{number}")))
         .find(|key| key.slot(SLOTS) == slot)
         .expect("some key is in every slot");
-    // `OTHER` and the former owner have acknowledged the write of `written`, and `PEER` has missed it. `PEER` has an
-    // unrelated record, so that `OWN` has something to copy from it.
+    // `OTHER` and the former owner `FORMER` have acknowledged the write of `written`, and `PEER` has missed it. `PEER`
+    // has an unrelated record, so that `OWN` has something to copy from it.
     let value = record(Duration::ZERO);
     other.context.store.merge(&written, value.clone(), 0);
     peer.context.store.merge(&unrelated, value, 0);
