@@ -12,9 +12,9 @@ use super::latencies::Latencies;
 
 /// Declares a struct of values that are read at each scrape.
 ///
-/// A field with `=> gauge` or `=> counter` becomes a metric. By default, the metric's name is the prefix followed by
-/// the field's name. A name in parentheses after the kind overrides this. Counters get the suffix `_total`. The doc
-/// comment of the field becomes the description of the metric.
+/// A field with `=> gauge` or `=> counter` becomes a metric. By default, the metric's name is `$prefix` followed by the
+/// field's name. A name in parentheses, as in `=> counter("name")`, replaces both parts. Counters get the suffix
+/// `_total`. The doc comment of the field becomes the description of the metric.
 macro_rules! figures {
     (
         $(#[$attribute:meta])*

@@ -197,7 +197,7 @@ labels! {
         DeadlineExceeded = "DEADLINE_EXCEEDED",
         /// Rejected by load shedding or a limit.
         ResourceExhausted = "RESOURCE_EXHAUSTED",
-        /// A write was not sent, or a read reached too few owners.
+        /// The request had no effect, for example because a write was not sent or a read reached too few owners.
         Unavailable = "UNAVAILABLE",
         /// The user lacks the required permission.
         PermissionDenied = "PERMISSION_DENIED",
@@ -264,8 +264,8 @@ labels! {
     OperationOutcome = "outcome" {
         /// At least as many owners took part as the consistency level requires.
         Ok = "ok",
-        /// Fewer owners took part than the consistency level requires, which the request or the node's settings had
-        /// permitted.
+        /// Fewer owners took part than the consistency level requires, which the request or the setting
+        /// `quorum.degrade` had permitted.
         Degraded = "degraded",
         /// Too few owners were reachable. The operation was not executed.
         Unavailable = "unavailable",
@@ -290,14 +290,14 @@ labels! {
     ReplicaOutcome = "outcome" {
         /// The owner executed the request. A miss counts as well.
         Ok = "ok",
-        /// The owner holds a newer version of the key, or has promised an atomic update to store nothing below a higher
-        /// version.
+        /// The owner holds a newer version of the key, or has promised a higher ballot to an atomic update. It then
+        /// stores no version below that ballot.
         Newer = "newer",
         /// The owner is in another configuration of the slot: it knows a different numbered list of owners.
         WrongConfig = "wrong_config",
         /// The version of a record is too far ahead of the clock of the owner or the coordinator.
         Drift = "drift",
-        /// The owner had no memory for the value, or for another promise to an atomic update.
+        /// The owner had no memory to store the value, or to record one more promise for an atomic update.
         Shed = "shed",
         /// The owner cannot answer until it has copied the slot, or until an unfinished atomic update of the key is
         /// completed or cancelled.
@@ -338,11 +338,11 @@ labels! {
         Failed = "failed",
     }
 
-    /// What happened when the hedging delay of a read had passed.
+    /// What happened when an owner had not answered a read within the hedging delay (`client.hedging.timeout` or less).
     HedgeOutcome = "outcome" {
         /// The read was also sent to another owner.
         Sent = "sent",
-        /// The limit on the share of hedged reads was reached.
+        /// No other owner was asked, because the share of hedged reads had reached `client.hedging.ratio`.
         NoBudget = "no_budget",
     }
 
@@ -351,9 +351,9 @@ labels! {
 
     /// The new state of a peer's circuit breaker.
     BreakerState = "to" {
-        /// Requests avoid the peer.
+        /// The connection to the peer was lost. Requests to it fail at once.
         Open = "open",
-        /// Requests use the peer again.
+        /// A connection to the peer was established. Requests are sent to it.
         Closed = "closed",
     }
 }

@@ -16,14 +16,14 @@ use prometheus_client::{
 
 use super::striped::Striped;
 
-/// Upper bounds of the latency buckets, in seconds. They include the latency targets of 1, 5 and 10 ms, so that the
-/// share of requests within a target is exact.
+/// Upper bounds of the latency buckets, in seconds. They include 1, 5 and 10 ms, so that the share of requests that
+/// meet one of these latency targets needs no interpolation.
 pub const LATENCY_BUCKETS: [f64; BOUNDS] = [
     0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5,
     1.0, 2.5,
 ];
 const BOUNDS: usize = 15;
-/// Includes a last bucket for durations above the highest bound.
+/// Number of buckets, including a last one for durations above the highest bound.
 const BUCKETS: usize = BOUNDS + 1;
 
 const BOUNDS_NANOS: [u64; BOUNDS] = {

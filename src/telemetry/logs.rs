@@ -63,8 +63,8 @@ pub fn dropped() -> Counter {
 
 /// Sets up logging for this process, including panics. `filter` is a level or a list of directives.
 ///
-/// The levels `debug` and `trace` apply to shard-cache only. Libraries stay at `info`, because HTTP/2 alone logs
-/// several lines per request. Use directives to change the level of a library.
+/// If `filter` is just `debug` or `trace`, this level applies to shard-cache only. Libraries stay at `info`, because
+/// HTTP/2 alone logs several lines per request. Use directives to change the level of a library.
 ///
 /// # Errors
 /// See [`LogsError`].
@@ -105,7 +105,8 @@ pub fn init(filter: &str, format: LogFormat) -> Result<(), LogsError> {
     Ok(())
 }
 
-/// Logs a panic in the form of the standard library, without blocking.
+/// Logs a panic without blocking. If the log filter disables errors, writes the panic as plain text, like the default
+/// panic hook.
 fn log_panic(panic: &PanicHookInfo<'_>) {
     let thread = thread::current();
     let thread = thread.name().unwrap_or("unnamed");
@@ -151,7 +152,7 @@ impl MakeWriter<'_> for Lines {
     }
 }
 
-/// The subscriber writes each event with a single call.
+/// The `tracing` subscriber passes a whole event to each call of `write`, so an event becomes one entry of the queue.
 impl io::Write for Line {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event);
@@ -169,7 +170,7 @@ pub fn flush() {
     LINES.flush(FLUSH_TIMEOUT);
 }
 
-/// The node's name, escaped for both formats.
+/// The node's name, escaped for text lines and for JSON lines.
 struct NodeName {
     text: String,
     json: String,
@@ -254,8 +255,8 @@ fn parse(filter: &str) -> Result<EnvFilter, LogsError> {
         filter: filter.to_owned(),
         reason,
     };
-    // Passes only lists of directives to `EnvFilter`. It would interpret a misspelt level as the name of a module, and
-    // enable all levels of that module.
+    // Only a list of directives goes to `EnvFilter` unchecked. A single word must be a known level, because `EnvFilter`
+    // would interpret a misspelt level as the name of a module, and enable all levels of that module.
     if filter.contains(['=', ',', '[']) {
         return EnvFilter::try_new(filter).map_err(|error| refused(error.to_string()));
     }

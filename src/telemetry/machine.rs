@@ -75,7 +75,7 @@ impl RuntimeFigures {
 
 figures! {
     /// Statistics of jemalloc. `active` includes `allocated`, `resident` includes `active` and `metadata`, and `mapped`
-    /// includes `resident`. `retained` is separate.
+    /// includes `active`. `retained` is separate.
     #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
     pub struct AllocatorFigures, "allocator_" {
         /// Memory that the program has allocated and not freed.

@@ -425,7 +425,7 @@ impl Snapshot {
                 let labels = [own_label.clone()].into_iter().chain(labels).collect();
                 ended.push((labels, count.get()));
             }
-            // Requests to this node's own replica have no round trip.
+            // Requests that this node sends to itself as an owner have no round trip.
             if Some(*peer) != self.own {
                 durations.push((vec![own_label], requests.duration.clone()));
             }

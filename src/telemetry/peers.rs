@@ -1,5 +1,5 @@
-//! Metrics of the requests to each peer. Here, this node counts as a peer too. When the link (connection and send
-//! queue) to a peer is created, it looks up the peer's metrics once, so that operations need no lookup.
+//! Metrics of the requests to each peer. Here, this node counts as a peer too. Each link (the connection and send queue
+//! to a peer) looks up the peer's metrics once, when it is created, so that operations need no lookup.
 
 use std::{
     collections::BTreeMap,

@@ -50,8 +50,8 @@ impl ProcessFigures {
 
     fn parse(stat: &str, status: &str, limits: &str, system: &str) -> Self {
         let ticks_per_second = rustix::param::clock_ticks_per_second().max(1) as f64;
-        // Field 2 is the program's name in parentheses, which may contain spaces and parentheses. Only the text after
-        // the name is split, so `fields[0]` is field 3.
+        // Field 2 of `/proc/self/stat` is the program's name in parentheses, which may contain spaces and parentheses.
+        // Only the text after the name is split, so `fields[0]` is field 3.
         let fields: Vec<&str> = stat
             .rsplit_once(") ")
             .map(|(_, fields)| fields.split(' ').collect())

@@ -47,8 +47,8 @@ impl<T> Striped<T> {
         let part = PART.with(|part| *part);
         for (sum, more) in to(&self.0[part].0) {
             if part < OWNED {
-                // The shard has a single writer, so a load and a store suffice. An atomic addition would first wait for
-                // all earlier stores.
+                // The shard has a single writer, so a load and a store suffice. An atomic addition would be slower,
+                // because the CPU would first wait until all earlier stores of this thread have completed.
                 sum.store(sum.load(Relaxed).wrapping_add(more), Relaxed);
             } else {
                 sum.fetch_add(more, Relaxed);

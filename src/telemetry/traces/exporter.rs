@@ -179,7 +179,8 @@ impl ExportTask {
     }
 
     async fn export(&self, batch: Vec<SpanData>) -> Result<(), String> {
-        // The timeout of the OTLP library does not include connecting.
+        // The timeout of the OTLP library does not include connecting, so this function applies its own timeout to the
+        // whole export.
         let limit = if self.stop.is_cancelled() {
             self.settings.export_timeout.min(FLUSH_TIMEOUT)
         } else {

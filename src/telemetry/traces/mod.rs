@@ -1,8 +1,9 @@
 //! Distributed tracing: spans of sampled requests, exported with OTLP.
 //!
-//! This module creates the spans itself, from the node's clock and entropy. It does not use the spans of `tracing` or
-//! of libraries, so that the exporter's own requests create no spans. Requests that are not sampled create no spans.
-//! The behaviour of a node does not depend on tracing.
+//! This module creates the spans itself, with times from the node's clock and ids from a seeded random generator. It
+//! does not export the spans of the `tracing` crate, which libraries create as well. Otherwise each export would create
+//! further spans. Requests that are not sampled create no spans. A node handles requests in the same way whether
+//! tracing is on or off.
 //!
 //! - `sampling`: decides which requests are recorded, and generates ids.
 //! - `span`: spans in progress.
