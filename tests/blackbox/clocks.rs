@@ -25,8 +25,10 @@ use crate::{
 };
 
 const HOUR_MILLIS: i64 = 3_600_000;
-/// A clock offset that is large enough to affect joining. Nodes ignore peers that seem to have started more than 7 days
-/// in the future. To avoid this, a node whose clock is off by more than a day joins with the time of its seeds.
+/// A clock offset that is large enough to affect joining.
+///
+/// Nodes ignore peers that seem to have started more than 7 days in the future. To avoid this, a node whose clock
+/// differs from the time of its seeds by more than a day uses their time when it joins.
 const TEN_DAYS_MILLIS: i64 = 240 * HOUR_MILLIS;
 /// Time to live: longer than the test runs, shorter than any step of the clock.
 const LIFE: Duration = Duration::from_secs(1_000);
@@ -71,8 +73,8 @@ async fn expect_service(nodes: &[Node]) {
     }
 }
 
-/// Checks that absolute expiry times of the Redis protocol refer to the system clock of the node's machine.
-/// `ahead_millis` is the offset of that clock.
+/// Checks that absolute expiry times of the Redis protocol refer to the system clock of the node's machine. That clock
+/// is `ahead_millis` ahead of the real time.
 async fn expect_absolute_times(node: &Node, ahead_millis: i64) {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = since.expect("it is after 1970").as_millis() as i64 + ahead_millis;
@@ -117,8 +119,10 @@ async fn a_node_joins_with_its_wall_clock_off_by_days() {
     }
 }
 
-/// A clock that simulates a node that started while the system clock was an hour behind. The system clock has been
-/// corrected since, but `wall_millis` is still behind.
+/// A clock that simulates a node that started while the system clock was an hour behind.
+///
+/// The system clock (`system_millis`) has been corrected since. Node time (`wall_millis`) follows such a correction
+/// only slowly, and is still behind.
 #[derive(Default)]
 struct CorrectedClock(SystemClock);
 

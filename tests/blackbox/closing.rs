@@ -20,7 +20,7 @@ use crate::{
 
 /// The files that `docs/security.md` tells operators to create.
 struct GuideFiles {
-    /// The settings, without `security.mode`.
+    /// The YAML lines of the `security` section that name the files. `security.mode` is not among them.
     settings: String,
     tls: TlsOptions,
     shop: String,

@@ -99,7 +99,7 @@ async fn a_busy_node_sheds_grpc_and_http_requests_until_it_is_idle() {
             ("server.limits.cpu_threshold", "0.9"),
             ("server.limits.cpu_window", "1s"),
             // A node does not shed for CPU usage while its requests in flight are fewer than 1/16 of this limit. With a
-            // limit of 15, that threshold rounds down to 0, so the node can shed even a single request.
+            // limit of 15, this minimum rounds down to 0, so the node can shed even a single request.
             ("server.limits.max_concurrent_requests", "15"),
             ("cluster.bootstrap_wait", "100ms"),
         ]),
@@ -122,7 +122,8 @@ async fn a_busy_node_sheds_grpc_and_http_requests_until_it_is_idle() {
     }
     assert_eq!((calm.ok, calm.shed), ([20, 20], [0, 0]));
 
-    // CPU usage exactly at the threshold keeps the pressure constant.
+    // The pressure rises while the CPU usage is above the threshold, and stays constant exactly at the threshold. Raise
+    // it into `WRITES_ONLY`, and hold it there.
     until(
         "only writes are shed at constant pressure",
         PATIENCE,

@@ -21,7 +21,7 @@ const LOAD: LoadOptions = LoadOptions {
     writers: 3,
     pause: Duration::from_millis(25),
 };
-/// Documented exit code of a drain that did not complete.
+/// Exit code of a node whose drain did not complete.
 const UNSAFE_DRAIN: i32 = 3;
 /// Number of writes that the unreachable node misses. Each leaves a hint.
 const OWED: usize = 100;
@@ -210,7 +210,8 @@ async fn a_request_in_flight_at_sigterm_completes_and_new_ones_are_rejected() {
 async fn a_drain_ends_at_its_timeout_and_logs_what_is_unfinished() {
     let options = Options::default().setting("node.drain_timeout", "5s");
     let mut cluster = Cluster::start(2, options).await;
-    // The node waits up to 30 s for the rest of the request body, so the drain timeout expires first.
+    // The node waits up to `max_request_timeout` (30 s) for the rest of the request body, so the drain timeout expires
+    // first.
     let slow = begin_put(&cluster[0]).await;
     let log = terminated(&mut cluster[0], UNSAFE_DRAIN).await;
     assert!(log.contains("1 requests in flight"), "{log}");
@@ -261,7 +262,8 @@ async fn a_drain_does_not_wait_for_a_crashed_peer() {
 async fn a_second_signal_interrupts_the_graceful_shutdown() {
     let options = Options::default().setting("node.drain_timeout", "1h");
     let mut cluster = Cluster::start(2, options).await;
-    // The node waits up to 30 s for the rest of the request body, which keeps the graceful shutdown from finishing.
+    // The node waits up to `max_request_timeout` (30 s) for the rest of the request body, which keeps the graceful
+    // shutdown from finishing.
     let slow = begin_put(&cluster[0]).await;
     cluster[0].terminate();
     until("it drains", PATIENCE, async || {

@@ -40,7 +40,7 @@ async fn get(client: &Client) -> Explain {
 }
 
 /// Checks what every explanation contains: three owners in order of their rendezvous scores, requests to some of them,
-/// and stages whose durations add up.
+/// and stages whose durations add up to the total.
 fn check(explain: &Explain) {
     assert_eq!(explain.coordinator, "n1");
     assert!(explain.needed >= 2 && explain.number > 0, "{explain:?}");
@@ -116,8 +116,8 @@ async fn the_explanation_shows_a_killed_owner_its_hint_and_its_replacement() {
         if request(&read, &dead).is_some() || owner(&read, &dead).link == "down" {
             return Ok((dead, other, read));
         }
-        // A read asks the peer with the shorter round trip. Since the read in `preferred`, the killed node had become
-        // the slower one, so n1 did not ask it. Try again.
+        // A read asks the peer with the shorter round trip. That peer has changed after the read in `preferred`, so n1
+        // did not ask the killed node. Try again.
         cluster[index].restart().await;
         cluster.wait_until_safe().await;
         Err(format!("{read:?}"))
@@ -164,8 +164,9 @@ async fn the_explanation_shows_a_killed_owner_its_hint_and_its_replacement() {
     assert_hint_is_shown(&cluster[0], &dead).await;
 }
 
-/// Checks that JSON output and tables show the hint for the node `dead`. Once the link is known to be broken, the
-/// coordinator stores the hint before it responds.
+/// Checks that JSON output and tables show the hint for the node `dead`.
+///
+/// Once the coordinator knows that its connection to `dead` is broken, it stores the hint before it responds.
 async fn assert_hint_is_shown(node: &NodeProcess, dead: &str) {
     until("the hint is kept at once", PATIENCE, async || {
         let with_explanation = node.run(&format!("set {KEY} v --explain -o json")).await;
@@ -225,8 +226,8 @@ async fn the_explanation_shows_a_frozen_owner_the_hedge_and_the_hint() {
                 _ => return Ok((frozen, other, with_explanation(write))),
             }
         } else {
-            // A read asks the peer with the shorter round trip. Since the read in `preferred`, the frozen node had
-            // become the slower one, so n1 did not ask it. Try again.
+            // A read asks the peer with the shorter round trip. That peer has changed after the read in `preferred`, so
+            // n1 did not ask the frozen node. Try again.
             format!("{read:?}")
         };
         cluster[index].thaw();
@@ -238,8 +239,8 @@ async fn the_explanation_shows_a_frozen_owner_the_hedge_and_the_hint() {
     assert!(written.degraded && explain.needed == 3, "{explain:?}");
     check(&explain);
     let silent = request(&explain, &frozen).expect("all owners are asked");
-    // A link counts as broken after 2 s without a response, and the deadline is 2 s as well. The frozen owner can
-    // therefore appear as `pending` or as `unreachable`.
+    // The connection to a peer counts as broken after 2 s without a response, and the deadline is 2 s as well. The
+    // frozen owner can therefore appear as `pending` or as `unreachable`.
     let is_told = ["pending", "unreachable"].contains(&silent.answer.as_str());
     assert!(is_told && silent.hint == "kept", "{explain:?}");
     assert_eq!(

@@ -233,7 +233,7 @@ async fn client_traffic_is_counted_by_api() {
     written.expect("it is stored");
     client.get("key", &options).await.expect("it is read");
     let once = counted("grpc", (0, 0), all.clone(), all.clone()).await;
-    // Batch responses take another code path.
+    // The node builds batch responses with separate code, which must count their bytes too.
     let read = client.get_many(&["key", "absent"], &options).await;
     read.expect("they are read");
     counted("grpc", once, little, all).await;

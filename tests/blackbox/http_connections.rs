@@ -145,8 +145,8 @@ async fn idle_connections_are_closed_in_favour_of_probes() {
         let port = [ports.http, ports.grpc, ports.peer][number % 3];
         silent.push(TcpStream::connect(port).await.expect("a connection"));
     }
-    // While the node is still accepting the idle connections, it can close the connection of a health probe to make
-    // room for them. Retry in that case.
+    // At its limit on connections, the node closes the connection that has been idle longest. While it is still
+    // accepting the connections above, that can be the connection of a health probe. Retry in that case.
     until(
         "probes are answered, idle connections closed",
         PATIENCE,

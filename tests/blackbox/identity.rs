@@ -26,7 +26,8 @@ const SLOTS: (&str, &str) = ("cluster.slots", "512");
 
 /// With this profile, nodes often exchange their complete member lists over TCP (push-pull).
 ///
-/// A node that is not at its advertised address depends on these exchanges, because no gossip datagrams reach it.
+/// If a node advertises the address of another node, no gossip datagrams reach it. It then learns about the members
+/// only through push-pull.
 const EXCHANGES: (&str, &str) = ("server.gossip.profile", "local");
 
 /// What each node knows: its ring, the number of ring changes, and the members.
@@ -86,8 +87,8 @@ async fn wait_until_member(nodes: &[&NodeProcess], name: &str, at: SocketAddr, c
 #[tokio::test]
 async fn a_new_node_with_the_name_or_address_of_a_member_is_rejected_without_effect() {
     // A new node waits 1 s for a member to report a duplicate name or address, which can be too short on a busy
-    // machine. The new node then joins, and one of the two conflicting processes exits later. Another test covers that
-    // case. If it occurs here, this test starts again with a new cluster.
+    // machine. The new node then joins, and one of the two conflicting processes exits later. Other tests in this file
+    // cover that case. If it occurs here, this test starts again with a new cluster.
     let mut tries = 0;
     while !is_refused_unnoticed().await {
         tries += 1;
@@ -219,7 +220,8 @@ async fn nodes_join_and_restart_after_the_seed_is_permanently_lost() {
     let at = joined.addresses().peer;
     wait_until_member(&[&cluster[1], &cluster[2], &joined], "n4", at, 3).await;
 
-    // Wait until n4 has replaced n1. Otherwise, killing n3 would lose a second of the three copies.
+    // Wait until n4 has taken over the slots of n1. Otherwise, after n3 is killed, only one of the three copies of each
+    // key would be left.
     let all = [&cluster[1], &cluster[2], &joined];
     until("n1 is replaced", PATIENCE, async || replaced(&all).await).await;
     // The only configured seed of n3 is n1, which is dead.

@@ -19,7 +19,7 @@ const VALUE_BYTES: usize = 200;
 /// Number of operations that warm up the cache. The `OPERATIONS` after them are measured.
 const WARM: usize = 1_000;
 const OPERATIONS: usize = 3_000;
-/// Number of concurrent operations. With so few, their order hardly affects the result.
+/// Number of concurrent operations. With so few, their order hardly affects the hit rate.
 const TOGETHER: usize = 8;
 /// How far the hit rate may be below that of a single LRU cache, as a share of all reads.
 const WORSE_MAX: f64 = 0.02;

@@ -87,7 +87,7 @@ async fn a_restarted_owner_without_a_full_copy_forms_no_quorum() {
     let copied = cluster[1].http("/readyz?copied").await;
     assert_eq!(copied.expect("an answer").status, 503);
     let clients = [cluster.client(0).await, cluster.client(1).await];
-    // The empty node reports that it is not full, and one full owner is not enough.
+    // The restarted n2 lacks earlier writes, so its answer does not count. n3 is frozen, and n1 alone is no quorum.
     let call = CallOptions {
         timeout: Some(IN_VAIN),
         ..CallOptions::default()

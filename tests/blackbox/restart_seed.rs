@@ -39,7 +39,7 @@ async fn acknowledged_writes_have_two_copies_after_the_seed_restarts() {
         .await;
     cluster.wait_until_safe().await;
 
-    // Every write now has two copies again, so the cluster must tolerate the loss of another node. Kill that node
+    // Every write has at least two copies again, so the cluster must tolerate the loss of another node. Kill that node
     // before any read, because reads would repair missing copies.
     cluster[1].kill9();
     let living = [cluster.client(0).await, cluster.client(2).await];

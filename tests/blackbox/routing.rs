@@ -24,7 +24,7 @@ async fn set(client: &Client, number: usize) -> Result<Explain, String> {
     set.explain.ok_or_else(|| "no explanation".to_owned())
 }
 
-/// Checks that each key's write is coordinated by the key's first owner, skipping the node named `except`. Returns the
+/// Writes each key, and checks that its coordinator is the first of its owners that is not named `except`. Returns the
 /// coordinators.
 async fn all_at_owners(client: &Client, except: &str) -> Result<BTreeSet<String>, String> {
     let mut coordinators = BTreeSet::new();

@@ -89,8 +89,8 @@ async fn a_secret_is_introduced_and_rotated_without_failed_requests() {
         ("accept", first.clone()),
         ("send", first.clone()),
         ("require", first.clone()),
-        // Rotation: a node sends with the first secret in the file, and accepts all of them. The new secret is
-        // appended, then moved to the front, and then the old one is removed.
+        // Rotation: a node encrypts with the first secret in the file, and can decrypt with any of them. The new secret
+        // is appended, then moved to the front, and then the old one is removed.
         ("require", format!("{first}{second}")),
         ("require", format!("{second}{first}")),
         ("require", second),

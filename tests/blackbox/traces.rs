@@ -36,7 +36,8 @@ fn trace_id(number: u32) -> String {
     format!("4bf92f3577b34da6a3ce929d{number:08x}")
 }
 
-/// Creates a request within a trace of the caller.
+/// Creates a request whose parent is the span `CALLER` of this trace. `flags` is `01` if the trace is sampled, else
+/// `00`.
 fn within<T>(message: T, trace_id: &str, flags: &str) -> Request<T> {
     let mut request = Request::new(message);
     let parent = format!("00-{trace_id}-{CALLER}-{flags}");
@@ -283,7 +284,7 @@ async fn check_delivery(collector: &Collector, number: u32) {
     assert_ne!(delivery.trace_id(), write.trace_id());
 }
 
-/// Writes, and checks that only the span of this owner reports a failure.
+/// Writes a key, and checks that only the coordinator's span for the request to `owner` reports a failure.
 async fn check_failed(
     collector: &Collector,
     client: &mut CacheServiceClient<Channel>,

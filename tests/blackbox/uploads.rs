@@ -26,7 +26,7 @@ const GET: &str = "/cache.CacheService/Get";
 const GRPC: [(&str, &str); 1] = [("content-type", "application/grpc")];
 const UPLOADS: usize = 60;
 const VALUE_BYTES: usize = 300_000;
-/// Size of the first part of an upload: more than a node buffers for a waiting upload.
+/// Size of the part of an upload that is sent at once. The node buffers this part while the upload waits for memory.
 const FIRST_BYTES: usize = 100_000;
 
 /// A message whose last part is held back until the test releases it.

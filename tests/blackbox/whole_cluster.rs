@@ -10,7 +10,8 @@ use crate::harness::{
     met, until,
 };
 
-/// Number of requests for one key. To find hot keys, a node counts only a sample of its requests.
+/// Number of requests for the hot key. Many are needed, because a node counts only a sample of its requests to find hot
+/// keys.
 const REQUESTS: usize = 4000;
 /// Number of concurrent requests.
 const TOGETHER: usize = 40;

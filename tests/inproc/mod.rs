@@ -66,7 +66,7 @@ pub(crate) async fn start(settings: &[(&str, &str)]) -> Vec<Node> {
         nodes.push(node.await.expect("a node starts"));
     }
     let clock = SystemClock::new();
-    // Nodes send queries about unsettled slots, which would distort the measurement.
+    // While a slot is not settled, nodes send each other queries about it, which would distort the measurement.
     let is_at_rest = |node: &Node| {
         let queries = node.queries();
         let is_settled = queries.report().slots_unsettled == 0;

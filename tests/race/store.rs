@@ -1,4 +1,7 @@
-//! Concurrent use of the store. Its limits hold at all times, and afterwards totals and digests match the contents.
+//! Concurrent use of the store.
+//!
+//! The store stays within its limits at all times. After the threads have ended, its totals (counts of entries,
+//! tombstones and bytes) and its digests (a hash of the keys and versions of each slot) match its contents.
 
 use crate::{
     key::{Key, Slot},
@@ -247,7 +250,8 @@ fn deletes_above_the_tombstone_limit_stay_effective() {
                 match store.peek(&key(number), NOW) {
                     Lookup::Hit(record) => panic!("a deleted value is served: {record:?}"),
                     Lookup::Miss(absence) => {
-                        // The delete left a tombstone, or was rejected because the slot's floor is higher.
+                        // The version is that of the key's tombstone or, if the tombstone was dropped or rejected, the
+                        // slot's floor.
                         assert!(absence.version() >= Some(version(20 + number as u64)));
                     }
                     Lookup::InDoubt => panic!("nothing was promised"),

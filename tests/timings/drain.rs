@@ -42,6 +42,7 @@ async fn a_second_signal_ends_the_node_at_once() {
     let took = begun.elapsed();
     println!("second signal: ended after {took:.1?} with {status}");
     assert_eq!(status.code(), Some(UNSAFE_DRAIN));
-    // A graceful shutdown takes at least 3 s, so this limit shows that the second signal has cut it short.
+    // A graceful shutdown takes at least 3 s: 1 s for load balancers to notice it, and 2 s to leave gossip. This limit
+    // therefore shows that the second signal has cut it short.
     assert!(took < Duration::from_secs(1), "{took:?}");
 }

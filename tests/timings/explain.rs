@@ -8,8 +8,8 @@ use crate::harness::{Cluster, Options};
 
 const KEY: &str = "explained";
 const DEADLINE: Duration = Duration::from_secs(2);
-/// Maximum relative difference in two comparisons: the explanation's total against the caller's measurement, and the
-/// longest stage against the total.
+/// Maximum relative difference in two comparisons: the explanation's total time against the caller's measurement, and
+/// the time of the `quorum` stage against the total time.
 const SHARE_MAX: f64 = 0.05;
 
 #[tokio::test]

@@ -1,5 +1,5 @@
-//! A node with too many concurrent requests rejects the excess at once, and serves the others as fast as before.
-//! `tests/blackbox/overload.rs` checks the counts.
+//! A node with too many concurrent requests rejects the excess at once, and serves the admitted ones about as fast as
+//! under normal load. `tests/blackbox/overload.rs` checks the counts.
 
 use std::time::Duration;
 

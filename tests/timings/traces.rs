@@ -10,8 +10,10 @@ use crate::harness::{
 
 /// Highest p99 latency while the collector fails.
 const P99_MAX: Duration = Duration::from_millis(400);
-/// Maximum duration of a shutdown. A node waits 1 s for load balancers to notice the shutdown, and up to 2 s to export
-/// its last spans. The rest is a margin for a slow machine.
+/// Maximum duration of a shutdown.
+///
+/// A node takes 1 s for load balancers to notice the shutdown, 2 s to leave gossip, and up to 2 s to export its last
+/// spans. The rest is a margin for a slow machine.
 const STOP_MAX: Duration = Duration::from_secs(8);
 
 #[tokio::test]

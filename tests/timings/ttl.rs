@@ -1,5 +1,5 @@
 //! Values expire after their time to live, measured with the machine's clock. `tests/blackbox/ttl.rs` checks the exact
-//! moment with a clock of its own.
+//! moment with a clock that the test controls.
 
 use std::time::Duration;
 

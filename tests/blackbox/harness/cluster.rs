@@ -205,12 +205,12 @@ impl Cluster {
         sum
     }
 
-    /// A client of one node, with the longest timeout that nodes allow.
+    /// A client of one node, with `RESPONSE_TIMEOUT` as the timeout of its calls.
     pub(crate) async fn client(&self, node: usize) -> Client {
         self.nodes[node].client().await
     }
 
-    /// A client for each node, with the longest timeout that nodes allow.
+    /// A client for each node, with `RESPONSE_TIMEOUT` as the timeout of its calls.
     pub(crate) async fn clients(&self) -> Vec<Client> {
         let mut clients = Vec::with_capacity(self.nodes.len());
         for node in &self.nodes {

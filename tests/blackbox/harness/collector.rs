@@ -190,7 +190,8 @@ impl Collector {
         self.kept.hangs.store(true, Ordering::Release);
     }
 
-    /// Reports this number of rejected spans with each further export.
+    /// Makes the response to each further export report this number of rejected spans. The collector keeps all spans
+    /// anyway.
     pub(crate) fn reject(&self, spans: i64) {
         self.kept.rejects.store(spans, Ordering::Release);
     }

@@ -1,4 +1,4 @@
-//! Runs the command line.
+//! Runs `shard-cache` commands as child processes.
 
 use std::{net::SocketAddr, process::Stdio};
 

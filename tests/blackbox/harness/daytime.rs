@@ -1,5 +1,5 @@
-//! Nodes in the test's process whose wall clock the test controls, so that expiry can be checked exactly, even on a
-//! slow machine.
+//! Nodes that run in the test's process. The test controls their wall clock, so that expiry can be checked exactly,
+//! even on a slow machine.
 
 use std::{
     sync::{

@@ -29,7 +29,7 @@ async fn dropped(node: &NodeProcess) -> u64 {
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct LoadResult {
     pub(crate) p99: Duration,
-    /// Requests that needed a retry. On a busy machine, owners can be unreachable for a moment.
+    /// Number of retries. On a busy machine, owners can be unreachable for a moment.
     pub(crate) repeated: usize,
 }
 
@@ -47,7 +47,7 @@ pub(crate) async fn load_until_dropped(cluster: &Cluster) -> LoadResult {
     all
 }
 
-/// Writes and reads `WRITES` keys, one after another. Retries each until it succeeds.
+/// Writes and reads `WRITES` keys, one after another. Retries the write and the read of a key until both succeed.
 pub(crate) async fn load(cluster: &Cluster) -> LoadResult {
     let client = cluster.client(0).await;
     let call = CallOptions::default();

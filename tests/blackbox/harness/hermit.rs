@@ -1,6 +1,6 @@
-//! Lets a test check that its nodes do not form a ring on their own, without a fixed sleep. This module starts an
-//! unrelated node with the same `bootstrap_wait`, and waits until that node has formed a ring. By then, the test's
-//! nodes, which started earlier, have had enough time to do the same.
+//! Lets a test check that its nodes do not form a ring on their own, without a fixed sleep. The test starts its nodes
+//! with the setting `BOOTSTRAP`. This module then starts an unrelated node with the same setting, and waits until that
+//! node has formed a ring. By then, the test's nodes, which started earlier, have had enough time to do the same.
 
 use super::{LaunchOptions, PATIENCE, met, until};
 

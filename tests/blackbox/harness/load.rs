@@ -1,5 +1,5 @@
-//! Load: concurrent writers of unique keys at a limited rate. They read back each write, and record the result of every
-//! request. Requests are retried only if the test asks for it.
+//! Load: concurrent writers of unique keys at a limited rate. The writers read back each write, and record the result
+//! of every request. Requests are retried only if the test asks for it.
 
 use std::{
     fmt,
@@ -55,7 +55,7 @@ pub(crate) enum Op {
 /// A request and its result.
 #[derive(Debug)]
 pub(crate) struct Attempt {
-    /// Index of the client.
+    /// Index of the client that first sent the request, in the list of clients that the load was started with.
     pub(crate) target: usize,
     pub(crate) op: Op,
     pub(crate) begun: Instant,
@@ -200,7 +200,7 @@ impl Load {
         self.shared.acked_count.load(Ordering::Relaxed)
     }
 
-    /// Waits until this many writes are acknowledged since the start.
+    /// Waits until this many writes have been acknowledged since the start of the load.
     pub(crate) async fn wait_for(&self, wanted: usize) {
         until(
             "enough writes are acknowledged",

@@ -51,5 +51,6 @@ use std::time::Duration;
 /// Time limit for any condition in a small cluster on a slow machine. Only failing tests wait this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Timeout for calls that do not test timeouts: the longest that nodes allow.
+/// Timeout for calls that do not test timeouts: the longest that nodes allow by default
+/// (`server.limits.max_request_timeout`).
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -267,7 +267,7 @@ impl NodeProcess {
         end_of(&mut self.process, deadline).await
     }
 
-    /// A client of this node, with the longest timeout that nodes allow.
+    /// A client of this node, with `RESPONSE_TIMEOUT` as the timeout of its calls.
     pub(crate) async fn client(&self) -> Client {
         self.client_with(RESPONSE_TIMEOUT).await
     }
@@ -365,14 +365,14 @@ pub(crate) fn client_options(timeout: Duration) -> ClientOptions {
     }
 }
 
-/// A client of a node in the test's process, with the longest timeout that nodes allow.
+/// A client of a node in the test's process, with `RESPONSE_TIMEOUT` as the timeout of its calls.
 pub(crate) async fn client_of(node: &Node) -> Client {
     let endpoint = node.addresses().grpc.to_string();
     let client = Client::connect(&endpoint, client_options(RESPONSE_TIMEOUT)).await;
     client.expect("the node serves")
 }
 
-/// The command for the tested binary, without configuration from the environment of the tests.
+/// The command for the tested binary, without the variables of the test's own environment that would configure it.
 pub(crate) fn binary() -> Command {
     let mut command = shard_cache_launcher::command(env!("CARGO_BIN_EXE_shard-cache"));
     group::end_with_tests(&mut command);

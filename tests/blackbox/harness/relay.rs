@@ -199,7 +199,7 @@ async fn forward_datagrams(
 ) {
     let mut datagram = vec![0; 65_536];
     loop {
-        // Errors refer to an earlier datagram whose receiver had closed its port. Ignore them.
+        // A receive error only reports that an earlier datagram was sent to a closed port. Ignore it.
         let Ok((length, _)) = socket.recv_from(&mut datagram).await else {
             continue;
         };

@@ -66,8 +66,10 @@ impl Drop for Service {
     }
 }
 
-/// Sends the command's standard error to the file `journal`, and makes the node treat it as the systemd journal. Any
-/// file works, because `JOURNAL_STREAM` contains only a device and an inode number.
+/// Sends the command's standard error to the file `journal`, and makes the node treat it as the systemd journal.
+///
+/// Any file works, because the node only compares the device and inode numbers of its standard error with those in
+/// `JOURNAL_STREAM`.
 fn log_to_journal(command: &mut Command, journal: &Path) {
     let file = File::create(journal).expect("the journal can be written");
     let about = file.metadata().expect("the journal is there");
@@ -167,8 +169,9 @@ async fn a_reload_uses_the_environment_of_the_service() {
         let text = [ended.stdout, ended.stderr].concat();
         (ended.status.code(), String::from_utf8(text).expect("text"))
     };
-    // systemd gives all processes of one run of a service the same `INVOCATION_ID`. If the `reload` command has that of
-    // the node, the node takes over the command's environment variables. Otherwise the node ignores them.
+    // systemd gives all processes of one run of a service the same `INVOCATION_ID`. If the `reload` command has the
+    // same id as the node, the node reloads its settings with the command's environment variables. Otherwise the node
+    // ignores them.
     let (code, text) = reload("b", "7m");
     assert!(code == Some(0) && text.contains("already"), "{text}");
     let (code, text) = reload("a", "7m");

@@ -95,8 +95,8 @@ async fn scripts_keep_the_expiry_of_the_keys_that_they_change() {
     assert!(before.abs_diff(after) < 20, "from {before} to {after}");
 }
 
-/// Returns the expiry time of `expiring:a`. Takes the lowest of several readings, because a node that stalls during a
-/// read reports a later expiry.
+/// Returns the expiry time of `expiring:a`. Takes the lowest of several readings, because a node that stalls during
+/// `PEXPIRETIME` reports a time that is too late.
 async fn expiry(connection: &mut Connection) -> usize {
     let mut lowest = usize::MAX;
     for _ in 0..10 {

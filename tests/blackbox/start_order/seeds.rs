@@ -1,4 +1,5 @@
-//! Seeds at which no node of the cluster is reachable. The node's log and health name each failing seed and the reason.
+//! Seeds at which no node of the cluster is reachable. A node with such seeds names each of them, and why it fails, in
+//! its log and in `/health`.
 
 use tokio::net::TcpListener;
 
