@@ -58,7 +58,7 @@ impl Replica {
     ///
     /// A flush deletes keys in all slots, even in slots for which this node's answer does not count. So that a
     /// coordinator with unrelated data cannot delete them, at least one slot must have the same root (origin of its
-    /// data) on both nodes. It also rejects a flush whose version is too far ahead of the local clock.
+    /// data) on both nodes. The node also rejects a flush whose version is too far ahead of the local clock.
     fn may_flush(&self, survey: &Survey, flushed: &[(Database, Version)], now: Now) -> bool {
         let mut slots = survey.slots.iter();
         let shares_root = slots
