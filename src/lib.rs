@@ -11,8 +11,8 @@
 //! modules that each module may use. [`coordinator`], [`hints`], [`slot_copy`], [`repair`] and [`keyspace`] share the
 //! components in [`context::NodeContext`].
 //!
-//! These modules have no I/O, no tasks and no clock, so that the simulator and the models can run them: [`version`],
-//! [`clock_skew`], [`key`], [`operation`], [`update`], [`survey`], [`trace`], [`store`], [`ring`],
+//! These modules have no I/O, no tasks and no clock, so that the simulator and the model checks can run them:
+//! [`version`], [`clock_skew`], [`key`], [`operation`], [`update`], [`survey`], [`trace`], [`store`], [`ring`],
 //! [`coordinator::quorum`] and the store of [`hints`].
 //!
 //! All other modules access the operating system through interfaces that the simulator replaces: [`clock`] (time and

@@ -56,12 +56,13 @@ fn allocator_figures() -> Option<shard_cache::telemetry::AllocatorFigures> {
     })
 }
 
-/// Makes every arena return its unused pages: setting its decay time to 0 returns them at once.
+/// Makes every jemalloc arena return its unused pages to the system, by briefly setting its decay time (how long it
+/// keeps unused pages) to 0.
 #[cfg(feature = "profiling")]
 fn purge() {
     use tikv_jemalloc_ctl::{Access, AsName as _};
-    // The decay time is restored afterwards to the default for new arenas. An arena's own value cannot be used for
-    // this, because a concurrent purge may have just set it to 0.
+    // Afterwards, each arena gets the default decay time for new arenas. Saving and restoring the arena's own value
+    // would be wrong, because a concurrent purge may have just set it to 0.
     let Ok(default_decay) = Access::<isize>::read("arenas.dirty_decay_ms\0".name()) else {
         return;
     };

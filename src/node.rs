@@ -160,8 +160,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Binds the ports and starts the node on the current tokio runtime. It accepts connections at once; `/readyz`
-    /// tells when it is ready.
+    /// Binds the ports and starts the node on the current tokio runtime. It accepts connections as soon as this
+    /// returns. `/readyz` tells when it can serve requests.
     ///
     /// # Errors
     /// [`StartError`].
@@ -321,7 +321,7 @@ impl Node {
     }
 
     /// Completes when another process has this node's name and started later, or answers at this node's advertised
-    /// address. This process should then exit at once, because other nodes ignore it. Cancel-safe.
+    /// address. This process should then exit without a graceful shutdown, because other nodes ignore it. Cancel-safe.
     pub async fn superseded(&self) -> DuplicateNode {
         let mut duplicate = self.duplicate.clone();
         if let Ok(found) = duplicate.wait_for(Option::is_some).await
@@ -365,7 +365,8 @@ impl Node {
         self.context.map.ring.load_full()
     }
 
-    /// The configuration of each slot, which names its owners, and the state of this node in it.
+    /// The configuration of each slot, which names its owners, and this node's state for the slot, such as whether it
+    /// is a full owner.
     pub fn snapshot(&self) -> Arc<SlotSnapshot> {
         self.context.map.snapshot.load()
     }

@@ -168,8 +168,8 @@ impl NodeStatus {
     }
 
     /// Finds the member that `cluster forget` names, by name or id. Returns the member with the boot id to forget, and
-    /// its description for the response. The boot id is taken from the ring. If the member is not in the ring, it is
-    /// the last boot id that this node saw. Fails unless the member is down.
+    /// its description for the response. The boot id is the one that the ring lists or, if the member is not in the
+    /// ring, the last one that this node saw. Fails if the member is unknown, alive or suspect.
     fn find(&self, view: &View, node: &str) -> Result<(RingMember, pb::Member), AdminError> {
         let matches = |node_id| has_name_or_id(node_id, node);
         let seen = view.members.iter().find(|member| matches(member.node_id));
@@ -204,7 +204,7 @@ impl NodeStatus {
     /// Runs a push-pull with each member that is alive or suspect, so that the members receive this node's operator
     /// commands.
     ///
-    /// Returns two lists of names: this node and the members whose exchange succeeded, and the members whose exchange
+    /// Returns two lists of names: this node and the members whose push-pull succeeded, and the members whose push-pull
     /// failed.
     fn sync_members(&self, view: &View) -> BoxFuture<(Vec<String>, Vec<String>)> {
         let peers = view.present().filter(|member| member.node_id != view.own);

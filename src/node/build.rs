@@ -65,9 +65,11 @@ use crate::{
     version::HybridClock,
 };
 
-/// How long the set of present (alive or suspect) members must stay unchanged before the first ring forms, if that ring
-/// needs more than one member. `server.peer.reconnect_max` is added to this time. The addition lets members of an
-/// existing ring reconnect, so that new nodes join the existing ring instead of forming another.
+/// How long the set of present (alive or suspect) members must stay unchanged before the first ring forms, if
+/// `cluster.min_members` is above 1.
+///
+/// `server.peer.reconnect_max` is added to this time. The addition lets members of an existing ring reconnect, so that
+/// new nodes join the existing ring instead of forming another.
 const FORMATION_WAIT: Duration = Duration::from_millis(500);
 /// Capacity of the queue in which the transport reports restarted peers. If the queue is full, the transport repeats
 /// the report later.
@@ -80,7 +82,7 @@ const EXPIRY_BATCH: usize = 4096;
 pub struct BackgroundTasks {
     ring_controller: RingController,
     targets: mpsc::Receiver<SocketAddr>,
-    /// Random generators of hint delivery, slot handoff and repair.
+    /// Random generators of three tasks: hint delivery, slot handoff (copying slots to new owners) and repair.
     rngs: [StdRng; 3],
     duplicates: DuplicateWatch,
     /// The same transport as in the `NodeContext`, but with its concrete type.
@@ -455,9 +457,9 @@ fn roster_config(config: &Config) -> RosterConfig {
             replication_factor: owners(config.cluster.replication_factor),
         },
         min_members,
-        // A node that may form a ring alone waits longer, so that the members of an existing ring have time to appear.
-        // If the first ring needs several nodes, the set of present members only has to stay unchanged briefly (see
-        // `FORMATION_WAIT`).
+        // A node that may form a ring alone waits for `cluster.bootstrap_wait`, so that the members of an existing ring
+        // have time to contact it. If the first ring needs several nodes, the set of present members only has to stay
+        // unchanged briefly (see `FORMATION_WAIT`).
         formation_wait: if min_members == 1 {
             config.cluster.bootstrap_wait
         } else {

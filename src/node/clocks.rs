@@ -25,9 +25,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Other nodes ignore a node whose start time is more than [`BUMP_AHEAD_MILLIS_MAX`] in the future.
 const START_DIFFERENCE_MILLIS_MAX: u64 = BUMP_AHEAD_MILLIS_MAX / 7;
 
-/// Returns the milliseconds to add to the start time that this node announces, or 0 if the difference is small. `off`
-/// is the difference between the clocks of the seeds and this node's clock. This does not change node time, which is
-/// corrected when the node joins.
+/// Returns the milliseconds to add to the start time that this node announces in gossip.
+///
+/// `off` is the difference between the clocks of the seeds and this node's clock. If it is at most one day, the result
+/// is 0. This function does not change node time, which is corrected when the node joins.
 pub(super) fn start_correction(off: Sample) -> i64 {
     let millis = off.peer_ahead_at_least();
     if millis.unsigned_abs() <= START_DIFFERENCE_MILLIS_MAX {

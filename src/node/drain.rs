@@ -18,9 +18,10 @@ use crate::clock::Monotonic;
 
 /// Longest wait for connections to close after the last request.
 const DRAIN_CONNECTIONS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longest wait until clients have received the result of the shutdown.
+/// Longest wait until the clients that requested the shutdown have received its result.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(250);
-/// Interval at which the node checks whether requests, hints and slots are finished.
+/// Interval at which the node checks whether its requests have finished, its hints are delivered, and other owners have
+/// copied its slots.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
 /// Part of the drain timeout that is reserved for leaving gossip and closing connections.
 const DRAIN_RESERVE: Duration = LEAVE_LINGER
@@ -72,7 +73,7 @@ impl fmt::Display for RemainingWork {
 /// Result of a graceful shutdown.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Drained {
-    /// Everything was handed over, and another member has confirmed that this node leaves, or there is no other member.
+    /// No work is left. Also, another member has confirmed that this node leaves, unless no other member remains.
     Clean,
     /// Work was unfinished at the timeout, or no other member has confirmed that this node leaves.
     Unsafe { reason: String },

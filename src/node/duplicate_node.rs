@@ -9,7 +9,8 @@
 //! advertise the same address, the node that answers at this address keeps it.
 //!
 //! The answers of the seeds also contain the time of the cluster, which this node needs before it announces its start
-//! time in gossip. Other nodes ignore a node whose start time is far in the future.
+//! time in gossip. If its own clock is more than a day off, it corrects that start time, because other nodes ignore a
+//! node whose start time is far in the future.
 //!
 //! A process counts as a duplicate only if it answers itself. Reports of other members are not enough, because after a
 //! restart they may still list this node's previous process.
@@ -49,9 +50,10 @@ use crate::{
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of seeds that the node asks before it starts. Also limits the number of addresses per seed.
 const SEEDS_MAX: usize = 8;
-/// Largest number of possible duplicates to ask before the start.
+/// Maximum number of suspected duplicates that the node contacts before it starts.
 const SUSPECTS_MAX: usize = 8;
-/// Pause before a duplicate is queried a second time. It counts as a duplicate only if it answers both queries.
+/// A running node queries a suspected duplicate twice, with this pause in between. The other process counts as a
+/// duplicate only if it answers both queries.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
 
 /// Another running process has this node's name or address.

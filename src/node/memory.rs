@@ -42,8 +42,8 @@ impl MemoryWatch {
             self.clock.sleep(pause).await;
             if let Some(resident) = self.source.resident_bytes() {
                 let used = self.store.stats().memory_bytes as u64;
-                // Requests and responses in transit have their own memory limit. They are subtracted, so that they
-                // cause no evictions.
+                // Requests and responses in transit have their own memory limit. Their size is subtracted from resident
+                // memory, so that they cause no evictions.
                 let in_transit = self.transit.in_transit_bytes();
                 self.adjust_limit(&mut guard, resident.saturating_sub(in_transit), used);
                 if purge_policy.should_purge(resident, used, self.clock.monotonic()) {
@@ -143,8 +143,8 @@ mod tests {
         }
     }
 
-    /// A process whose resident memory is twice the counted size of its entries. If the field is `None`, its memory
-    /// cannot be read.
+    /// A process whose resident memory is twice the store's estimate for its entries. If the field is `None`, its
+    /// memory cannot be read.
     struct DoubledMemory(Option<Arc<Store>>);
 
     impl MemorySource for DoubledMemory {

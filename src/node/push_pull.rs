@@ -46,7 +46,8 @@ pub(super) enum CommandEvent {
         name: String,
         done: oneshot::Sender<Result<(), AdminError>>,
     },
-    /// An operator accepts the loss of slots.
+    /// An operator accepts that some slots have lost acknowledged writes, so that these slots serve requests again.
+    /// Needed if `cluster.on_loss` is `manual`.
     AcceptLosses { done: oneshot::Sender<()> },
 }
 
@@ -173,7 +174,8 @@ impl PushPulls {
             match exchange(address, &state_exchange, &*transport).await {
                 Ok(()) => node_phase.send_modify(|node_phase| node_phase.refusal = None),
                 Err(CallError::Refused { reason }) => {
-                    // The peer rejects every exchange until an operator intervenes, so each reason is logged once.
+                    // The peer rejects every push-pull until an operator intervenes, so the node logs the reason only
+                    // when it changes.
                     if node_phase.borrow().refusal.as_ref() != Some(&reason) {
                         tracing::error!(%address, reason, "a peer refuses this node");
                     }

@@ -45,13 +45,15 @@ use crate::{
 /// Maximum interval between two updates of the roster. Each update publishes how long members have been absent, so that
 /// a node that adopts the ring gets current values.
 const TICK: Duration = Duration::from_millis(500);
-/// Interval of push-pulls (exchanges of the full member state) with all present (alive or suspect) members. They run
-/// only while some members that are down are in the ring and others are not, because nodes may then disagree about
-/// which of them belong in the ring.
+/// Interval of push-pulls (exchanges of the full member state) with all present (alive or suspect) members.
+///
+/// These push-pulls run only while the ring includes some members that are down and excludes other members that are
+/// down. Nodes may then disagree about which of these members belong in the ring.
 const CHOICE_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// If all members of the ring have lost their data, the node waits this long before it abandons the ring.
 const VOID_WAIT: Duration = Duration::from_secs(2);
-/// For this long after `shard-cache cluster accept-losses`, nodes may declare slots lost.
+/// For this long after `shard-cache cluster accept-losses`, nodes may declare slots lost although `cluster.on_loss` is
+/// `manual`. Such a slot then serves requests again, without the lost data.
 const LOSS_ACCEPTANCE: Duration = Duration::from_secs(60);
 
 /// Interface of the ring controller for other components.
@@ -216,9 +218,9 @@ impl RingController {
         let view = self.view.borrow_and_update().clone();
         self.connect(&view);
         let clock = &self.context.clock;
-        // If two clusters meet, the cluster whose ring was formed later discards its data. The formation time comes
-        // from the system clock. Node time could still be wrong after the system clock was corrected, because it
-        // follows such corrections only slowly.
+        // If nodes with the same cluster id have formed separate rings and then discover each other, the nodes of the
+        // ring that was formed later discard their data. The formation time comes from the system clock. Node time
+        // could still be wrong after the system clock was corrected, because it follows such corrections only slowly.
         let formed_millis = clock.system_millis();
         match self.roster.update(&view, clock.monotonic(), formed_millis) {
             Some(RosterEffect::Adopt { from }) => {
@@ -279,8 +281,10 @@ impl RingController {
         }
     }
 
-    /// Tells the slot table which members are present, which it needs to change the owners of a slot in several steps.
-    /// If a member runs an older version that does not support these steps, the table gets `None`. It then replaces all
+    /// Tells the slot table, which holds the configurations of all slots, which members are alive or suspect.
+    ///
+    /// The table needs this to replace the owners of a slot in several steps, so that the slot stays available. If a
+    /// member runs an older release that does not support these steps, the table gets `None`. It then replaces all
     /// owners of a slot at once.
     fn update_present_members(&self, view: &View) {
         let is_gradual = Feature::GradualMoves.is_supported_by_all(view);
@@ -315,7 +319,8 @@ impl RingController {
         self.context.transport.retarget(&targets);
     }
 
-    /// Publishes the ring for requests, and the state that other nodes may adopt.
+    /// Makes the current ring visible to the other components of this node. Also stores the roster's state for
+    /// push-pulls, from which a node without a ring adopts this one.
     async fn publish(&mut self) {
         let state = self.roster.state(self.context.clock.monotonic());
         let lives = state.iter().flat_map(RosterState::lives);
@@ -445,8 +450,9 @@ impl RingController {
         if oldest_announced(&view).is_some_and(|oldest| oldest < state.bootstrap()) {
             return;
         }
-        // Postpones the adoption while the clock samples are too inexact to tell whether this node's clock is too far
-        // ahead. The next push-pull delivers the ring again.
+        // A node that adopts a ring also adopts the time of the cluster. It postpones both while slow round trips leave
+        // it uncertain whether its clock is more than `OFFSET_MAX_MILLIS` ahead of that time. The next push-pull
+        // delivers the ring again.
         let now = self.context.clock.monotonic();
         if self.roster.ring().is_none() && self.context.clocks.awaits_exact_sample(now) {
             return;
@@ -468,8 +474,8 @@ impl RingController {
         }
     }
 
-    /// Adopts the time of the cluster. The clock may safely go back, because the node has no records with later
-    /// versions yet.
+    /// Sets node time to the time of the cluster, as measured from the clocks of the peers. Node time may safely go
+    /// back, because the store was just cleared and so has no records with later versions.
     fn adopt_time(&self) {
         let NodeContext {
             node_clock,

@@ -90,7 +90,7 @@ pub(super) enum SeedEvent {
 }
 
 impl SeedHistory {
-    /// Whether to ask the seed in this check.
+    /// Whether to probe the seed now. False if it has answered a probe within `RESPONSE_VALID`.
     pub(super) fn is_due(&self, now: Monotonic) -> bool {
         self.answered_at
             .is_none_or(|at| now.saturating_sub(at) >= RESPONSE_VALID)

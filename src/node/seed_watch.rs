@@ -141,8 +141,8 @@ impl SeedWatch {
                 Err(CallError::Ended) if is_name && own_port == Some(address.port()) => {
                     return (lookup, Ok(()));
                 }
-                // A refusal overwrites the reason found at another address of the seed, because it tells the user more
-                // than a timeout.
+                // A node has answered, and rejects this node. This replaces the reason found at another address of the
+                // seed, because it tells the user more than a timeout.
                 Err(CallError::Refused { reason: refusal }) => {
                     reason = Some(format!("it refuses this node: {refusal}"));
                 }
@@ -218,8 +218,8 @@ impl Starts {
                  started: correct the clock, and restart this node",
             );
         }
-        // If the system clock was set back after the start, node time has not followed it. Node time is then later than
-        // the system clock, and at least the node's start time.
+        // Estimates the time with which this node compares the peer's start time. If the system clock was set back
+        // after this node started, node time has not followed it, and is still at least this node's start time.
         let now = self.system_millis.max(self.own_millis);
         is_future(self.peer_millis, now).then_some(
             "this node ignores it, because the clock of this machine is more than 7 days behind: correct the clock",

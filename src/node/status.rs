@@ -69,7 +69,7 @@ pub(super) struct NodeStatus {
     pub(super) hints: Arc<PendingHints>,
     pub(super) agreements: Agreements,
     pub(super) coordinator: Arc<Coordinator>,
-    /// Whether the node has been ready before.
+    /// Whether the node has been ready at least once since it started.
     pub(super) has_served: AtomicBool,
     /// Whether the node has at least once been a full owner of all slots that the ring assigned to it.
     pub(super) has_copied: AtomicBool,
@@ -302,7 +302,8 @@ impl PeerQueries for NodeStatus {
     }
 }
 
-/// Hash of the present members with their boot ids. Equal on nodes that agree.
+/// Hash of the present members with their boot ids. Two nodes have the same hash if they see the same members as alive
+/// or suspect.
 fn view_hash(view: &View) -> u64 {
     let mut hash = Xxh3::new();
     for member in view.present() {

@@ -69,7 +69,7 @@ impl Traces {
         }
     }
 
-    /// Exports the remaining spans, within a fixed time limit.
+    /// Exports the remaining spans. Gives up after 2 seconds.
     pub(super) async fn stop(self, clock: &dyn Clock) {
         if let Some(exporter) = self.exporter {
             exporter.stop(clock).await;

@@ -83,9 +83,9 @@ impl Advertised {
 }
 
 /// Logs a warning if other nodes probably cannot reach this node. This happens in two cases. In the first, the node is
-/// bound to a loopback address, but a seed is on another machine. In the second, a seed is on a different network than
-/// the advertised address, because the names of the seeds could not be resolved before the address was chosen. Only a
-/// restart changes the advertised address.
+/// bound to a loopback address, but a seed is on another machine. In the second, the node reaches no seed from the
+/// advertised address, but reaches one from another address. A typical cause is that the names of the seeds could not
+/// be resolved before the address was chosen. Only a restart changes the advertised address.
 ///
 /// Completes after a warning, or when the membership protocol stops.
 pub(in crate::node) async fn compare_with_seeds(
@@ -178,7 +178,8 @@ impl Search<'_> {
     ///
     /// The host may resolve to a loopback address, because Debian's installer assigns one to the machine's own name in
     /// /etc/hosts. This function replaces a loopback address by an address that other machines can reach, unless the
-    /// node serves only this machine.
+    /// node serves only this machine. Examples are a node that is bound to that loopback address, and one that
+    /// advertises `localhost` and has only loopback seeds.
     async fn configured(
         &self,
         advertise: &Advertise,

@@ -1,4 +1,4 @@
-//! Collects the reports of all members, and compares their views.
+//! Collects the status reports of all members, and compares their views.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Health of the node: its condition, the reason, and whether it is ready.
+//! Health of the node: its condition (ok, degraded, joining or draining), a text that explains the condition, and
+//! whether the node is ready for client requests.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
@@ -11,8 +12,8 @@ use crate::{
     transport::LinkState,
 };
 
-/// Limits the slots that may lack a quorum when the node becomes ready: at most one slot in `COPYING_SHARE` may still
-/// wait for its owners to copy it.
+/// The node becomes ready only if at most `1 / COPYING_SHARE` of the slots lack a quorum because their owners are still
+/// copying them.
 const COPYING_SHARE: usize = 10;
 
 impl NodeStatus {
@@ -108,7 +109,7 @@ impl NodeStatus {
 
     /// Whether the node is ready. It becomes ready when it knows the owners of all slots, and at most a tenth of the
     /// slots lacks a quorum because their owners are still copying them. If a request needs one of these slots, the
-    /// owners copy that slot first. From then on the node stays ready while any slot has a quorum.
+    /// owners copy that slot first. Once the node has been ready, it is ready whenever at least one slot has a quorum.
     fn is_ready(&self, service: &Availability, unknown: usize) -> bool {
         let has_served = self.has_served.load(Ordering::Relaxed);
         let is_copied = unknown == 0 && service.copying <= service.known / COPYING_SHARE;
@@ -121,8 +122,8 @@ impl NodeStatus {
 
     /// Whether this node has at least once been a full owner of all slots that the ring assigned to it.
     ///
-    /// A rolling restart waits for this before it stops the next node, so that the next node has little data to hand
-    /// over.
+    /// A rolling restart waits for this, through `/readyz?copied`, before it stops the next node, so that the next node
+    /// has little data to hand over.
     pub(super) fn has_copied(&self) -> bool {
         if self.has_copied.load(Ordering::Relaxed) {
             return true;

@@ -52,7 +52,8 @@ pub(in crate::node) struct Reloader {
 }
 
 struct CurrentConfig {
-    /// Every field with its value as text. After `node log-level`, the log level differs from the configured one.
+    /// Every field with its value as text. The log level is the one in use, which `shard-cache node log-level` may have
+    /// changed.
     fields: BTreeMap<String, String>,
     security: SecurityConfig,
 }
@@ -229,7 +230,7 @@ impl CurrentConfig {
     }
 
     /// Stores the new values of the fields that can change without a restart. The other fields keep the value in use,
-    /// so that the next reload reports them again.
+    /// so that the next reload again reports that they need a restart.
     fn apply(&mut self, fields: BTreeMap<String, String>) {
         let live = fields.into_iter().filter(|(path, _)| config::is_live(path));
         self.fields.extend(live);

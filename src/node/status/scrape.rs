@@ -121,8 +121,8 @@ impl NodeStatus {
     /// How long this node currently has to keep tombstones (records of deletes).
     ///
     /// A tombstone stays until all members have received it, which each member confirms by comparing all its records
-    /// with this node. The result is the longest time since any member's last comparison. If a member has never
-    /// completed a comparison, the result is the uptime.
+    /// with this node. The result is the age of the last comparison of the member that is furthest behind. If a member
+    /// has never completed a comparison, the result is the uptime.
     fn tombstones_held(&self) -> Duration {
         match self.agreements.oldest_millis() {
             u64::MAX => Duration::ZERO,

@@ -13,7 +13,7 @@ pub(super) enum Route {
     Own(IpAddr),
 }
 
-/// The addresses of this machine, and a lookup of source addresses.
+/// The addresses of this machine, and a function that returns the source address of packets to a given destination.
 pub(super) struct Network {
     pub(super) addresses: Vec<LocalAddress>,
     pub(super) source: fn(IpAddr) -> Option<IpAddr>,
@@ -82,8 +82,8 @@ impl Network {
         other
     }
 
-    /// Source address of packets to the internet, or else the first address of this machine. Each of the two steps
-    /// prefers IPv4.
+    /// Source address of packets to the internet, or else the first address of this machine. In both cases, IPv4 is
+    /// preferred to IPv6.
     pub(super) fn default_address(&self, bound: IpAddr) -> Option<IpAddr> {
         // Addresses from the documentation ranges (RFC 5737 and RFC 3849) stand for any host on the internet.
         let ipv4 = Ipv4Addr::new(192, 0, 2, 1).into();
