@@ -59,13 +59,14 @@ pub enum Kind {
         /// Set in the prepare round of an atomic update. A full owner returns the record and promises to store nothing
         /// below this version for the key. An owner that is not full rejects the operation.
         ballot: Option<Version>,
-        /// An encoded read-only function of the value, such as a Redis command. If the value exceeds the limit of the
-        /// projection, the owner executes the function and returns its reply instead of the value.
+        /// An encoded read-only command, such as Redis's `HGET`. If the value is larger than the limit in
+        /// `Projection::RecordUpTo`, the owner executes the command on it and returns the command's reply instead of
+        /// the value.
         function: Option<Box<Bytes>>,
         /// Set if the read belongs to a transaction that leases its keys.
         lease: Option<Box<Lease>>,
     },
-    /// Atomic updates that a coordinator forwards to the coordinator of another node.
+    /// Atomic updates that a coordinator forwards to another node, which then coordinates them.
     Updates(Box<ForwardedUpdates>),
     /// The results of forwarded updates, sent back to the coordinator that forwarded them.
     UpdateResults(Box<UpdateResults>),
@@ -105,7 +106,10 @@ pub struct OwnUpdate<'a> {
     pub value_bytes_max: usize,
 }
 
-/// Updates of one key, forwarded to the node that queues all updates of the key.
+/// Atomic updates of one key, forwarded to its first reachable owner.
+///
+/// If several nodes update the same key, they forward their updates. That owner executes them in order, so that they do
+/// not conflict.
 #[derive(Clone, Debug)]
 pub struct ForwardedUpdates {
     pub key: Key,
@@ -232,8 +236,8 @@ pub enum WriteReply {
     },
     /// Not stored. The owner has promised a ballot for this key that is higher than the version of the write.
     ///
-    /// A write-back also gets this answer if the owner holds a newer record that an atomic update may have computed
-    /// without seeing the record of the write-back.
+    /// A write-back (read repair) also gets this answer if the owner holds a newer record from an atomic update, and
+    /// that update may not have read the record that is being written back.
     Promised {
         /// The promised version, or that of the newer record.
         version: Version,
@@ -306,8 +310,11 @@ pub enum ReadReply {
         /// Cause of the miss, if it was requested and is known.
         cause: Option<MissCause>,
     },
-    /// Rejects the prepare round of an update: the owner holds or has promised this version, which is not below the
-    /// ballot. In answer to a request for a lease: an update with this ballot is still in progress.
+    /// The owner rejects the prepare round of an update, because it holds or has promised this version.
+    ///
+    /// The version is at least the update's ballot, or it is a ballot that the owner has just promised to another
+    /// coordinator. In answer to a request for a lease, this means that the lease is granted, but an update with this
+    /// ballot is still in progress.
     Newer(Version),
     Failed(Failure),
 }
@@ -317,7 +324,7 @@ pub enum ReadReply {
 pub enum RecordReply {
     Whole(Record),
     Version(Version),
-    /// The version, and the encoded reply of the read's function.
+    /// The version, and the encoded reply of the command in the field `function` of `Kind::Read`.
     Evaluated(Version, Bytes),
 }
 

@@ -81,8 +81,8 @@ impl Keyspace {
             let is_enough = found * 2 >= keys_max || clock.monotonic() >= soon;
             page.next_cursor = part.next_cursor.map(|next| self.cursor_of(next));
             let next_begin = page.next_cursor.map(cursor::decode);
-            // The page must not end before its cursor is past the cursor of the request. Otherwise the client would
-            // request the same page forever.
+            // The search continues until the page's `next_cursor` is past the cursor of the request. Otherwise the
+            // client would request the same page forever.
             let is_end = next_begin.is_none_or(|begin| is_enough && begin > first);
             if let Some(begin) = next_begin.filter(|_| is_end) {
                 // The cursor for the client is rounded down, so the next page starts at `begin`. Removes the keys that
@@ -212,8 +212,8 @@ impl Keyspace {
             .nth(wanted.keys_max)
             .map(|(position, _)| *position);
         if let Some(cut) = cut {
-            // Keys with the same position must be in the same page. If the cut is at the first position, the page
-            // includes all keys at that position, so that the cursor advances.
+            // Keys with the same position must be in the same page. If more than `keys_max` keys share the first
+            // position, the page includes all of them, so that the cursor advances.
             let first = named.keys().next().map(|(position, _)| *position);
             let cut = if Some(cut) == first { cut + 1 } else { cut };
             named.retain(|(position, _), _| *position < cut);
@@ -282,7 +282,7 @@ struct ListedKey {
     is_certain: bool,
 }
 
-/// Whether a slot has positions at or after a cursor.
+/// Whether a slot contains the position `cursor` or a later one.
 fn reaches(slot: Slot, cursor: u64) -> bool {
     let next = slot.0.checked_add(1);
     next.is_none_or(|next| Store::cursor_of(Slot(next)) > cursor)
@@ -296,7 +296,7 @@ fn slot_index(tally: &Tally, position: u64) -> Option<usize> {
     after.checked_sub(1)
 }
 
-/// Name of a stored key within its database.
+/// The key as clients see it: the stored key without the prefix, if any, that identifies its Redis database.
 fn name_of(stored: &Bytes) -> Bytes {
     let (_, name) = Database::of_stored(stored);
     stored.slice_ref(name)

@@ -1,4 +1,4 @@
-//! Counts the answers of owners, for each slot separately.
+//! Counts the owners' answers to a query about many slots (a scan, a key count or a flush), for each slot separately.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ impl Quorum {
 /// A queried slot and the answers for it.
 pub(super) struct SlotTally {
     pub(super) slot: Slot,
-    /// The configuration that answers must come from.
+    /// The slot's configuration on this node. An answer counts only if the owner is in the same configuration.
     pub(super) configuration: Configuration,
     pub(super) votes: Vec<Vote>,
     /// Whether an owner has rejected the query for this slot, because it is in another configuration of it.

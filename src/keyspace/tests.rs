@@ -53,7 +53,7 @@ impl TestCluster {
         Self::with_clock(None)
     }
 
-    /// Creates a cluster in which the coordinator uses `clock`, if given, instead of the clock of its peers.
+    /// Creates a cluster in which the coordinator uses `clock`, if given, instead of the simulated clock.
     fn with_clock(clock: Option<Arc<dyn Clock>>) -> Self {
         let peers = Peers::new(SLOTS, &ALL, Arc::default(), Tracer::off());
         for node in ALL {
@@ -203,7 +203,7 @@ async fn cursors_fit_into_floats_once_all_members_support_it() {
     for name in &expected {
         world.set(key(name)).await;
     }
-    // The first pages come from nodes that are not upgraded yet.
+    // For the first three pages, the members support only protocol version 4, whose cursors may not fit into an `f64`.
     let (mut keys, mut cursor, mut pages) = (Vec::new(), Some(0), 0);
     while let Some(next) = cursor {
         world.peers.set_protocol(if pages < 3 { 4 } else { 5 });
