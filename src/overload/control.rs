@@ -6,12 +6,12 @@
 //! changes faster at a greater distance from the threshold. Switching shedding on and off would oscillate: a node that
 //! sheds everything becomes idle, admits everything, and is overloaded again.
 //!
-//! - **The admitted share falls geometrically with the pressure.** Each step removes the same fraction of the requests
-//!   that are still admitted. A step therefore changes the utilisation by a similar amount at twofold and at fiftyfold
-//!   overload, so the controller needs only one gain. It takes at least ten readings per window, and one step per
-//!   reading. With the values of [`SPEED`] and [`FULL_SPEED_DISTANCE`], a step corrects at most nine tenths of the
-//!   distance to the threshold. The controller therefore does not overshoot, and does not oscillate even if each step
-//!   takes effect one reading late.
+//! - **The admitted share falls geometrically with the pressure.** Equal steps of the pressure shed equal fractions of
+//!   the requests that are still admitted. A step therefore changes the utilisation by a similar amount at twofold and
+//!   at fiftyfold overload, so the controller needs only one gain. It reads the utilisation at least ten times per
+//!   window, and takes one step per reading. With the values of [`SPEED`] and [`FULL_SPEED_DISTANCE`], a step corrects
+//!   at most nine tenths of the distance to the threshold. The controller therefore does not overshoot, and does not
+//!   oscillate even if each step takes effect one reading late.
 //! - **Two measures of utilisation.** The last reading determines whether the pressure rises or falls, because a mean
 //!   over the window lags by half a window, and lag causes oscillation. The mean over the window decides whether
 //!   shedding starts at all, so that bursts shorter than the window shed nothing.
@@ -31,8 +31,8 @@ use super::{Class, meter::Utilization};
 
 /// Share of the reads, and of the writes, that is always admitted, so that the node can notice when the overload ends.
 pub const ADMITTED_MIN: f64 = 0.05;
-/// Gain of the controller. At full speed, the natural logarithm of the admitted share changes by this amount per
-/// window.
+/// Gain of the controller: the change per window in the natural logarithm of the admitted share, if the utilisation is
+/// `FULL_SPEED_DISTANCE` from the threshold. This rate is called *full speed*.
 const SPEED: f64 = 2.0;
 /// Distance between utilisation and threshold at which the pressure changes at full speed.
 const FULL_SPEED_DISTANCE: f64 = 0.2;
@@ -101,7 +101,7 @@ impl Controller {
     /// Updates the pressure after a reading. `length` is the time since the previous reading.
     pub fn step(&mut self, used: Utilization, length: Duration) -> Pressure {
         let pace = self.pace(used);
-        // A late reading counts for at most one window.
+        // The step is proportional to `length`. If the reading is very late, `length` is capped at one window.
         let windows =
             length.as_secs_f64().min(self.window.as_secs_f64()) / self.window.as_secs_f64();
         // The total change in the logarithm of the admitted share between pressure 0 and pressure 1. The factor is 2,

@@ -1,15 +1,15 @@
 //! Adjusts the *allowance*, which is the memory that entries may use, so that the resident memory of the process stays
 //! near the *limit*, `server.cache.max_memory`. This module has no I/O and no clock.
 //!
-//! The store only estimates the memory of its entries, from their average cost. Resident memory also includes hints,
-//! buffers and the fragmentation of the allocator. When resident memory exceeds a watermark above the limit, the
-//! allowance falls, and entries are evicted.
+//! The store only estimates the memory of an entry, as the size of its key and value plus a fixed overhead. Resident
+//! memory also includes hints, buffers and the fragmentation of the allocator. When resident memory exceeds a watermark
+//! above the limit, the allowance falls, and entries are evicted.
 //!
 //! An allocator can return a page only when all values on it are gone. In the worst case, it returns nothing until all
-//! old entries are evicted, while new entries still need memory. The allowance therefore falls in proportion to the
-//! *excess*, which is the resident memory above the watermark. The node guarantees an upper bound for resident memory
-//! ([`BOUND_BYTES`]). The allowance reaches its minimum when the excess is two thirds of the distance between the
-//! watermark and this bound.
+//! old entries are evicted, while new entries still need memory. Eviction must then finish before resident memory grows
+//! too far. The allowance therefore falls in proportion to the *excess*, which is the resident memory above the
+//! watermark. The node guarantees an upper bound for resident memory ([`BOUND_BYTES`]). The allowance reaches its
+//! minimum when the excess is two thirds of the distance between the watermark and this bound.
 //!
 //! The allowance rises slowly: each step adds a fraction of the memory that is left below the watermark.
 
@@ -51,8 +51,8 @@ const ALLOWED_MIN: u64 = 8;
 pub struct MemoryGuard {
     limit: u64,
     allowed: u64,
-    /// Resident memory in bytes that is tolerated while `settling` is above 0. `settling` counts the steps that are
-    /// left for the last decrease of the allowance to take effect.
+    /// While `settling` is above 0, resident memory up to this many bytes does not lower the allowance again.
+    /// `settling` counts the steps that are left for the last decrease of the allowance to take effect.
     expected: u64,
     settling: u32,
 }
@@ -69,7 +69,7 @@ impl MemoryGuard {
     }
 
     /// Updates the allowance after a reading, and returns it. `resident` is the resident memory of the process, and
-    /// `used` the counted size of all entries.
+    /// `used` the store's estimate for all entries.
     pub fn step(&mut self, resident: u64, used: u64) -> u64 {
         let watermark = self.watermark();
         self.settling = self.settling.saturating_sub(1);
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn the_allowance_falls_with_fragmentation_and_recovers() {
         let mut guard = MemoryGuard::new(LIMIT);
-        // Resident memory is a third larger than the counted size of the entries, and so exceeds the watermark.
+        // Resident memory is a third larger than the store's estimate for the entries, and so exceeds the watermark.
         let resident = |allowed: u64| allowed + allowed / 3;
         let mut allowed = LIMIT;
         for _ in 0..200 {

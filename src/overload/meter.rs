@@ -1,4 +1,5 @@
-//! Converts the busy time of threads to utilisation. Pure: the caller reads the time.
+//! Converts the busy time of threads to utilisation. This module has no I/O and no clock. The *window* is
+//! `server.limits.cpu_window`, the time over which the utilisation is averaged.
 
 use std::{collections::VecDeque, time::Duration};
 

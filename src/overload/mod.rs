@@ -45,13 +45,16 @@ pub const SHED_PUSHBACK_MAX: Duration = Duration::from_millis(150);
 /// an HTTP/2 connection. If all distinct rejections fit in the table, header compression reduces each of them to a few
 /// bytes.
 const PUSHBACKS: u32 = 6;
-/// The fractional part of the golden ratio, multiplied by 2^32. Any number of consecutive multiples is spread evenly
-/// over the range of `u32` (Knuth, The Art of Computer Programming, volume 3, section 6.4).
+/// The fractional part of the golden ratio, multiplied by 2^32. It spreads the pushbacks: consecutive multiples of it,
+/// modulo 2^32, are spread evenly over the range of `u32` (Knuth, The Art of Computer Programming, volume 3, section
+/// 6.4).
 const GOLDEN_RATIO: u32 = 0x9E37_79B9;
 
-/// No request is shed for CPU load while fewer than `requests_max / UNSHED_FRACTION` requests are in flight. A few
-/// clients that send one request after the other can use all CPU time, but their requests hardly wait, so the node is
-/// not overloaded.
+/// No request is shed for CPU load while fewer than `server.limits.max_concurrent_requests / UNSHED_FRACTION` requests
+/// are in flight.
+///
+/// A few clients that send one request after the other can use all CPU time, but their requests hardly wait, so the
+/// node is not overloaded.
 const UNSHED_FRACTION: usize = 16;
 
 /// Atomics store ratios as integer multiples of 1 / `RATIO_SCALE`.
@@ -111,7 +114,7 @@ pub enum Overloaded {
         threshold_percent: u32,
         pushback: Duration,
     },
-    /// Large requests and responses in transit use up their memory budget.
+    /// The memory budget for large requests and responses that the node is still receiving or sending is used up.
     #[error(
         "overloaded: large values in transit use all {bytes_max} bytes of this node's budget for them, and none were \
          released in time"
@@ -201,8 +204,9 @@ impl Admission {
         let requests_max = self.in_flight_max.load(Ordering::Relaxed);
         let with_more = |in_flight| Some(in_flight + more).filter(|all| *all <= requests_max);
         self.in_flight
-            // Sequentially consistent, like the request's later check of whether the node is draining (shutting down).
-            // A draining node therefore either waits for the request, or the request sees that the node is draining.
+            // After this increment, the request checks whether the node is draining (shutting down). Both accesses are
+            // sequentially consistent. Either the draining node sees the request and waits for it, or the request sees
+            // that the node is draining.
             .fetch_update(Ordering::SeqCst, Ordering::Relaxed, with_more)
             .map(|_| Permit {
                 admission: self,
