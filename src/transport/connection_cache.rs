@@ -8,7 +8,8 @@ use crate::{
     sync::{Mutex, lock},
 };
 
-/// Maximum age of a connection that is reused. A higher age would delay the detection of an unreachable peer.
+/// Maximum age of a connection that is reused. It is short, because a call on a reused connection skips the attempt to
+/// connect, which would reveal that the peer has become unreachable.
 const USED_FOR: Duration = Duration::from_secs(1);
 
 /// Recently opened connections by address. Clones share them.

@@ -30,8 +30,8 @@ fn is_local(address: SocketAddr) -> bool {
     source.is_ok_and(|source| source.ip() == address.ip())
 }
 
-/// Whether the TCP port can be bound. The check does not block a node that starts on this port meanwhile, because its
-/// socket sets `SO_REUSEADDR` and does not listen.
+/// Whether the TCP port can be bound. The socket for this check sets `SO_REUSEADDR` and does not listen, so a node that
+/// starts at the same moment can still bind the port.
 fn is_free(address: SocketAddr) -> bool {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4(),

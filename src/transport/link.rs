@@ -10,7 +10,7 @@
 //!
 //! **Circuit breaker.** While the link is disconnected, operations fail immediately. If the oldest operation stays
 //! unanswered for longer than `server.peer.stall_timeout`, the link counts as stalled. Waiting requests are notified,
-//! so that they can use other owners, and coordinators prefer other owners to this peer until it answers again.
+//! so that reads can ask other owners. Coordinators prefer other owners to this peer until it answers again.
 //!
 //! **Patches.** A patch contains only the bytes in which a new value differs from the previous value, its *base*. After
 //! sending a write as a patch, the link keeps the write until the peer answers. If the peer lacks the base, the link
@@ -60,9 +60,10 @@ const QUIET_MAX: Duration = Duration::from_secs(2);
 
 /// After the peer has lacked the base of a patch, the link sends whole values instead of patches for this long.
 ///
-/// For a key with frequent updates, resending only the failed write is not enough. By the time it arrives, the peer has
-/// promised the next update to store no older version, and rejects it. The peer then lacks the base of the next patch
-/// as well. It catches up only if a write has the whole value on its first attempt.
+/// For a key with frequent updates, resending only the failed write is not enough. By the time it arrives, the next
+/// update of the key has begun, and the peer has promised to store no version below that update's ballot. The peer
+/// therefore rejects the resent write. It then lacks the base of the next patch as well, and catches up only if a write
+/// has the whole value on its first attempt.
 const PATCH_PAUSE: Duration = Duration::from_millis(20);
 
 /// Limits of a link.
@@ -94,8 +95,8 @@ struct State {
     queue: VecDeque<Queued>,
     /// Size of the queue in bytes. Includes writes that are in flight as patches, because the link keeps their values.
     queued_bytes: usize,
-    /// Size of the operations that were queued since the last flush, in bytes. A write with a patch counts without its
-    /// value.
+    /// Size of the operations that were queued since the last call of `State::flush`, in bytes. For a write with a
+    /// patch, the size of the patch counts instead of the key and value.
     deferred_bytes: usize,
     /// Until this time, writes are sent without patches.
     patches_paused_until: Monotonic,
@@ -551,7 +552,7 @@ impl State {
     }
 
     /// Whether the queued operations may be deferred. True if the link has sent a batch within the interval `busy`, and
-    /// the queue is short.
+    /// the queue is below `DEFERRED_BYTES_MAX` and `BATCH_BYTES_MAX`.
     fn may_defer(&self, now: Monotonic, busy: Duration) -> bool {
         let is_busy = self
             .last_sent

@@ -140,9 +140,10 @@ pub trait PeerTransport: Send + Sync + 'static {
         offer: PushPull,
     ) -> BoxFuture<Result<PushPull, CallError>>;
 
-    /// Reads a page of the records of some slots from a peer. Like all calls to a [`RingMember`], it fails if the
-    /// peer's boot id differs from the one in `peer`. Otherwise a restarted peer would return an empty page that looks
-    /// complete.
+    /// Reads a page of the records of some slots from a peer.
+    ///
+    /// Like all calls to a [`RingMember`], it fails if the peer's boot id differs from the one in `peer`. Without this
+    /// check, a restarted peer would return an empty page, and this node would conclude that the slots have no records.
     fn pull_slots(&self, peer: RingMember, page: PageRequest)
     -> BoxFuture<Result<Page, CallError>>;
 
@@ -157,7 +158,7 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// Compares digests of slots with a peer.
     ///
     /// Returns the slots whose data differs, each with the peer's digests of its records and of its ghosts. The peer
-    /// skips a slot if it is not a full owner, or if its copy has another root.
+    /// skips a slot of which it is not a full owner, or for which it has another root than this node.
     fn compare_slots(
         &self,
         peer: RingMember,
@@ -171,9 +172,11 @@ pub trait PeerTransport: Send + Sync + 'static {
         survey: Survey,
     ) -> BoxFuture<Result<SurveyResult, CallError>>;
 
-    /// Delivers hints to a peer. Returns the indexes of the records that the peer refused, and the peer has accepted
-    /// the rest. It refuses a record in three cases: the version is too far ahead of its clock, its root of the slot is
-    /// different or missing, or an atomic update of the key is in progress.
+    /// Delivers hints to a peer. Returns the indexes of the records that the peer refused. The peer has accepted the
+    /// rest.
+    ///
+    /// The peer refuses a record in three cases: the version is too far ahead of the peer's clock, the peer's root of
+    /// the slot is missing or differs from that of the batch, or an atomic update of the key is in progress.
     fn deliver(&self, peer: NodeId, delivery: HintBatch) -> BoxFuture<Result<Vec<u32>, CallError>>;
 
     /// Asks a peer for its status, an encoded `shardcache.v1.NodeReport`.
@@ -239,7 +242,7 @@ pub enum NotSent {
 pub struct PushPull {
     /// Members, in the encoding of the membership crate.
     pub members: Bytes,
-    /// The roster of the ring. Empty before the first ring.
+    /// The state of the roster, which lists the members of the ring. Empty while the node has no ring.
     pub ring: Bytes,
     /// Commands of operators that apply to the whole cluster, such as `cluster forget`. Empty if there are none.
     pub commands: Bytes,
@@ -288,8 +291,8 @@ pub struct SlotComparison {
     pub digests: Vec<SlotDigest>,
     /// Tells the peer that this node has copied everything that the peer held at this time.
     ///
-    /// The time is in milliseconds of the peer's hybrid clock. 0 if unknown. The peer purges a tombstone only after
-    /// such a report.
+    /// The time is in milliseconds of this node's hybrid clock. 0 means no report. The peer purges a tombstone only
+    /// after such a report, so that this node does not miss the delete.
     pub agreed_millis: u64,
     /// For each flushed database, the version up to which it was flushed.
     pub flushed: Vec<(Database, Version)>,

@@ -56,7 +56,8 @@ use crate::{
     workers::{PollOnWake, Workers},
 };
 
-/// Maximum size of a message between peers, in bytes. Batches are smaller, but a single value can be this large.
+/// Maximum size of a message between peers, in bytes. Batches are normally far smaller, but a message must have room
+/// for the largest key and value, which together can have 8 MiB.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// First reconnect backoff. It doubles with each attempt.
 const RECONNECT_MIN: Duration = Duration::from_millis(20);
@@ -66,7 +67,7 @@ const RECONNECT_MIN: Duration = Duration::from_millis(20);
 const DEFERRAL: Duration = Duration::from_millis(1);
 /// Interval between checks for stalled links.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(25);
-/// Minimum interval between reports that a peer answers with another boot id than expected.
+/// Minimum interval between two reports of the same peer on `TransportParts::restarted_peers`.
 const RESTART_REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of unary calls to peers.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,7 +75,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Settings of the transport.
 #[derive(Clone, Debug)]
 pub struct StreamTransportConfig {
-    /// This node's id. Operations for it go to its own replica.
+    /// This node's id. Operations for this id are applied to the node's own store, without a link.
     pub own: NodeId,
     /// The setting `cluster.id`. Peers compare it at push-pull.
     pub cluster_id: String,
@@ -109,7 +110,7 @@ pub struct TransportParts {
     pub dialer: Arc<dyn Dialer>,
     /// The hybrid logical clock. All batches include its time.
     pub hybrid: Arc<HybridClock>,
-    /// Compares the wall clocks of peers.
+    /// Tracks how far the clock of each peer differs from this node's clock.
     pub clocks: Arc<PeerClocks>,
     /// Executes operations for the node itself.
     pub replica: Arc<Replica>,
@@ -161,7 +162,8 @@ impl StreamTransport {
         }
     }
 
-    /// Checks for stalled links, and probes the clocks of quiet peers. Runs until it is dropped.
+    /// Checks for stalled links, and asks peers that have not answered recently for the time of their clocks. Runs
+    /// until it is dropped.
     pub async fn monitor(self: Arc<Self>) {
         loop {
             self.shared.node.clock.sleep(MONITOR_INTERVAL).await;
@@ -459,7 +461,8 @@ impl PeerTransport for StreamTransport {
             }
         };
         let decode = |response: peer::CompareSlotsResponse| {
-            // Earlier releases do not send `ghosts`, so missing values count as 0.
+            // `ghosts` has the digest of each slot's ghosts. Earlier releases do not send it, so missing digests count
+            // as 0.
             let ghosts = response.ghosts.into_iter().chain(std::iter::repeat(0));
             let fingerprints = response.digests.into_iter().zip(ghosts);
             let fingerprints = fingerprints.map(|(digest, ghosts)| Fingerprint { digest, ghosts });
@@ -511,7 +514,7 @@ impl PeerTransport for StreamTransport {
 }
 
 impl Shared {
-    /// Executes an operation on the node's own replica.
+    /// Executes an operation on the node's own store.
     fn execute_own(&self, operation: &Operation, now: Now) -> OperationReply {
         let answer = self.node.replica.handle(operation, now);
         let ended = (kind_of(operation), outcome_of(&answer));
@@ -655,7 +658,7 @@ impl Shared {
         handled.is_ok()
     }
 
-    /// Reports that a peer has restarted, at most once per [`RESTART_REPORT_INTERVAL`].
+    /// Sends the address of a restarted peer to `restarted_peers`, at most once per [`RESTART_REPORT_INTERVAL`].
     fn report_restart(&self, address: SocketAddr, last_reported: &mut Option<Monotonic>) {
         let now = self.node.clock.monotonic();
         if last_reported.is_none_or(|last| now.saturating_sub(last) >= RESTART_REPORT_INTERVAL) {

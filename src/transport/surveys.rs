@@ -1,7 +1,8 @@
 //! Encodes surveys and their results as protobuf messages. A survey is one request to an owner about many slots.
 //!
 //! Thousands of slots share a few configurations and a few votes. A vote says how an owner's answer counts towards a
-//! quorum. A message lists each distinct configuration or vote once, and slots refer to it by its position.
+//! quorum: whether the owner is full, and which earlier configuration it carries. A message lists each distinct
+//! configuration or vote once, and slots refer to it by its position.
 
 use shard_cache_proto::peer::{
     self,

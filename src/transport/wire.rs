@@ -108,8 +108,8 @@ pub(crate) fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             reply.record = Some(encode_version(version));
             Outcome::Newer
         }
-        // The reply only confirms receipt. The operation forwarded atomic updates to this node, or returned their
-        // results. Results always travel in an operation of their own.
+        // These answer an operation that brought this node forwarded atomic updates, or their results. The reply only
+        // confirms receipt, because results always travel in an operation of their own.
         OperationReply::Accepted | OperationReply::UpdateResults(_) => Outcome::Taken,
         OperationReply::Read(ReadReply::Holds { held, vote }) => {
             encode_vote(&mut reply, vote);
@@ -225,8 +225,10 @@ pub(super) fn encode_carry(carry: Carry) -> peer::Carry {
 }
 
 /// Decodes the earlier configuration that an owner carries (see "carry" in the glossary of
-/// `docs/internals/architecture.md`). Returns `None` if it is invalid. Ignoring it is safe, because a carried
-/// configuration can only help to complete a quorum.
+/// `docs/internals/architecture.md`). Returns `None` if it is invalid.
+///
+/// Ignoring it is safe. A carried configuration can only help to complete a quorum, so at worst the request waits for
+/// another owner or fails.
 pub(super) fn decode_carry(carry: &peer::Carry) -> Option<Carry> {
     Some(Carry {
         of: decode_configuration(carry.configuration?),
@@ -245,7 +247,8 @@ const fn encode_cause(cause: MissCause) -> peer::MissCause {
     }
 }
 
-/// Decodes the cause of a miss. Unknown causes are ignored, because the cause is only used in the output of `explain`.
+/// Decodes the cause of a miss. Unknown causes are ignored, because the cause only serves to explain the miss to a
+/// user.
 const fn decode_cause(cause: peer::MissCause) -> Option<MissCause> {
     match cause {
         peer::MissCause::Untold => None,

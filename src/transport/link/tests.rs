@@ -70,7 +70,7 @@ fn up_within(limits: LinkLimits) -> (Link, u64) {
     (link, session)
 }
 
-/// Queues one operation. Returns whether the link needs a flush.
+/// Queues one operation. Returns whether the caller has to schedule a call of `Link::flush` to send it.
 fn submit(
     link: &Link,
     operation: Operation,
