@@ -128,13 +128,13 @@ pub(crate) fn shown(node_id: NodeId, liveness: Liveness, phase: Phase) -> Member
     }
 }
 
-/// How a peer responds to operations.
+/// How a peer responds to operations and surveys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Behaviour {
     Answers,
     /// Applies the operation, but the link breaks before it answers.
     Breaks,
-    /// Behaves like `Breaks` for flushes, and like `Answers` for everything else.
+    /// Behaves like `Breaks` for surveys that flush a database, and like `Answers` for everything else.
     BreaksFlushes,
     /// Never answers.
     Silent,
@@ -198,7 +198,7 @@ pub(crate) struct Peers {
     pub(crate) deferrable: Mutex<Vec<NodeId>>,
     /// How far the clocks of all peers are ahead of the node under test, in milliseconds.
     offset: AtomicI64,
-    /// Peers to which every call fails.
+    /// Peers for which `pull_slots`, `compare_slots`, `survey` and `deliver` fail. Operations are not affected.
     broken: Mutex<BTreeSet<NodeId>>,
     delivered: Mutex<Vec<(Monotonic, NodeId, Vec<String>)>>,
     page_requests: Mutex<Vec<(Monotonic, NodeId, u64)>>,
@@ -627,7 +627,7 @@ impl Workers for NoTasks {
     }
 }
 
-/// A coordinator with low limits.
+/// A coordinator with low limits for atomic updates.
 pub(crate) fn coordinator_of(context: &NodeContext) -> Arc<Coordinator> {
     let (hints, snapshot) = (hints_of(context, 1), Arc::clone(&context.map.snapshot));
     let (clock, metrics) = (Arc::clone(&context.clock), Arc::clone(&context.metrics));

@@ -30,7 +30,7 @@ impl TraceParent {
     pub fn parse(text: &str) -> Option<Self> {
         let bytes = text.as_bytes();
         let version = hex(bytes.get(..2)?)?;
-        // Later versions may have further fields. 255 is invalid.
+        // Versions of the header format above 0 may have further fields. Version 255 is invalid.
         let is_valid = match version {
             0 => bytes.len() == PARENT_BYTES,
             255 => false,
@@ -139,7 +139,7 @@ mod tests {
             (with_flags("02"), Some(false)),
             (with_flags("03"), Some(true)),
             (with_flags("0g"), None),
-            // Only later versions may be longer.
+            // A header may have further fields only if its format version is above 00.
             (with_version("01", "-more"), Some(true)),
             (with_version("01", ""), Some(true)),
             (with_version("01", "x"), None),

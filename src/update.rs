@@ -48,7 +48,8 @@ pub enum Change {
     /// Stores the existing value again. This *settles* the key: it completes an update that a failed coordinator left
     /// unfinished.
     Keep,
-    /// Computes the new value and a reply. The condition and the expiry of the update are not used.
+    /// Computes the new value and a reply. The function also chooses the expiry, so `Update::expiry` is not used.
+    /// Callers combine it with `Condition::Always`.
     Function(Arc<dyn Function>),
     /// A function from another node, before it is decoded.
     Encoded(Bytes),
@@ -61,8 +62,8 @@ pub trait Function: fmt::Debug + Send + Sync {
     /// The function as bytes, for the node that executes it.
     fn encode(&self) -> Bytes;
 
-    /// Size of the arguments in bytes. If the update is sent to another node, this counts towards the size limit of the
-    /// send queue.
+    /// Size of the arguments in bytes. If the update is sent to another node, this counts towards
+    /// `server.peer.queue_bytes_max`.
     fn payload_bytes(&self) -> usize;
 }
 
@@ -72,9 +73,10 @@ impl PartialEq for dyn Function {
     }
 }
 
-/// A closure that computes the new value of a key, or returns `None` if the value stays the same. It runs on the node
-/// that received the client's request, so neither the closure nor its reply has to be encoded. It is called again if
-/// another thread changes the key meanwhile.
+/// A closure that computes the new value of a key, or returns `None` if the value stays the same.
+///
+/// It is used only if the node that received the client's request is the only owner of the key, so neither the closure
+/// nor its reply has to be encoded. It is called again if another thread changes the key meanwhile.
 pub type Compute<'a> = &'a mut dyn FnMut(&Input<'_>) -> Option<NewValue>;
 
 /// Decodes a [`Function`] that another node has encoded. `None` if it is malformed or unknown.
@@ -508,8 +510,8 @@ impl Update {
         }
     }
 
-    /// Size of the values in the update, in bytes. If the update is sent to another node, this counts towards the size
-    /// limit of the send queue.
+    /// Size of the values in the update, in bytes. If the update is sent to another node, this counts towards
+    /// `server.peer.queue_bytes_max`.
     #[must_use]
     pub fn payload_bytes(&self) -> usize {
         let condition = match &self.condition {

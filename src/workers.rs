@@ -185,8 +185,8 @@ impl IoThreads {
         }
     }
 
-    /// Starts a task on the next thread. It ends when its future completes or when the node stops. `name` appears in
-    /// the list of tasks at `/debug/pprof/goroutine`.
+    /// Starts a task on the next I/O thread in round-robin order. It ends when its future completes or when the node
+    /// stops. `name` appears in the list of tasks at `/debug/pprof/goroutine`.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let next = self.next.fetch_add(1, Ordering::Relaxed);
         self.spawn_on(&self.runtimes[next % self.runtimes.len()], name, task);

@@ -73,7 +73,8 @@ async fn allocations_per_request(
         let change = region.change();
         counts.push(change.allocations + change.reallocations);
     }
-    // Periodic background work of the nodes affects only a few rounds, so the median excludes it.
+    // A round is `TOGETHER` requests that the client sends in one socket write. Periodic background work of the nodes
+    // affects only a few rounds, so the median excludes it.
     counts.sort_unstable();
     counts[ROUNDS / 2] as f64 / TOGETHER as f64
 }

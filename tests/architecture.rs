@@ -146,7 +146,8 @@ const BANNED: &[(&str, &[&str])] = &[
     ("rand::random", &[]),
     ("env::var", &["src/config/environment.rs"]),
     // No file may use these calls, because the C library would load the machine's Name Service Switch modules to
-    // resolve a name. Resolve host names with `shard_cache_resolver` instead.
+    // resolve a name, which can crash a statically linked program. Resolve host names with `shard_cache_resolver`
+    // instead.
     ("lookup_host", &[]),
     ("to_socket_addrs", &[]),
     ("ToSocketAddrs", &[]),

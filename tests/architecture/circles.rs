@@ -1,5 +1,5 @@
-//! Finds circular imports between files. A file and its submodules count as one unit. No two units may import each
-//! other.
+//! Finds circular imports between files. Two files may import each other only if one is a submodule of the other, at
+//! any depth.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,7 +55,7 @@ pub(crate) fn circles(sources: BTreeMap<String, String>) -> Vec<String> {
     found
 }
 
-/// Converts a file path to a module. Both `a/b.rs` and `a/b/mod.rs` are `a::b`, and the root is empty.
+/// Converts a file path to a module. Both `a/b.rs` and `a/b/mod.rs` are `a::b`, and the crate root is the empty path.
 fn module(path: &str) -> Module {
     let names = Path::new(path).with_extension("");
     let names = names.iter().map(|name| name.to_string_lossy().into_owned());

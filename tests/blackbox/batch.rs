@@ -8,7 +8,8 @@ use crate::harness::{Cluster, Options};
 
 const KEYS: usize = 500;
 
-/// One test covers all three calls, because the reads and deletes need the keys that the write has stored.
+/// One test covers `set_many`, `get_many` and `delete_many`, because the reads and deletes need the keys that the write
+/// has stored.
 #[tokio::test]
 async fn one_call_writes_reads_or_deletes_many_keys() {
     let cluster = Cluster::start(3, Options::default()).await;
@@ -45,7 +46,7 @@ async fn one_call_writes_reads_or_deletes_many_keys() {
             other => panic!("item {place}: {other:?}"),
         }
     }
-    // A separate call per key would send at least one message to each of two owners.
+    // Without batching, each key would need a message to each of the two other owners: at least `2 * KEYS` in total.
     assert!(batched < KEYS as u64, "{batched} messages between nodes");
 
     let mut asked = keys.clone();

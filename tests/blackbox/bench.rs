@@ -86,8 +86,8 @@ async fn unknown_and_failed_requests_are_counted_separately_after_a_kill() {
     let ended = running.finish().await;
     assert_eq!(ended.code, 0, "{ended:?}");
     let report = ended.json();
-    // Requests in flight on the two connections to the killed node may have been applied. Later requests to this node
-    // fail to connect.
+    // Requests in flight to the killed node may have been applied. With the default flags, these are at most 32: 16 on
+    // each of two connections. Later requests to this node fail to connect.
     let interrupted = failures(&report, "unknown", "interrupted");
     assert!((1..=32).contains(&interrupted), "{report:#}");
     assert!(failures(&report, "failed", "connect") > 0, "{report:#}");

@@ -89,8 +89,8 @@ async fn captured_traffic_reveals_no_key_value_zone_or_token() {
     let all = [KEY, VALUE, ZONE, &token];
 
     let users = ("security.users_file", users.as_str());
-    // In the mode `accept`, nodes send unencrypted traffic and do not require a token. The test harness needs this,
-    // because it queries the nodes' state without a token.
+    // In the mode `accept`, nodes send unencrypted traffic. The test avoids the mode `require`, because the test
+    // harness queries the nodes' state without a token.
     let open = captured(&[users, ("security.mode", "accept")], None, &token).await;
     assert_eq!(all.map(|reported| is_shown(&open, reported)), [true; 4]);
 

@@ -53,7 +53,8 @@ async fn keys_are_set_read_and_deleted_at_any_node() {
 async fn any_node_shows_the_cluster() {
     let cluster = Cluster::shared().await;
     let at = endpoints(&cluster);
-    // A node waits only briefly for the status reports of the other nodes. On a busy machine, a report can be missing.
+    // A node waits only briefly for the status reports of the other nodes. On a busy machine, a report can be missing,
+    // so the test retries.
     let status = until("all nodes report", PATIENCE, async || {
         match cluster[1].run("cluster status --exit-code").await {
             status if status.code == 0 => Ok(status),

@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::trace::TraceParent;
 
-/// Decides which requests are recorded. Unless the sampler follows the caller's decision, it decides by the trace id
-/// only, so that services with the same ratio record the same traces.
+/// Decides which requests are recorded.
+///
+/// By default it decides by the trace id only, so that services with the same ratio record the same traces. After
+/// `heeding_parent`, it follows the `sampled` flag of the trace context that the caller sends, if there is one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sampler {
     /// Whether a request with a trace context follows the caller's sampling decision instead of `threshold`.

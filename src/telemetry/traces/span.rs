@@ -97,7 +97,7 @@ impl SpanScope {
         self.recorder.clock.monotonic()
     }
 
-    /// Adds a finished child span.
+    /// Queues a finished child span for export.
     pub fn report(&self, finished: FinishedSpan) {
         self.recorder
             .queue
