@@ -6,7 +6,8 @@
 //! cost little more than one. Forwarding is only an optimisation: if two nodes execute updates of a key at once, the
 //! results are still correct.
 //!
-//! A key has a queue, and a task that processes it, only while updates are waiting.
+//! A key has a queue, and a task that processes it, only while updates are waiting or a *group commit* waits for more:
+//! clients that have just received a result often send another update at once, which should share the next rounds.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -18,6 +19,7 @@ use std::{
 };
 
 use shard_cache_membership::identity::NodeId;
+use tokio::sync::oneshot;
 
 use crate::{
     clock::Monotonic,
@@ -51,6 +53,12 @@ use crate::{
 /// Limits for the updates that share one pair of rounds: their number, and the total bytes of their values.
 const SHARED_UPDATES_MAX: usize = 1024;
 const SHARED_BYTES_MAX: usize = 1024 * 1024;
+/// A group commit waits only after rounds that have answered at least this many clients of this node.
+const GROUP_COMMIT_CLIENTS_MIN: usize = 2;
+/// Longest wait of a group commit.
+const GROUP_COMMIT_WAIT: Monotonic = Monotonic::from_millis(1);
+/// If a group commit has waited in vain, this many further rounds of the queue start without a wait.
+const GROUP_COMMIT_SKIPS: u32 = 8;
 /// A key is *contended* if several clients write it concurrently. These are the size of the table of contended keys,
 /// and how long a key counts as contended after the last conflict.
 const CONTENDED_KEYS: usize = 1024;
@@ -115,6 +123,8 @@ impl Default for UpdateQueues {
 struct Queue {
     groups: VecDeque<Group>,
     updates: usize,
+    /// The length of the queue for which a group commit waits, and the channel that ends the wait.
+    awaited: Option<(usize, oneshot::Sender<()>)>,
 }
 
 impl UpdateQueues {
@@ -129,7 +139,21 @@ impl UpdateQueues {
         }
         queue.updates += group.updates.len();
         queue.groups.push_back(group);
+        let length = queue.updates;
+        if let Some((_, waiter)) = queue.awaited.take_if(|(awaited, _)| length >= *awaited) {
+            // The wait may have timed out.
+            let _ = waiter.send(());
+        }
         Ok(is_new)
+    }
+
+    /// Returns a channel that completes when `count` more updates of the key have been queued.
+    fn await_more(&self, key: &Key, count: usize) -> oneshot::Receiver<()> {
+        let (waiter, arrived) = oneshot::channel();
+        if let Some(queue) = lock(&self.queues).get_mut(key) {
+            queue.awaited = Some((queue.updates + count, waiter));
+        }
+        arrived
     }
 
     /// Takes the next updates to execute. If there are none, removes the queue.
@@ -422,12 +446,29 @@ impl Coordinator {
 
     /// Executes queued updates of a key until its queue is empty.
     async fn serve_queue(self: Arc<Self>, key: Key) {
+        let mut skips = 0;
         loop {
             let groups = self.queues.next(&key);
             if groups.is_empty() {
                 return;
             }
+            let is_own = |group: &&Group| group.reply_to.0 == self.own;
+            let clients = groups.iter().filter(is_own).count();
             self.execute_groups(&key, groups).await;
+            if skips > 0 {
+                skips -= 1;
+            } else if clients >= GROUP_COMMIT_CLIENTS_MIN && !self.gather(&key, clients).await {
+                skips = GROUP_COMMIT_SKIPS;
+            }
+        }
+    }
+
+    /// Waits for `count` more updates of a key. Returns whether they have arrived within [`GROUP_COMMIT_WAIT`].
+    async fn gather(&self, key: &Key, count: usize) -> bool {
+        tokio::select! {
+            biased;
+            _ = self.queues.await_more(key, count) => true,
+            () = self.clock.sleep(GROUP_COMMIT_WAIT) => false,
         }
     }
 
@@ -595,5 +636,32 @@ const fn operation(token: u64, deadline: Monotonic, kind: Kind) -> Operation {
         deadline,
         trace: None,
         kind,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_nodes::key;
+
+    #[test]
+    fn a_group_commit_ends_with_the_last_awaited_update() {
+        let (queues, key) = (UpdateQueues::default(), key("counter"));
+        let push = || {
+            let updates = vec![QueuedUpdate {
+                update: Update::KEEP,
+                deadline: Monotonic::ZERO,
+                needs_all: false,
+            }];
+            let reply_to = (NodeId(1), 0);
+            queues.push(&key, 8, Group { updates, reply_to }).unwrap();
+        };
+        push();
+        let mut arrived = queues.await_more(&key, 2);
+        push();
+        assert_eq!(arrived.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+        push();
+        assert_eq!(arrived.try_recv(), Ok(()));
+        assert_eq!(queues.next(&key).len(), 3);
     }
 }

@@ -247,6 +247,14 @@ async fn an_update_without_a_quorum_changes_nothing() {
 }
 
 #[tokio::test]
+async fn an_update_is_executed_if_the_other_clients_send_no_more() {
+    let world = TestCluster::new();
+    world.add_at_once(3).await;
+    let added = world.update(Condition::Always, Change::Add(1)).await;
+    assert_eq!(updated(&added.unwrap()).number, Some(4));
+}
+
+#[tokio::test]
 async fn a_full_queue_rejects_updates() {
     let world = TestCluster::new();
     (1..3).for_each(|node| world.set_behaviour(node, Behaviour::Silent));
