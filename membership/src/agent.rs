@@ -83,7 +83,7 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// The bump orders the identities of a node, and is initially the start time of the process. When other members have
 /// marked this node as down, it renews its identity: it raises the bump by a step that doubles with each renewal.
-/// Beyond this limit, the step is reset to 1 ms and stays below 3 ms. The bump therefore does not reach the hard limit
+/// Beyond this limit, the step alternates between 1 ms and 2 ms. The bump therefore does not reach the hard limit
 /// `BUMP_AHEAD_MILLIS_MAX`, beyond which other nodes reject the identity.
 const BUMP_AHEAD_SOFT_MILLIS: u64 = 24 * 3600 * 1000;
 
@@ -126,7 +126,7 @@ pub enum Input<'a> {
     },
 }
 
-/// Why an input was rejected. The agent is unchanged.
+/// Why an input was rejected. The input has no effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InputError {
     /// The member state that a peer sent in a push-pull was rejected.

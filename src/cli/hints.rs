@@ -14,7 +14,7 @@ use super::{
 /// List or drop the hints of a node: writes that it keeps for members that missed them.
 #[derive(Debug, Subcommand)]
 pub(super) enum HintsCommand {
-    /// Show the hints of the node for each member.
+    /// Show the hints of the node for each member. REFUSED counts the pending hints that the member has rejected.
     List(QueryArguments),
     /// Drop the hints for a member, or for all members.
     ///

@@ -56,7 +56,7 @@ impl HedgeBudget {
     pub(super) fn earn(&self) {
         let saved = self.saved.load(Ordering::Relaxed);
         if saved < HEDGES_SAVED_MAX * HEDGE_COST {
-            // Concurrent calls can lose increments, which only makes the budget smaller.
+            // Concurrent calls can overwrite each other's changes, so the budget is approximate.
             let earned = self.earned_per_read.load(Ordering::Relaxed);
             self.saved.store(saved + earned, Ordering::Relaxed);
         }

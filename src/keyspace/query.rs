@@ -64,7 +64,8 @@ impl Keyspace {
         ))
     }
 
-    /// Queries the owners. Returns when all slots have a quorum, or at the deadline. After the quorum of a flush, waits
+    /// Queries the owners. Returns when all slots have a quorum, when all owners have answered or failed, or at the
+    /// deadline. After the quorum of a flush, waits
     /// up to [`EXTRA_WAIT`] for the remaining owners.
     pub(super) async fn query(
         &self,

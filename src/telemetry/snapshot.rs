@@ -52,7 +52,7 @@ figures! {
         /// Ghosts that this node dropped because it had too many (server.cache.ghosts_max). After that, a read in the
         /// same slot can miss a current value, if too few other owners answer to show that it is current.
         pub ghosts_forgotten: u64 => counter,
-        /// Keys for which this node, as an owner, has promised an unfinished atomic update to store no older version.
+        /// Keys for which this node, as an owner, has answered the first round of an atomic update and awaits the second.
         pub promises: u64 => gauge,
         /// Atomic updates and Redis transactions at this node that wait for earlier ones on the same key.
         pub updates_waiting: u64 => gauge,
@@ -102,7 +102,7 @@ figures! {
         /// 1 while the node rejects client requests because its clock differs too much from the clocks of most peers.
         pub clock_refusing: u64 => gauge,
 
-        /// Earliest expiry of the certificates that this node presents to clients. 0 without certificates.
+        /// Earliest expiry among this node's certificates and the CAs for client certificates. 0 without certificates.
         pub certificate_expiry_timestamp_seconds: f64 => gauge,
 
         /// Hashes of the hot keys, and their shares of this node's requests, from 0 to 1.

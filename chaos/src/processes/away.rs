@@ -116,8 +116,8 @@ fn check_digests(context: &mut ScenarioContext<'_>, found: &Digests, most: Durat
     context.check(
         *agree && *last <= most,
         format!(
-            "digests of {differing} slots differed, the last {last:.1?} after the end of the pause, the limit is \
-             {most:?}; none differed in the next {compared} comparisons of each node"
+            "digests of {differing} slots differed; the last difference was seen {last:.1?} after the pause ended \
+             (allowed: {most:?}); each node then made {compared} comparisons without a difference"
         ),
     );
 }

@@ -39,7 +39,7 @@ pub enum PromisesChoice {
     /// Those that the history names, or all if it names none.
     #[default]
     Recorded,
-    /// All invariants.
+    /// All invariants with their default time limits, including those that the current release does not keep.
     Full,
 }
 
@@ -58,8 +58,7 @@ pub enum Output {
 pub enum Exit {
     /// No invariant was violated.
     Kept = 0,
-    /// An invariant was violated, the hash of a run's events differs from the expected one, or a planted bug was not
-    /// found.
+    /// An invariant was violated, a repeated run had other events than the first, or a planted bug was not found.
     Violated = 1,
     /// The command itself failed, for example because a report cannot be written or the log level is unknown.
     Failed = 3,
