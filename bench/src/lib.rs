@@ -1,7 +1,7 @@
 //! The load engine of `shard-cache bench`.
 //!
 //! ```text
-//! Plan ─► run ─► workers, one per connection: wire (bytes ─► http2 ─► service) or client (the Rust client)
+//! Plan ─► run ─► workers, one per connection: wire (a minimal gRPC client) or client (the Rust client)
 //!           │       │  └─ workload (chooses requests), load_loop (schedules them), value (writes and verifies values)
 //!           │       └─► recorder ─► Report ─► Threshold
 //!           └─► cpu (CPU time of this process and of the servers)

@@ -1,6 +1,7 @@
 //! Writes unique keys at a limited rate. It deletes or overwrites some keys, immediately or after a while, so that the
 //! checker can detect old values that reappear. Each key belongs to one writer, which sends one request at a time.
-//! After a write with an unknown outcome, the writer does not use that key again.
+//! After a write with an unknown outcome, the writer abandons that key, except for the one retry of
+//! `Retry::ElsewhereOnce`.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -123,7 +124,7 @@ impl Writer {
         }
     }
 
-    /// Writes a new key. If the write was certainly not applied, retries with another key.
+    /// Writes a new key. If the write fails, [`Retry`] decides whether and how it is repeated.
     async fn create(&mut self) {
         let attempts = match self.retry {
             Retry::FreshKeys => ATTEMPTS_MAX,

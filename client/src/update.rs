@@ -175,7 +175,9 @@ impl TryFrom<UpdateResponse> for Updated {
     type Error = ClientError;
 
     fn try_from(wire: UpdateResponse) -> Result<Self, ClientError> {
-        let applied = wire.applied.ok_or(ClientError::bad_answer("no applied"))?;
+        let applied = wire
+            .applied
+            .ok_or(ClientError::bad_answer("the field `applied` is missing"))?;
         let found = wire
             .found
             .ok_or(ClientError::bad_answer("the field `found` is missing"))?;

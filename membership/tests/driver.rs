@@ -173,8 +173,8 @@ async fn three_nodes_find_each_other_and_see_one_leave() {
     }
 }
 
-/// The handles of all nodes by address. Lets nodes exchange their valid sequence numbers by direct calls instead of
-/// TCP.
+/// The handles of all nodes by address. Nodes exchange the datagram numbers of the replay protection by direct calls,
+/// not over TCP.
 #[derive(Clone, Default)]
 struct AddressBook(Arc<Mutex<BTreeMap<SocketAddr, Handle>>>);
 

@@ -29,6 +29,7 @@ pub struct Family {
 /// Labels whose values depend on the cluster, with their descriptions. The size of the cluster limits the number of
 /// values.
 pub const OPEN_LABELS: &[(&str, &str)] = &[
+    ("key_hash", "hash of a hot key"),
     ("peer", "node name of a member, as in `cluster members`"),
     (
         "runtime",
@@ -59,7 +60,8 @@ Each node serves its metrics at `/metrics` of the HTTP port. The format depends 
 | `Accept: application/json`, or `?format=json` | JSON |
 
 - **Series.** All series exist from the start with the value 0, so that `rate()` works from the first scrape. A series
-  with the label `peer` exists as soon as the node knows this peer.
+  with the label `peer` exists as soon as the node knows this peer. Series for hot keys and clock skews exist only
+  while they have a current value.
 - **Cardinality.** No label contains data from clients, except for hashes of at most ten hot keys.
 - **Exemplars.** In OpenMetrics, each bucket of `shardcache_request_duration_seconds` has the `trace_id` of its latest
   sampled request: see [traces](operations.md#traces). Prometheus stores exemplars only with
@@ -235,6 +237,7 @@ fn sample() -> Snapshot {
             ..PeerHints::default()
         }],
         clock_skews: vec![(peer(), 0.0)],
+        hot_keys: vec![(0, 0.0)],
         runtimes: vec![RuntimeFigures {
             name: "main".to_owned(),
             ..RuntimeFigures::default()

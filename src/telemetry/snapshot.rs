@@ -32,8 +32,8 @@ figures! {
         pub memory_limit_effective_bytes: u64 => gauge,
         /// Tombstones on this node. A tombstone is the record of a deleted key.
         pub tombstones: u64 => gauge,
-        /// Longest time since any other member last confirmed that it has all data of this node. This node keeps all
-        /// tombstones that are newer than that confirmation, because that member may lack them.
+        /// Longest time since any other member last confirmed that it has this node's data in the slots that both own.
+        /// This node keeps all tombstones that are newer than that confirmation, because that member may lack them.
         pub tombstones_held_seconds: f64 => gauge,
         /// Entries evicted because of the limit on their number.
         pub evictions_capacity: u64,
@@ -50,7 +50,7 @@ figures! {
         /// outdated copies of the key.
         pub ghosts: u64 => gauge,
         /// Ghosts that this node dropped because it had too many (server.cache.ghosts_max). After that, a read in the
-        /// same slot can miss a current value, if too few other owners answer to show that it is current.
+        /// same slot can return a miss for a current value, if too few other owners answer to show that it is current.
         pub ghosts_forgotten: u64 => counter,
         /// Keys for which this node, as an owner, has answered the first round of an atomic update and awaits the second.
         pub promises: u64 => gauge,

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn padding_that_is_none_and_the_end_of_string_are_refused() {
+    fn invalid_padding_and_the_end_of_string_symbol_are_rejected() {
         // "0" is 00000; the remaining bits are padding, which must be ones and at most seven bits.
         assert_eq!(decode(&[0b0000_0111]).as_deref(), Some("0"));
         assert_eq!(decode(&[0b0000_0110]), None);

@@ -596,7 +596,7 @@ pub struct HealthResponse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Consistency {
-    /// The default of the node's configuration: QUORUM unless changed.
+    /// The same as QUORUM.
     Unspecified = 0,
     /// One owner. The others receive writes asynchronously.
     One = 1,
