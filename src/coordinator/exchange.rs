@@ -65,7 +65,7 @@ pub(super) fn to_read(reply: OperationReply) -> ReadReply {
         OperationReply::Read(reply) => reply,
         OperationReply::Failed(failure) => ReadReply::Failed(failure),
         // The request for a promise (the prepare round of an atomic update) is sent as a read. An owner rejects it with
-        // the same message with which it rejects a write.
+        // the reply that it also uses for a rejected write.
         OperationReply::Write(WriteReply::Newer { version, .. }) => ReadReply::Newer(version),
         OperationReply::Write(_) | OperationReply::Accepted | OperationReply::UpdateResults(_) => {
             ReadReply::Failed(Failure::Broken)

@@ -2,7 +2,7 @@
 //!
 //! Normally the node that receives an update executes it. If several nodes update the same key, they forward their
 //! updates to the first reachable owner in the slot's configuration, which executes them in order. An update takes two
-//! message rounds among the owners (see `rounds`). Queued updates share these rounds, so many concurrent increments
+//! message rounds among the owners (see `rounds`). Queued updates share these rounds, so concurrent increments
 //! cost little more than one. Forwarding is only an optimisation: if two nodes execute updates of a key at once, the
 //! results are still correct.
 //!
@@ -57,7 +57,7 @@ const SHARED_BYTES_MAX: usize = 1024 * 1024;
 const GROUP_COMMIT_CLIENTS_MIN: usize = 2;
 /// Longest wait of a group commit.
 const GROUP_COMMIT_WAIT: Monotonic = Monotonic::from_millis(1);
-/// If a group commit has waited in vain, this many further rounds of the queue start without a wait.
+/// Number of batches of the queue that start without a wait after a group commit has timed out.
 const GROUP_COMMIT_SKIPS: u32 = 8;
 /// A key is *contended* if several clients write it concurrently. These are the size of the table of contended keys,
 /// and how long a key counts as contended after the last conflict.
