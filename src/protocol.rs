@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 6;
+pub const NEWEST: u8 = 7;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,6 +27,8 @@ pub enum Feature {
     /// A node can forward a Redis command to one owner of the key, which executes it on the key's value. Also adds
     /// lists, sets and sorted sets.
     Functions = 6,
+    /// Published messages and reports of changed keys. Also adds the blocking Redis commands.
+    Notifications = 7,
 }
 
 impl Feature {

@@ -10,7 +10,7 @@ use std::{
     net::IpAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -74,6 +74,8 @@ pub(crate) struct OpenConnection {
     active_millis: AtomicU64,
     has_traffic: AtomicBool,
     has_sent_request: AtomicBool,
+    /// Number of reasons for which the client waits without sending anything, such as a subscription.
+    waits: AtomicI32,
     is_ending: AtomicBool,
     end: CancellationToken,
 }
@@ -116,6 +118,7 @@ impl OpenConnections {
             active_millis: AtomicU64::new(now),
             has_traffic: AtomicBool::new(false),
             has_sent_request: AtomicBool::new(false),
+            waits: AtomicI32::new(0),
             is_ending: AtomicBool::new(false),
             end,
         });
@@ -153,7 +156,9 @@ impl OpenConnections {
             return;
         }
         let count = 1 + candidates.len() / ROOM_SHARE;
-        candidates.sort_unstable_by_key(|(id, it)| (it.active_millis.load(Relaxed), **id));
+        // The keys are cached, because other threads change them during the sort.
+        candidates
+            .sort_by_cached_key(|(id, it)| (it.is_waiting(), it.active_millis.load(Relaxed), **id));
         for (_, connection) in candidates.into_iter().take(count) {
             connection.end(reason);
         }
@@ -212,6 +217,18 @@ impl OpenConnection {
         self.has_sent_request.store(true, Relaxed);
     }
 
+    /// Begins or ends a wait of the client, such as a subscription. A waiting connection has no idle timeout, and is
+    /// the last to be closed at a limit.
+    pub(crate) fn set_waiting(&self, is_waiting: bool) {
+        self.waits
+            .fetch_add(if is_waiting { 1 } else { -1 }, Relaxed);
+        self.note_bytes();
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.waits.load(Relaxed) > 0
+    }
+
     pub(crate) fn has_sent_request(&self) -> bool {
         self.has_sent_request.load(Relaxed)
     }
@@ -241,14 +258,15 @@ impl OpenConnection {
         } else {
             FIRST_REQUEST_TIMEOUT
         };
-        now.saturating_sub(self.active_millis.load(Relaxed)) > millis(timeout)
+        !self.is_waiting() && now.saturating_sub(self.active_millis.load(Relaxed)) > millis(timeout)
     }
 
     fn is_ending(&self) -> bool {
         self.is_ending.load(Relaxed)
     }
 
-    fn end(&self, reason: ConnectionEnd) {
+    /// Closes the connection. Its requests in progress have [`EVICTION_GRACE`] to finish.
+    pub(crate) fn end(&self, reason: ConnectionEnd) {
         self.is_ending.store(true, Relaxed);
         self.all.ended.get(reason).inc();
         self.end.cancel();
@@ -332,6 +350,18 @@ mod tests {
             all.0.end_idle();
             assert_eq!(ended(&entries), expected, "{seconds}");
         }
+    }
+
+    #[test]
+    fn a_waiting_connection_has_no_idle_timeout_and_is_closed_last() {
+        let (all, clock, _metrics) = registry();
+        let entries = entries(&all, "10.0.0.1", 3);
+        entries[0].connection.set_waiting(true);
+        all.make_room();
+        assert_eq!(ended(&entries), [false, true, false]);
+        drop(clock.sleep(2 * IDLE_TIMEOUT));
+        all.0.end_idle();
+        assert_eq!(ended(&entries), [false, true, true]);
     }
 
     #[test]

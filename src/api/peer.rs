@@ -315,6 +315,13 @@ impl peer_server::Peer for PeerApi {
         }))
     }
 
+    async fn notify(
+        &self,
+        _request: Request<peer::NotifyRequest>,
+    ) -> Result<Response<peer::NotifyResponse>, Status> {
+        Err(Status::unimplemented("notices"))
+    }
+
     async fn report(
         &self,
         _request: Request<peer::ReportRequest>,

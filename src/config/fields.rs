@@ -107,12 +107,34 @@ sections! {
         pub port: u16 = 8081,
     }
 
-    #[derive(Copy)]
     pub struct RespConfig {
         /// Additional TCP port for the Redis protocol only, 0 to 65535, such as 6379. 0 selects a free port, and null
         /// disables the port.
         #[serde(deserialize_with = "forms::optional_integer::<_, _, 0, 65535>")]
         pub port: Option<u16> = None,
+        /// TCP port on which the node answers as a Redis Sentinel, 0 to 65535, such as 26379. It needs no password and
+        /// serves no keys. 0 selects a free port, and null disables the port.
+        #[serde(deserialize_with = "forms::optional_integer::<_, _, 0, 65535>")]
+        pub sentinel_port: Option<u16> = None,
+        /// Name of the master that the Sentinel port reports. Configure Sentinel clients with the same name.
+        pub sentinel_name: String = "mymaster".to_owned(),
+        /// Additional TCP port for Redis cluster clients that need CLUSTER NODES, 0 to 65535. 0 selects a free port,
+        /// and null disables the port.
+        #[serde(deserialize_with = "forms::optional_integer::<_, _, 0, 65535>")]
+        pub cluster_port: Option<u16> = None,
+        /// Address at which Sentinel and cluster clients are told to reach this node: host or host:port. Set it if
+        /// clients connect through a port mapping. Not set: the host of server.advertise, and the client port.
+        #[sample = "cache-1.example.com:6379"]
+        #[check(rules::advertised_address)]
+        pub announce: Option<Advertise> = None,
+        /// Largest number of keys that this node watches for CLIENT TRACKING and blocking commands, 1 to 100000000.
+        /// Each takes about 500 bytes in addition to max_memory. At the limit the node invalidates the key that its
+        /// clients have read least recently.
+        #[serde(deserialize_with = "forms::integer::<_, _, 1, 100_000_000>")]
+        pub watched_keys_max: usize = 100_000,
+        /// SLOWLOG lists the Redis commands that take at least this long. 0s: all commands.
+        #[serde(with = "units::duration")]
+        pub slowlog_threshold: Duration = Duration::from_millis(10),
         /// CPU time after which a Lua script is stopped, 1ms to 5s. The node estimates this time from the work of the
         /// script. While a script runs, its thread serves no other connection.
         #[check(rules::script_timeout)]
@@ -152,6 +174,11 @@ sections! {
         #[sample = "512MiB"]
         #[serde(with = "units::optional_size")]
         pub max_memory: Option<u64> = None,
+        /// Which entries the node may evict at max_memory or capacity: all, expiring (only entries with an expiry) or
+        /// none. If it may evict none of its entries, the node rejects writes that need more room. The Redis names
+        /// allkeys-lru, volatile-lru and noeviction work, too.
+        #[serde(deserialize_with = "forms::keyword")]
+        pub eviction: Eviction = Eviction::All,
         /// Largest number of ghosts. A ghost is the version of an expired or evicted entry, by which the node
         /// recognises outdated copies on other nodes. Each takes about 100 bytes in addition to max_memory. At the
         /// limit the node drops the oldest ghosts. Not set: as many as fit into a sixteenth of max_memory, at most
@@ -681,6 +708,32 @@ impl SecurityMode {
         match self {
             Self::Off | Self::Accept => false,
             Self::Send | Self::Require => true,
+        }
+    }
+}
+
+/// Which entries a node may evict.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Eviction {
+    #[default]
+    #[serde(alias = "allkeys-lru")]
+    All,
+    /// Only entries with an expiry.
+    #[serde(alias = "volatile-lru")]
+    Expiring,
+    #[serde(alias = "noeviction")]
+    None,
+}
+
+impl Eviction {
+    /// The value of `maxmemory-policy` that has the same meaning in Redis.
+    #[must_use]
+    pub const fn redis_name(self) -> &'static str {
+        match self {
+            Self::All => "allkeys-lru",
+            Self::Expiring => "volatile-lru",
+            Self::None => "noeviction",
         }
     }
 }

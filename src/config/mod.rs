@@ -40,10 +40,10 @@ pub use error::{ConfigError, Origin, Problem};
 pub use example::{example, print, print_with_origins};
 pub use fields::{
     BackgroundConfig, CacheConfig, ClientConfig, ClusterConfig, Config, DebugConfig, DegradeConfig,
-    Exposure, GossipConfig, GossipProfile, GrpcConfig, HandoffConfig, HedgingConfig, HintsConfig,
-    HttpConfig, LimitsConfig, LinkKind, LogFormat, LogLevel, NodeConfig, OnLoss, PeerConfig,
-    QuorumConfig, RepairConfig, SecurityConfig, SecurityMode, ServerConfig, TelemetryConfig,
-    TombstonesConfig, TracesConfig, TracesSampler,
+    Eviction, Exposure, GossipConfig, GossipProfile, GrpcConfig, HandoffConfig, HedgingConfig,
+    HintsConfig, HttpConfig, LimitsConfig, LinkKind, LogFormat, LogLevel, NodeConfig, OnLoss,
+    PeerConfig, QuorumConfig, RepairConfig, SecurityConfig, SecurityMode, ServerConfig,
+    TelemetryConfig, TombstonesConfig, TracesConfig, TracesSampler,
 };
 pub(crate) use forms::parse_boolean;
 #[cfg(any(feature = "fuzzing", all(test, not(feature = "race"))))]

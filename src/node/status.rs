@@ -197,6 +197,8 @@ impl ClusterQueries for NodeStatus {
         let slots = self.slots.counts();
         let (mode, secrets) = self.security.peers.mode_and_secrets();
         pb::NodeReport {
+            redis_address: String::new(),
+            redis_cluster_address: String::new(),
             status: health.condition.as_str().to_owned(),
             reason: health.reason.clone(),
             version: health.version.to_owned(),

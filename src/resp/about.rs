@@ -202,7 +202,10 @@ fn sections(port: &Port, snapshot: &Snapshot) -> [(&'static str, Lines); 9] {
         (
             "Stats",
             vec![
-                ("total_connections_received", port.connections().to_string()),
+                (
+                    "total_connections_received",
+                    port.clients.accepted().to_string(),
+                ),
                 ("total_commands_processed", requests.to_string()),
                 ("total_net_input_bytes", received.to_string()),
                 ("total_net_output_bytes", sent.to_string()),

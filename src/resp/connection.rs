@@ -27,6 +27,7 @@ use self::transfer::Transfer;
 use super::{
     Port,
     call::{Call, KeyFunction, Replies},
+    clients::{PortKind, Socket},
     entry::Caller,
     outbox::Outbox,
     parser::{Arguments, Bounds, Parsed, Parser, ProtocolError, Rejection},
@@ -138,7 +139,13 @@ enum Event {
 }
 
 impl Connection {
-    pub(super) fn new(port: Arc<Port>, stream: Stream, entry: Entry, first: BytesMut) -> Self {
+    pub(super) fn new(
+        port: Arc<Port>,
+        kind: PortKind,
+        stream: Stream,
+        entry: Entry,
+        first: BytesMut,
+    ) -> Self {
         let limits = port.guard.limits;
         let usual_bytes_max = limits.max_batch_bytes.max(limits.max_value_size);
         let bounds = Bounds {
@@ -146,7 +153,14 @@ impl Connection {
             command_bytes_max: usual_bytes_max.max(COMMAND_BYTES_MAX) + COMMAND_OVERHEAD_BYTES,
         };
         port.note_received(first.len());
-        let session = Session::new(Arc::clone(&port), stream.is_certified());
+        let [remote, local] = stream.addresses();
+        let socket = Socket {
+            kind,
+            remote,
+            local,
+            connection: Arc::clone(&entry.connection),
+        };
+        let session = Session::new(Arc::clone(&port), Some(socket), stream.is_certified());
         Self {
             stream,
             entry,

@@ -30,7 +30,7 @@ impl InProcessClient {
     #[must_use]
     pub fn new(port: &Arc<Port>) -> Self {
         Self {
-            session: Session::new(Arc::clone(port), false),
+            session: Session::new(Arc::clone(port), None, false),
             route: Arc::new(Route {
                 guard: Arc::clone(&port.guard),
                 transit: port.guard.transit.for_connection(),

@@ -22,6 +22,7 @@
 mod about;
 mod bits;
 mod call;
+mod clients;
 mod cluster;
 mod command;
 mod connection;
@@ -35,6 +36,7 @@ mod in_process;
 mod keys;
 mod lists;
 mod lua;
+mod mailbox;
 mod many;
 mod members;
 mod numbers;
@@ -69,15 +71,18 @@ mod workspace;
 
 use std::sync::{
     Arc,
-    atomic::{AtomicI64, AtomicU64, Ordering},
+    atomic::{AtomicU64, Ordering},
 };
 
 use bytes::BytesMut;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::{connection::Connection, scripts::cache::Scripts, unread::UnreadBudget};
-pub use self::{in_process::InProcessClient, remote::decode_function};
+use self::{
+    clients::Clients, connection::Connection, scripts::cache::Scripts, unread::UnreadBudget,
+};
+pub use self::{clients::PortKind, in_process::InProcessClient, remote::decode_function};
 use crate::{
     api::{AcceptedConnection, OtherProtocol, RequestGuard, accept, idle::Entry},
     clock::BoxFuture,
@@ -95,8 +100,7 @@ pub struct Port {
     guard: Arc<RequestGuard>,
     /// The client port, which INFO reports.
     number: u16,
-    /// Number of connections accepted so far. This is also the `CLIENT ID` of the newest connection.
-    connections: AtomicI64,
+    clients: Arc<Clients>,
     scripts: Arc<Scripts>,
     /// `server.resp.script_timeout`, in milliseconds.
     script_timeout_millis: u32,
@@ -115,21 +119,12 @@ impl Port {
         Arc::new(Self {
             script_timeout_millis: u32::try_from(script_timeout).unwrap_or(u32::MAX),
             unread: UnreadBudget::new(memory_bytes, guard.metrics.unread_bytes.clone()),
+            clients: Clients::new(xxh3_64_with_seed(guard.node.as_bytes(), seed)),
             guard,
             number,
-            connections: AtomicI64::new(0),
             scripts: Arc::default(),
             seed: AtomicU64::new(seed),
         })
-    }
-
-    /// Number of connections accepted so far.
-    fn connections(&self) -> i64 {
-        self.connections.load(Ordering::Relaxed)
-    }
-
-    fn next_id(&self) -> i64 {
-        self.connections.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// The first of [`SEEDS`] seeds that no other batch gets.
@@ -156,7 +151,8 @@ impl OtherProtocol for Arc<Port> {
         first: BytesMut,
         closing: CancellationToken,
     ) -> BoxFuture<()> {
-        let connection = Connection::new(Self::clone(self), stream, entry, first);
+        let (port, kind) = (Self::clone(self), PortKind::Standalone);
+        let connection = Connection::new(port, kind, stream, entry, first);
         Box::pin(connection.serve(closing))
     }
 }

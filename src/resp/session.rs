@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::{
     Port, about,
     call::{Call, ReplyLimit},
+    clients::{ConnectedClient, Socket},
     command::{HelloOption, ParsedCommand, Plain, SessionCommand, plain},
     entry::Caller,
     fault::Fault,
@@ -47,7 +48,7 @@ struct Queue {
 pub(super) struct Session {
     port: Arc<Port>,
     identity: Identity,
-    id: i64,
+    pub(super) client: ConnectedClient,
     pub(super) protocol: Protocol,
     database: Database,
     /// The protocol and database before a transaction that changes them. They apply again if the transaction is not
@@ -68,9 +69,9 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(port: Arc<Port>, is_certified: bool) -> Self {
+    pub(super) fn new(port: Arc<Port>, socket: Option<Socket>, is_certified: bool) -> Self {
         Self {
-            id: port.next_id(),
+            client: port.clients.connect(&port.guard, socket),
             identity: Identity::new(&port.guard, is_certified),
             port,
             protocol: Protocol::default(),
@@ -267,7 +268,7 @@ impl Session {
             }
             SessionCommand::Name if self.name.is_empty() => Reply::Null,
             SessionCommand::Name => Reply::text(&self.name),
-            SessionCommand::Id => Reply::Integer(self.id),
+            SessionCommand::Id => Reply::Integer(self.client.id),
             SessionCommand::Ignored => OK,
             SessionCommand::Multi if self.queue.is_some() => Fault::Nested.into(),
             SessionCommand::Multi => {
@@ -288,19 +289,22 @@ impl Session {
                 self.watched.clear();
                 OK
             }
-            SessionCommand::Reset => {
-                *self = Self {
-                    id: self.id,
-                    ..Self::new(Arc::clone(&self.port), self.identity.is_certified())
-                };
-                Reply::Status("RESET")
-            }
+            SessionCommand::Reset => return self.reset(),
             SessionCommand::Quit => {
                 self.is_over = true;
                 OK
             }
         };
         Step::Answer(reply)
+    }
+
+    /// Executes RESET.
+    fn reset(&mut self) -> Step {
+        self.identity = Identity::new(&self.port.guard, self.identity.is_certified());
+        (self.protocol, self.database) = Default::default();
+        (self.name, self.queue, self.watched) = Default::default();
+        self.client.set_protocol(self.protocol);
+        Step::Answer(Reply::Status("RESET"))
     }
 
     /// Executes HELLO.
@@ -327,7 +331,8 @@ impl Session {
             return refused(&self.port.guard.refused(denied));
         }
         self.protocol = protocol.unwrap_or(self.protocol);
-        about::hello(self.protocol, self.id)
+        self.client.set_protocol(self.protocol);
+        about::hello(self.protocol, self.client.id)
     }
 
     fn watch(&mut self, names: Vec<Bytes>) -> Result<Step, ApiError> {

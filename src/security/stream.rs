@@ -51,6 +51,15 @@ impl Stream {
         address.map_or_else(|_closed| String::new(), |address| address.to_string())
     }
 
+    /// The addresses of the other side and of this side. An address is `0.0.0.0:0` if the connection is closed.
+    pub(crate) fn addresses(&self) -> [std::net::SocketAddr; 2] {
+        let socket = self.socket();
+        [socket.peer_addr(), socket.local_addr()].map(|address| match address {
+            Ok(address) => (address.ip().to_canonical(), address.port()).into(),
+            Err(_closed) => ([0; 4], 0).into(),
+        })
+    }
+
     /// Whether the client has presented a certificate. The handshake has verified it.
     pub(crate) fn is_certified(&self) -> bool {
         match self {

@@ -229,6 +229,8 @@ labels! {
         Header = "header",
         /// The client did not read its Redis replies, and the memory for unread replies was exhausted.
         Unread = "unread",
+        /// A Redis client did not read its messages or invalidations, and too many of them were waiting.
+        Backlog = "backlog",
     }
 
     /// Why a connection to the peer port was rejected.

@@ -104,6 +104,9 @@ metrics! {
     /// Memory for replies that Redis clients have not read yet, and for later commands of these clients that the node
     /// has received but not executed.
     unread_bytes: Gauge,
+    /// Published messages and invalidations that wait because Redis clients read them too slowly. Each client counts in
+    /// steps of 64 KiB.
+    push_backlog_bytes: Gauge,
     /// Times that a large request or response had to wait for memory (transit_bytes).
     transit_waits: Counter,
     /// Client reads that this node executed as the coordinator, by whether the key had a value.

@@ -203,7 +203,7 @@ pub(crate) fn decode_reply(reply: peer::Reply) -> Result<(u64, OperationReply), 
         }),
         Outcome::WrongConfig => OperationReply::Failed(Failure::WrongConfig),
         Outcome::Drift => OperationReply::Failed(Failure::Drift),
-        Outcome::Shed => OperationReply::Failed(Failure::Shed),
+        Outcome::Shed | Outcome::OutOfMemory => OperationReply::Failed(Failure::Shed),
         Outcome::Expired => OperationReply::Failed(Failure::Expired),
         // The peer could not decode the operation, or its reply has an outcome that this release does not know. In both
         // cases, it is unknown whether the operation was applied.

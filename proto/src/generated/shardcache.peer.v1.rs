@@ -260,6 +260,8 @@ pub mod updated {
         Contended = 12,
         /// The value is a collection, and the change needs a string.
         WrongType = 13,
+        /// As in Reply. Since version 7 of the protocol between nodes.
+        OutOfMemory = 14,
     }
     impl Outcome {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -282,6 +284,7 @@ pub mod updated {
                 Self::PromisesFull => "PROMISES_FULL",
                 Self::Contended => "CONTENDED",
                 Self::WrongType => "WRONG_TYPE",
+                Self::OutOfMemory => "OUT_OF_MEMORY",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -301,6 +304,7 @@ pub mod updated {
                 "PROMISES_FULL" => Some(Self::PromisesFull),
                 "CONTENDED" => Some(Self::Contended),
                 "WRONG_TYPE" => Some(Self::WrongType),
+                "OUT_OF_MEMORY" => Some(Self::OutOfMemory),
                 _ => None,
             }
         }
@@ -538,6 +542,9 @@ pub mod reply {
         NoBase = 13,
         /// Another transaction holds the lease of the key.
         Leased = 14,
+        /// The replica has no room for the record, and server.cache.eviction forbids it to evict entries. It has changed
+        /// nothing. Since version 7 of the protocol between nodes.
+        OutOfMemory = 15,
     }
     impl Outcome {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -561,6 +568,7 @@ pub mod reply {
                 Self::Taken => "TAKEN",
                 Self::NoBase => "NO_BASE",
                 Self::Leased => "LEASED",
+                Self::OutOfMemory => "OUT_OF_MEMORY",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -581,6 +589,7 @@ pub mod reply {
                 "TAKEN" => Some(Self::Taken),
                 "NO_BASE" => Some(Self::NoBase),
                 "LEASED" => Some(Self::Leased),
+                "OUT_OF_MEMORY" => Some(Self::OutOfMemory),
                 _ => None,
             }
         }
@@ -972,6 +981,184 @@ pub struct DeliverResponse {
     #[prost(uint32, repeated, tag = "3")]
     pub refused: ::prost::alloc::vec::Vec<u32>,
 }
+/// A node has at most one NotifyRequest in flight to each peer, and never repeats one, so notices arrive in order and at
+/// most once.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NotifyRequest {
+    /// The node id of the sender.
+    #[prost(fixed64, tag = "1")]
+    pub sender: u64,
+    #[prost(message, optional, tag = "2")]
+    pub session: ::core::option::Option<Session>,
+    /// The boot id that the sender expects the receiver to have.
+    #[prost(fixed64, tag = "3")]
+    pub receiver: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub notices: ::prost::alloc::vec::Vec<Notice>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NotifyResponse {
+    #[prost(message, optional, tag = "1")]
+    pub session: ::core::option::Option<Session>,
+    /// One receipt for each notice.
+    #[prost(message, repeated, tag = "2")]
+    pub receipts: ::prost::alloc::vec::Vec<Receipt>,
+}
+/// A period in which a node has lost no notice for a peer. The node begins a session with a higher number after each
+/// loss. Both nodes then forget each other's subscriptions and watches.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Session {
+    #[prost(fixed64, tag = "1")]
+    pub boot: u64,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Notice {
+    #[prost(oneof = "notice::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    pub kind: ::core::option::Option<notice::Kind>,
+}
+/// Nested message and enum types in `Notice`.
+pub mod notice {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Publication {
+        #[prost(message, optional, tag = "1")]
+        pub channel: ::core::option::Option<super::Topic>,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub message: ::prost::bytes::Bytes,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Topics {
+        #[prost(message, repeated, tag = "1")]
+        pub topics: ::prost::alloc::vec::Vec<super::Topic>,
+        /// The sender has too many topics to list them, and wants all messages.
+        #[prost(bool, tag = "2")]
+        pub all: bool,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Prefixes {
+        #[prost(bytes = "bytes", repeated, tag = "1")]
+        pub prefixes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Changed {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key: ::prost::bytes::Bytes,
+        #[prost(message, optional, tag = "2")]
+        pub revision: ::core::option::Option<super::Revision>,
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Publish(Publication),
+        /// The sender has its first subscriber of this topic.
+        #[prost(message, tag = "2")]
+        Subscribe(super::Topic),
+        /// The sender has no subscriber of this topic any more.
+        #[prost(message, tag = "3")]
+        Unsubscribe(super::Topic),
+        /// Replaces the topics that the sender has announced.
+        #[prost(message, tag = "4")]
+        Topics(Topics),
+        /// Asks for the number of subscribers of this topic.
+        #[prost(message, tag = "5")]
+        Count(super::Topic),
+        /// Asks for the number of subscribers that a message on this channel would reach.
+        #[prost(message, tag = "6")]
+        Reach(super::Topic),
+        /// Asks for the topics of this kind that have subscribers, and whose names match the pattern in `name`.
+        #[prost(message, tag = "7")]
+        List(super::Topic),
+        /// Asks the receiver to report all changes of this key, which is in its stored form.
+        #[prost(bytes, tag = "8")]
+        Watch(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "9")]
+        Unwatch(::prost::bytes::Bytes),
+        /// Replaces the prefixes of key names whose changes the receiver reports to the sender.
+        #[prost(message, tag = "10")]
+        Prefixes(Prefixes),
+        #[prost(message, tag = "11")]
+        Changed(Changed),
+        #[prost(message, tag = "12")]
+        Flushed(super::Flushed),
+    }
+}
+/// What a Redis client can subscribe to.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Topic {
+    #[prost(enumeration = "topic::Kind", tag = "1")]
+    pub kind: i32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: ::prost::bytes::Bytes,
+}
+/// Nested message and enum types in `Topic`.
+pub mod topic {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Channel = 0,
+        Pattern = 1,
+        ShardChannel = 2,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Channel => "CHANNEL",
+                Self::Pattern => "PATTERN",
+                Self::ShardChannel => "SHARD_CHANNEL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "CHANNEL" => Some(Self::Channel),
+                "PATTERN" => Some(Self::Pattern),
+                "SHARD_CHANNEL" => Some(Self::ShardChannel),
+                _ => None,
+            }
+        }
+    }
+}
+/// The newest version of a key on an owner.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Revision {
+    #[prost(fixed64, tag = "1")]
+    pub stamp: u64,
+    #[prost(fixed64, tag = "2")]
+    pub writer: u64,
+    /// The value with this version has expired or was evicted.
+    #[prost(bool, tag = "3")]
+    pub ended: bool,
+}
+/// The answer to a notice. Fields that the notice does not ask for are empty.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Receipt {
+    /// For publish, count and reach: the number of subscribers.
+    #[prost(uint64, tag = "1")]
+    pub subscribers: u64,
+    /// For list: the names of the topics.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// For watch: whether the receiver reports changes from now on, and its revision of the key if it has one.
+    #[prost(bool, tag = "3")]
+    pub watching: bool,
+    #[prost(message, optional, tag = "4")]
+    pub revision: ::core::option::Option<Revision>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1313,6 +1500,29 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Deliver"));
             self.inner.unary(req, path, codec).await
         }
+        /// Delivers published messages, subscriptions, watches and reports of changed keys. Since version 7 of the protocol
+        /// between nodes.
+        pub async fn notify(
+            &mut self,
+            request: impl tonic::IntoRequest<super::NotifyRequest>,
+        ) -> std::result::Result<tonic::Response<super::NotifyResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/Notify",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Notify"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the node's own report for Cluster.Status.
         pub async fn report(
             &mut self,
@@ -1432,6 +1642,12 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::DeliverRequest>,
         ) -> std::result::Result<tonic::Response<super::DeliverResponse>, tonic::Status>;
+        /// Delivers published messages, subscriptions, watches and reports of changed keys. Since version 7 of the protocol
+        /// between nodes.
+        async fn notify(
+            &self,
+            request: tonic::Request<super::NotifyRequest>,
+        ) -> std::result::Result<tonic::Response<super::NotifyResponse>, tonic::Status>;
         /// Returns the node's own report for Cluster.Status.
         async fn report(
             &self,
@@ -1852,6 +2068,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeliverSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/shardcache.peer.v1.Peer/Notify" => {
+                    #[allow(non_camel_case_types)]
+                    struct NotifySvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::NotifyRequest>
+                    for NotifySvc<T> {
+                        type Response = super::NotifyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::NotifyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::notify(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = NotifySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -111,6 +111,12 @@ pub struct NodeReport {
     /// from older releases.
     #[prost(string, tag = "22")]
     pub reason: ::prost::alloc::string::String,
+    /// The host:port at which Redis clients reach the node (server.resp.announce). Empty from older releases.
+    #[prost(string, tag = "23")]
+    pub redis_address: ::prost::alloc::string::String,
+    /// The same for server.resp.cluster_port. Empty if the node has no such port.
+    #[prost(string, tag = "24")]
+    pub redis_cluster_address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HotKey {

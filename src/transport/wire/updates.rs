@@ -212,7 +212,7 @@ fn decode_result(result: WireResult) -> Result<Result<UpdateOutcome, UpdateError
                 needed,
             }));
         }
-        Outcome::Overloaded => return undone(NotUpdated::Overloaded),
+        Outcome::Overloaded | Outcome::OutOfMemory => return undone(NotUpdated::Overloaded),
         Outcome::Late => return undone(NotUpdated::Late),
         Outcome::OldMember => return undone(NotUpdated::OldMember),
         Outcome::QueueFull => return undone(NotUpdated::QueueFull { max: limit }),

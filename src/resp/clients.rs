@@ -1,0 +1,149 @@
+//! The Redis clients of a node: the part of each connection that other connections and threads can use.
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    ops::Deref,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+
+use super::{mailbox::Mailbox, reply::Protocol};
+use crate::{
+    api::{RequestGuard, idle::OpenConnection},
+    sync::{Mutex, lock},
+    telemetry::ConnectionEnd,
+};
+
+/// The port at which a client has connected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PortKind {
+    /// The client port, or `server.resp.port`.
+    Standalone,
+    /// `server.resp.cluster_port`.
+    Cluster,
+}
+
+/// The network connection of a client.
+pub(super) struct Socket {
+    pub(super) kind: PortKind,
+    /// The address of the client.
+    pub(super) remote: SocketAddr,
+    /// The address at which the client has reached this node.
+    pub(super) local: SocketAddr,
+    pub(super) connection: Arc<OpenConnection>,
+}
+
+pub(super) struct Client {
+    /// The reply to `CLIENT ID`.
+    pub(super) id: i64,
+    /// `None` for a client in the process of the node.
+    pub(super) socket: Option<Socket>,
+    pub(super) mailbox: Mailbox,
+    is_resp3: AtomicBool,
+}
+
+impl Client {
+    /// The protocol in which pushes for this client are encoded.
+    pub(super) fn protocol(&self) -> Protocol {
+        if self.is_resp3.load(Relaxed) {
+            Protocol::Resp3
+        } else {
+            Protocol::Resp2
+        }
+    }
+
+    pub(super) fn set_protocol(&self, protocol: Protocol) {
+        self.is_resp3.store(protocol == Protocol::Resp3, Relaxed);
+    }
+
+    /// Queues an encoded push. Closes the connection if too many pushes wait for the client.
+    pub(super) fn push(&self, push: Bytes) {
+        if let (Err(overflow), Some(socket)) = (self.mailbox.push(push), &self.socket) {
+            tracing::warn!(
+                client = %socket.remote,
+                "closing a Redis connection whose client reads its messages too slowly: {overflow}"
+            );
+            socket.connection.end(ConnectionEnd::Backlog);
+        }
+    }
+
+    /// Exempts the connection from the idle timeout while the client waits for pushes or in a blocking command. Each
+    /// call with `true` needs one with `false`.
+    pub(super) fn set_waiting(&self, is_waiting: bool) {
+        if let Some(socket) = &self.socket {
+            socket.connection.set_waiting(is_waiting);
+        }
+    }
+}
+
+/// All connected clients.
+pub(super) struct Clients {
+    /// Ids count up from this number, which differs between nodes. A client behind a load balancer thus cannot name a
+    /// wrong connection with an id that it has from another node.
+    id_base: i64,
+    accepted: AtomicI64,
+    connected: Mutex<BTreeMap<i64, Arc<Client>>>,
+}
+
+/// A client that stays in [`Clients`] until this value is dropped.
+pub(super) struct ConnectedClient {
+    all: Arc<Clients>,
+    client: Arc<Client>,
+}
+
+impl Clients {
+    /// `seed` must differ between nodes. Ids stay below 2^53, so that JavaScript clients can store them as numbers.
+    pub(super) fn new(seed: u64) -> Arc<Self> {
+        Arc::new(Self {
+            id_base: (seed >> 44 << 32).cast_signed(),
+            accepted: AtomicI64::new(0),
+            connected: Mutex::new(BTreeMap::new()),
+        })
+    }
+
+    /// Number of connections accepted so far.
+    pub(super) fn accepted(&self) -> i64 {
+        self.accepted.load(Relaxed)
+    }
+
+    pub(super) fn connect(
+        self: &Arc<Self>,
+        guard: &RequestGuard,
+        socket: Option<Socket>,
+    ) -> ConnectedClient {
+        let client = Arc::new(Client {
+            id: self.id_base + self.accepted.fetch_add(1, Relaxed) + 1,
+            socket,
+            mailbox: Mailbox::new(Arc::clone(&guard.clock), Arc::clone(&guard.metrics)),
+            is_resp3: AtomicBool::new(false),
+        });
+        lock(&self.connected).insert(client.id, Arc::clone(&client));
+        ConnectedClient {
+            all: Arc::clone(self),
+            client,
+        }
+    }
+
+    pub(super) fn find(&self, id: i64) -> Option<Arc<Client>> {
+        lock(&self.connected).get(&id).cloned()
+    }
+}
+
+impl Deref for ConnectedClient {
+    type Target = Arc<Client>;
+
+    fn deref(&self) -> &Arc<Client> {
+        &self.client
+    }
+}
+
+impl Drop for ConnectedClient {
+    fn drop(&mut self) {
+        lock(&self.all.connected).remove(&self.client.id);
+    }
+}
