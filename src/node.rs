@@ -459,7 +459,8 @@ impl Node {
         }
         for listener in resp {
             let stop = self.stop_clients.clone().cancelled_owned();
-            let served = resp::serve(listener, Arc::clone(&commands), io_threads.clone(), stop);
+            let (port, kind) = (Arc::clone(&commands), resp::PortKind::Standalone);
+            let served = resp::serve(listener, port, kind, io_threads.clone(), stop);
             workers.spawn("Redis port", Box::pin(served));
         }
         let debugging = http::Debugging::new(self.status.config.debug, Arc::clone(clock), registry);

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::{
     call::Call,
+    discovery::DiscoveryCommand,
     entry::Life,
     fault::Fault,
     parser::Arguments,
@@ -26,6 +27,8 @@ pub(super) enum ParsedCommand {
     Cluster(Question),
     /// A command about the node, such as INFO or PING.
     Node(About),
+    /// A command by which a client finds the nodes, such as CLUSTER SLOTS.
+    Discovery(DiscoveryCommand),
     /// A command that concerns the connection.
     Session(SessionCommand),
     /// A script, with the text or the digest that identifies it.

@@ -154,6 +154,7 @@ impl Identity {
             }
             ParsedCommand::Plain(..)
             | ParsedCommand::Node(_)
+            | ParsedCommand::Discovery(_)
             | ParsedCommand::Session(_)
             | ParsedCommand::Script(_)
             | ParsedCommand::Fault(_) => Ok(()),

@@ -17,6 +17,7 @@
 //! - `transactions`: commands that are executed together. `workspace`: the values that they use.
 //! - `scripts`: finds and executes scripts. `lua`: the interpreter. `pending_keys`: the keys that a script has created
 //!   or deleted.
+//! - `discovery`: tells Sentinel and cluster clients which node to use.
 //! - `in_process`: a client without a network connection, for the simulator.
 
 mod about;
@@ -26,6 +27,7 @@ mod clients;
 mod cluster;
 mod command;
 mod connection;
+pub mod discovery;
 mod entry;
 mod expiry;
 mod expiry_commands;
@@ -101,6 +103,8 @@ pub struct Port {
     /// The client port, which INFO reports.
     number: u16,
     clients: Arc<Clients>,
+    /// The nodes that Sentinel and cluster clients may use.
+    pub(crate) discovery: discovery::Discovery,
     scripts: Arc<Scripts>,
     /// `server.resp.script_timeout`, in milliseconds.
     script_timeout_millis: u32,
@@ -122,6 +126,7 @@ impl Port {
             clients: Clients::new(xxh3_64_with_seed(guard.node.as_bytes(), seed)),
             guard,
             number,
+            discovery: discovery::Discovery::default(),
             scripts: Arc::default(),
             seed: AtomicU64::new(seed),
         })
@@ -157,10 +162,11 @@ impl OtherProtocol for Arc<Port> {
     }
 }
 
-/// Serves a port for Redis clients only (`server.resp.port`), until `stop` completes.
+/// Serves a port for Redis clients only (`server.resp.port` or `server.resp.cluster_port`), until `stop` completes.
 pub async fn serve(
     listener: TcpListener,
     port: Arc<Port>,
+    kind: PortKind,
     io_threads: IoThreads,
     stop: impl Future<Output = ()>,
 ) {
@@ -171,7 +177,8 @@ pub async fn serve(
             if let Some((stream, entry)) = accepted.into_stream()
                 && let Some(stream) = port.guard.accept_stream(stream).await
             {
-                port.serve(stream, entry, BytesMut::new(), closing).await;
+                let connection = Connection::new(port, kind, stream, entry, BytesMut::new());
+                Box::pin(connection.serve(closing)).await;
             }
         }
     };

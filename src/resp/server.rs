@@ -44,11 +44,8 @@ pub(super) const GROUPS: &[Group] = &[
             other("time", 1, |_| Ok(ParsedCommand::Node(About::Time))),
             other("command", -1, commands).options("COUNT INFO"),
             other("config", -2, config).options("GET"),
-            other("cluster", -2, cluster),
-            other("readonly", 1, |_| Err(Fault::NoCluster)),
-            other("readwrite", 1, |_| Err(Fault::NoCluster)),
         ],
-        differences: "`CLIENT` has only the subcommands `SETNAME`, `GETNAME`, `SETINFO`, `ID`, `NO-EVICT` and `NO-TOUCH`. `COMMAND` has only `COUNT` and `INFO`, and `CONFIG` only `GET`. `CLUSTER`, `READONLY` and `READWRITE` return the same error as a Redis server without cluster mode.",
+        differences: "`CLIENT` has only the subcommands `SETNAME`, `GETNAME`, `SETINFO`, `ID`, `NO-EVICT` and `NO-TOUCH`. `COMMAND` has only `COUNT` and `INFO`, and `CONFIG` only `GET`.",
     },
 ];
 
@@ -153,14 +150,6 @@ fn config(command: &Arguments) -> ParseResult {
         }
         _ => Err(part.unknown()),
     }
-}
-
-fn cluster(command: &Arguments) -> ParseResult {
-    let part = Subcommand::of("cluster", command);
-    if ["info", "myid", "nodes", "shards", "slots"].contains(&part.name.as_str()) {
-        part.check(2)?;
-    }
-    Err(Fault::NoCluster)
 }
 
 fn commands(command: &Arguments) -> ParseResult {

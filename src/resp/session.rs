@@ -167,6 +167,7 @@ impl Session {
             ParsedCommand::Each(keys) => Step::Each(self.database, keys),
             ParsedCommand::Cluster(question) => Step::Ask(self.database, question),
             ParsedCommand::Node(question) => Step::Answer(about::answer(&self.port, question)),
+            ParsedCommand::Discovery(it) => Step::Answer(it.answer(&self.port, &self.client)),
             ParsedCommand::Session(command) => self.session_command(command),
             ParsedCommand::Script(call) => {
                 let access = self.identity.access().clone();

@@ -8,7 +8,7 @@ use foldhash::fast::FixedState;
 use super::{
     bits,
     command::ParsedCommand,
-    expiry_commands,
+    discovery, expiry_commands,
     fault::Fault,
     hashes, keys, lists, objects,
     parser::Arguments,
@@ -32,6 +32,7 @@ pub(super) const GROUPS: &[&[Group]] = &[
     transactions::commands::GROUPS,
     scripts::commands::GROUPS,
     server::GROUPS,
+    discovery::GROUPS,
     objects::GROUPS,
 ];
 
