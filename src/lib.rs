@@ -46,6 +46,7 @@ pub mod operation;
 pub mod overload;
 mod pacer;
 pub mod patch;
+mod pattern;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 mod profiles;

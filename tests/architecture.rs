@@ -21,6 +21,7 @@ key:
 version: sync
 clock_skew: clock sync
 trace:
+pattern:
 planted:
 slot_set: key
 store: key planted slot_set sync version
@@ -57,7 +58,7 @@ api: clock clock_skew collections coordinator key keyspace operation overload re
     transport pacer update version workers
 http: api clock collections config coordinator documents key keyspace profiles security store telemetry update version
     workers
-resp: api clock collections coordinator key keyspace security store telemetry update version workers
+resp: api clock collections coordinator key keyspace pattern security store telemetry update version workers
 node: api background clock clock_skew cluster_map config context coordinator hints http key
     keyspace operation overload protocol repair replica resp ring security slot_copy store telemetry transport
     pacer version

@@ -6,7 +6,7 @@
 //!   in `transactions` and `scripts`.
 //! - `call`, `entry`: commands as functions that compute a reply and new values from the current values of their keys.
 //!   `remote`: decodes such functions when another node forwards them. `command`: all other commands.
-//! - `numbers`, `expiry`, `scanning`, `pattern`, `subcommand`: parse arguments that several commands share. `fault`:
+//! - `numbers`, `expiry`, `scanning`, `subcommand`: parse arguments that several commands share. `fault`:
 //!   errors of commands.
 //! - `members`: what hashes, lists and sets have in common.
 //! - `connection`: receives commands and sends replies. `window`: the commands in flight. `outbox`: replies that are
@@ -45,7 +45,6 @@ mod numbers;
 mod objects;
 mod outbox;
 mod parser;
-mod pattern;
 mod pending_keys;
 #[cfg(test)]
 mod reference;
@@ -88,6 +87,7 @@ pub use self::{clients::PortKind, in_process::InProcessClient, remote::decode_fu
 use crate::{
     api::{AcceptedConnection, OtherProtocol, RequestGuard, accept, idle::Entry},
     clock::BoxFuture,
+    pattern,
     security::Stream,
     telemetry::Api,
     workers::IoThreads,

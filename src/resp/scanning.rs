@@ -6,6 +6,20 @@ use super::{
     entry::Entry, fault::Fault, numbers::integer, parser::Arguments, pattern::Pattern, reply::Reply,
 };
 
+impl Pattern {
+    /// Accepts a pattern that will be matched against many names or large members. A pattern with `*` may have at most
+    /// 256 bytes, because each match takes time proportional to the pattern length times the name length.
+    pub(super) fn parse(given: Bytes) -> Result<Self, Fault> {
+        const WITH_STAR_BYTES_MAX: usize = 256;
+        if given.len() > WITH_STAR_BYTES_MAX && given.contains(&b'*') {
+            return Err(Fault::Other(
+                "ERR shard-cache: a pattern with * can have at most 256 bytes",
+            ));
+        }
+        Ok(Self(given))
+    }
+}
+
 /// Keys on one page of SCAN, unless COUNT is given.
 const COUNT: usize = 10;
 

@@ -2,26 +2,12 @@
 
 use bytes::Bytes;
 
-use super::fault::Fault;
-
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Pattern(pub(super) Bytes);
+pub(crate) struct Pattern(pub(crate) Bytes);
 
 impl Pattern {
-    /// Accepts a pattern that will be matched against many names or large members. A pattern with `*` may have at most
-    /// 256 bytes, because each match takes time proportional to the pattern length times the name length.
-    pub(super) fn parse(given: Bytes) -> Result<Self, Fault> {
-        const WITH_STAR_BYTES_MAX: usize = 256;
-        if given.len() > WITH_STAR_BYTES_MAX && given.contains(&b'*') {
-            return Err(Fault::Other(
-                "ERR shard-cache: a pattern with * can have at most 256 bytes",
-            ));
-        }
-        Ok(Self(given))
-    }
-
     /// The longest literal prefix, with which every matching name begins.
-    pub(super) fn prefix(&self) -> Bytes {
+    pub(crate) fn prefix(&self) -> Bytes {
         let (mut prefix, mut rest) = (Vec::new(), &self.0[..]);
         loop {
             rest = match rest {
@@ -39,7 +25,7 @@ impl Pattern {
     }
 
     /// Whether the whole name matches. Takes at most quadratic time: the product of the lengths of pattern and name.
-    pub(super) fn matches(&self, name: &[u8]) -> bool {
+    pub(crate) fn matches(&self, name: &[u8]) -> bool {
         let (mut pattern, mut rest) = (&self.0[..], name);
         // For backtracking: the pattern after the last star, and the part of the name that follows the bytes matched by
         // the star. After a mismatch, the star matches one byte more.
