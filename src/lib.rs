@@ -42,6 +42,7 @@ pub mod http;
 pub mod key;
 pub mod keyspace;
 pub mod node;
+pub mod notifications;
 pub mod operation;
 pub mod overload;
 mod pacer;

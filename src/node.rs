@@ -65,6 +65,7 @@ use crate::{
     hints::TargetHints,
     http,
     keyspace::Keyspace,
+    notifications::Notifications,
     overload::{
         system::{CpuSource, MemorySource, NodeThreads, SystemMemory},
         watch::CpuWatch,
@@ -151,6 +152,7 @@ pub struct Node {
     context: NodeContext,
     status: Arc<NodeStatus>,
     in_flight: Arc<InFlightRequests>,
+    notifications: Arc<Notifications>,
     transit: Transit,
     connections: OpenConnections,
     stop_clients: CancellationToken,
@@ -394,6 +396,7 @@ impl Node {
         Arc::new(PeerParts {
             replica: Arc::clone(&self.context.replica),
             coordinator: Arc::clone(&self.status.coordinator),
+            notifications: Arc::clone(&self.notifications),
             slots: Arc::clone(&self.status.slots),
             queries: Arc::clone(&self.status) as Arc<dyn api::peer::PeerQueries>,
             clock: Arc::clone(&self.context.clock),
@@ -411,6 +414,7 @@ impl Node {
     pub fn guard(&self) -> Arc<RequestGuard> {
         Arc::new(RequestGuard {
             coordinator: Arc::clone(&self.status.coordinator),
+            notifications: Arc::clone(&self.notifications),
             keyspace: self.keyspace(),
             queries: self.queries(),
             admission: Arc::clone(&self.status.admission),

@@ -611,6 +611,14 @@ impl PeerTransport for Peers {
         self.answer(peer, refused)
     }
 
+    fn notify(
+        &self,
+        _: NodeId,
+        _: shard_cache_proto::peer::NotifyRequest,
+    ) -> BoxFuture<Result<shard_cache_proto::peer::NotifyResponse, CallError>> {
+        Box::pin(std::future::ready(Err(CallError::NoAddress)))
+    }
+
     fn report(&self, _: NodeId) -> BoxFuture<Result<Bytes, CallError>> {
         Box::pin(std::future::ready(Err(CallError::NoAddress)))
     }

@@ -53,14 +53,15 @@ repair: background clock context hints key planted replica ring slot_copy slot_s
 coordinator: clock clock_skew cluster_map context hints key operation patch planted protocol ring slot_set
     store sync telemetry trace transport update version workers
 keyspace: clock context coordinator key protocol ring store survey telemetry transport version
+notifications: clock context key pattern protocol ring store sync transport version
 overload: clock sync
-api: clock clock_skew collections coordinator key keyspace operation overload replica security slot_copy store telemetry trace
+api: clock clock_skew collections coordinator key keyspace notifications operation overload replica security slot_copy store telemetry trace
     transport pacer update version workers
 http: api clock collections config coordinator documents key keyspace profiles security store telemetry update version
     workers
-resp: api clock collections coordinator key keyspace pattern security store telemetry update version workers
+resp: api clock collections coordinator key keyspace notifications pattern security store sync telemetry update version workers
 node: api background clock clock_skew cluster_map config context coordinator hints http key
-    keyspace operation overload protocol repair replica resp ring security slot_copy store telemetry transport
+    keyspace notifications operation overload protocol repair replica resp ring security slot_copy store telemetry transport
     pacer version
     workers
 documents:
@@ -112,6 +113,9 @@ const PURE_FILES: &[&str] = &[
     "src/background/backoff.rs",
     "src/hints/store.rs",
     "src/hints/store/queue.rs",
+    "src/notifications/keys.rs",
+    "src/notifications/prefixes.rs",
+    "src/notifications/topics.rs",
     "src/overload/control.rs",
     "src/overload/memory.rs",
     "src/overload/meter.rs",

@@ -52,6 +52,7 @@ const EXCHANGE_SLOTS: u8 = 6;
 const COMPARE_SLOTS: u8 = 7;
 const SURVEY: u8 = 8;
 const INTRODUCE: u8 = 9;
+const NOTIFY: u8 = 10;
 
 /// Connects the node on `host` to its peers, and counts in `repeats` how often it resends the same hint or page
 /// request.
@@ -160,6 +161,7 @@ impl Connection for SimConnection {
         exchange_slots(ExchangeSlotsRequest) -> ExchangeSlotsResponse: EXCHANGE_SLOTS;
         compare_slots(CompareSlotsRequest) -> CompareSlotsResponse: COMPARE_SLOTS;
         survey(SurveyRequest) -> SurveyResponse: SURVEY;
+        notify(NotifyRequest) -> NotifyResponse: NOTIFY;
         report(ReportRequest) -> ReportResponse: REPORT;
         introduce(Introduction) -> Introduction: INTRODUCE;
     }
@@ -230,6 +232,7 @@ async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, plant: Option<
         }
         COMPARE_SLOTS => respond(&duplex, body, plant, |it| api.compare_slots(it)).await,
         SURVEY => respond(&duplex, body, plant, |it| api.survey(it)).await,
+        NOTIFY => respond(&duplex, body, plant, |it| api.notify(it)).await,
         REPORT => respond(&duplex, body, plant, |it| api.report(it)).await,
         INTRODUCE => respond(&duplex, body, plant, |it| api.introduce(it)).await,
         _ => {}

@@ -39,10 +39,10 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(60);
 const INJECTORS_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of async tasks of an idle node, not counting the tasks per peer. With more tasks after recovery, the
 /// run fails.
-const TASKS_MAX: usize = 18;
+const TASKS_MAX: usize = 19;
 /// Maximum number of tasks per peer: the link (long-lived connection) to the peer, its writer, the server side of the
-/// peer's link, and one single request from the peer.
-const TASKS_PER_PEER_MAX: usize = 4;
+/// peer's link, the sender of notices, and one single request from the peer.
+const TASKS_PER_PEER_MAX: usize = 5;
 /// Times after the last fault at which the nodes' views are recorded. All nodes must agree on the members within 6 s,
 /// and on the ring within 10 s. Each time is just after one of these limits.
 const AGREE_TIMES: [Duration; 2] = [Duration::from_millis(6_050), Duration::from_millis(10_050)];

@@ -1,6 +1,6 @@
 //! Accepts the connections of all ports, assigns them to threads, and closes them when a port stops.
 
-use std::{error::Error, io, net::IpAddr, pin::pin, sync::Arc, time::Duration};
+use std::{error::Error, io, net::IpAddr, os::fd::AsFd as _, pin::pin, sync::Arc, time::Duration};
 
 use http_body::Body;
 use hyper::{
@@ -10,7 +10,7 @@ use hyper::{
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -39,6 +39,9 @@ pub(crate) async fn accept<F>(
 {
     let (closing, tasks) = (CancellationToken::new(), TaskTracker::new());
     let log_limiter = LogLimiter::default();
+    if let Err(error) = keep_alive(&listener) {
+        tracing::debug!(%error, "cannot enable TCP keepalive");
+    }
     let mut stop = pin!(stop);
     loop {
         let (stream, from) = tokio::select! {
@@ -64,6 +67,13 @@ pub(crate) async fn accept<F>(
     closing.cancel();
     tasks.close();
     tasks.wait().await;
+}
+
+/// Enables TCP keepalive for the connections of a listener. It detects lost clients whose connections have no idle
+/// timeout, such as subscribers.
+fn keep_alive(listener: &TcpListener) -> io::Result<()> {
+    let socket = listener.as_fd().try_clone_to_owned()?;
+    TcpSocket::from_std_stream(socket.into()).set_keepalive(true)
 }
 
 /// Accepts the next connection, with `TCP_NODELAY`, and returns it with its remote address. If `accept` fails, closes

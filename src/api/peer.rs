@@ -32,6 +32,7 @@ use crate::{
     clock_skew::Sample,
     coordinator::Coordinator,
     key::Slot,
+    notifications::Notifications,
     operation::{Failure, Kind, Operation, OperationReply},
     replica::Replica,
     security::{AcceptError, PeerSecurity},
@@ -89,6 +90,8 @@ pub struct PeerParts {
     pub replica: Arc<Replica>,
     /// Executes updates that other nodes forward.
     pub coordinator: Arc<Coordinator>,
+    /// Receives published messages, watches and reports of changed keys.
+    pub notifications: Arc<Notifications>,
     /// Answers queries about slot configurations, which are the numbered lists of a slot's owners.
     pub slots: Arc<Slots>,
     /// Answers queries about membership and status.
@@ -317,9 +320,14 @@ impl peer_server::Peer for PeerApi {
 
     async fn notify(
         &self,
-        _request: Request<peer::NotifyRequest>,
+        request: Request<peer::NotifyRequest>,
     ) -> Result<Response<peer::NotifyResponse>, Status> {
-        Err(Status::unimplemented("notices"))
+        let request = request.into_inner();
+        self.parts.expect_boot(request.receiver)?;
+        let response = self.parts.notifications.receive(request);
+        response
+            .map(Response::new)
+            .map_err(|refusal| Status::failed_precondition(refusal.to_string()))
     }
 
     async fn report(

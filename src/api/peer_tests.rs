@@ -55,6 +55,12 @@ fn api(queries: SingleNode) -> (PeerApi, Arc<Store>) {
     let slots = peers.serve_slots(&context, SlotTable::new(SLOTS, member(OWN), QUORUMS));
     slots.form(&ring_of(&[OWN]));
     let coordinator = coordinator_of(&context);
+    let settings = crate::notifications::Settings {
+        quorums: QUORUMS,
+        watched_keys_max: 1,
+        peer_wait: Duration::ZERO,
+    };
+    let notifications = Notifications::new(context.clone(), settings);
     let NodeContext {
         replica,
         clock,
@@ -67,6 +73,7 @@ fn api(queries: SingleNode) -> (PeerApi, Arc<Store>) {
         security: PeerSecurity::off(),
         replica,
         coordinator,
+        notifications,
         slots,
         queries: Arc::new(queries),
         connections: OpenConnections::new(Arc::clone(&clock), &metrics, usize::MAX),

@@ -15,6 +15,7 @@ use crate::{
     clock::{Clock, Monotonic},
     coordinator::{CommandResult, Consistency, Coordinator, Detail, RequestOptions, Unavailable},
     keyspace::Keyspace,
+    notifications::Notifications,
     overload::{Admission, Class, Overloaded, Permit},
     security::{Accounts, ClientPorts},
     telemetry::{
@@ -36,6 +37,8 @@ pub struct RequestGuard {
     pub coordinator: Arc<Coordinator>,
     /// Executes scans and flushes.
     pub keyspace: Keyspace,
+    /// Delivers published messages, and watches keys for changes.
+    pub notifications: Arc<Notifications>,
     /// Reports the status of the node and its cluster.
     pub queries: Arc<dyn ClusterQueries>,
     /// Limits the requests in flight, and sheds load.

@@ -42,6 +42,7 @@ use crate::{
     context::NodeContext,
     coordinator::{Coordinator, InFlightRequests, Policy, UpdateLimits},
     hints::{HintLimits, PendingHints, delivery::HintDelivery},
+    notifications::{self, Notifications},
     overload::Admission,
     protocol,
     repair::{Agreements, Repair},
@@ -251,8 +252,14 @@ impl Node {
             machine: dependencies.machine,
             started: context.clock.monotonic(),
         };
+        let settings = notifications::Settings {
+            quorums,
+            watched_keys_max: config.server.resp.watched_keys_max,
+            peer_wait: limits.request_timeout,
+        };
         let node = Self {
             addresses,
+            notifications: Notifications::new(context.clone(), settings),
             transit: Transit::new(
                 Arc::clone(&context.clock),
                 &context.metrics,
@@ -308,6 +315,10 @@ impl Node {
         let handoff_max = config.handoff.bytes_per_second_max as u64;
         let handoff = SlotHandoff::new(poller, handoff_max, handoff_rng);
         spawn("slot handoff", Box::pin(handoff.run()));
+        spawn(
+            "notifications",
+            Box::pin(Arc::clone(&self.notifications).run()),
+        );
         spawn("expiry", Box::pin(expire(context())));
         let NodeContext {
             clocks, node_clock, ..

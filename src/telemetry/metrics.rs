@@ -107,6 +107,29 @@ metrics! {
     /// Published messages and invalidations that wait because Redis clients read them too slowly. Each client counts in
     /// steps of 64 KiB.
     push_backlog_bytes: Gauge,
+    /// Channels and patterns that have subscribers at this node.
+    subscribed_topics: Gauge,
+    /// Messages that Redis clients have published at this node.
+    messages_published: Counter,
+    /// Published messages that this node has queued for its subscribers. A message counts once for each subscriber.
+    messages_delivered: Counter,
+    /// Keys that this node watches for its clients, for CLIENT TRACKING and blocking commands.
+    watched_keys: Gauge,
+    /// Prefixes of keys that this node watches for its clients, for CLIENT TRACKING BCAST.
+    watched_prefixes: Gauge,
+    /// Watched keys that this node treated as changed because it could have missed a change, or because it had reached
+    /// server.resp.watched_keys_max.
+    watches_lost: Counter,
+    /// Keys whose changes this node, as an owner, reports to nodes that watch them.
+    reported_keys: Gauge,
+    /// Redis clients that have CLIENT TRACKING on.
+    tracking_clients: Gauge,
+    /// Redis clients that wait in a blocking command such as BLPOP.
+    blocked_clients: Gauge,
+    /// Memory for published messages, watches and reports of changed keys that wait to be sent to other nodes.
+    notice_queue_bytes: Gauge,
+    /// Published messages for another node that may not have arrived, because the call failed or the queue was full.
+    messages_dropped: Counter,
     /// Times that a large request or response had to wait for memory (transit_bytes).
     transit_waits: Counter,
     /// Client reads that this node executed as the coordinator, by whether the key had a value.

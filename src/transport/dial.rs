@@ -69,6 +69,12 @@ pub trait Connection: Send {
         request: peer::DeliverRequest,
     ) -> BoxFuture<Result<peer::DeliverResponse, Status>>;
 
+    /// Delivers notices.
+    fn notify(
+        self: Box<Self>,
+        request: peer::NotifyRequest,
+    ) -> BoxFuture<Result<peer::NotifyResponse, Status>>;
+
     /// Asks for the peer's status.
     fn report(
         self: Box<Self>,

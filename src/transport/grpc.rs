@@ -196,6 +196,13 @@ impl Connection for GrpcConnection {
         Box::pin(async move { Ok(self.client.deliver(request).await?.into_inner()) })
     }
 
+    fn notify(
+        mut self: Box<Self>,
+        request: peer::NotifyRequest,
+    ) -> BoxFuture<Result<peer::NotifyResponse, Status>> {
+        Box::pin(async move { Ok(self.client.notify(request).await?.into_inner()) })
+    }
+
     fn report(
         mut self: Box<Self>,
         request: peer::ReportRequest,

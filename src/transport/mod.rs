@@ -37,6 +37,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use shard_cache_membership::identity::NodeId;
+use shard_cache_proto::peer::{NotifyRequest, NotifyResponse};
 use thiserror::Error;
 
 pub(crate) use frames::{Frames, Keepalive, PREAMBLE};
@@ -179,6 +180,13 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// the slot is missing or differs from that of the batch, or an atomic update of the key is in progress.
     fn deliver(&self, peer: NodeId, delivery: HintBatch) -> BoxFuture<Result<Vec<u32>, CallError>>;
 
+    /// Delivers notices to a peer, and sets `receiver` in the request. Unlike other calls, this one must not be repeated.
+    fn notify(
+        &self,
+        peer: NodeId,
+        request: NotifyRequest,
+    ) -> BoxFuture<Result<NotifyResponse, CallError>>;
+
     /// Asks a peer for its status, an encoded `shardcache.v1.NodeReport`.
     fn report(&self, peer: NodeId) -> BoxFuture<Result<Bytes, CallError>>;
 }
@@ -309,7 +317,7 @@ pub struct HintBatch {
     pub repair: SlotSet,
 }
 
-/// Why a unary call to a peer failed. All calls are idempotent, so they may be retried.
+/// Why a unary call to a peer failed. All calls except [`PeerTransport::notify`] may be retried.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CallError {
     #[error("no address of the peer is known")]

@@ -505,6 +505,18 @@ impl PeerTransport for StreamTransport {
         })
     }
 
+    fn notify(
+        &self,
+        peer: NodeId,
+        request: peer::NotifyRequest,
+    ) -> BoxFuture<Result<peer::NotifyResponse, CallError>> {
+        let request = move |_: &Shared, target: PeerTarget| peer::NotifyRequest {
+            receiver: target.boot_id.0,
+            ..request
+        };
+        self.call(peer, request, Connection::notify, Ok)
+    }
+
     fn report(&self, peer: NodeId) -> BoxFuture<Result<Bytes, CallError>> {
         let request = |_: &Shared, _: PeerTarget| peer::ReportRequest {};
         self.call(peer, request, Connection::report, |response| {

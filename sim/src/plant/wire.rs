@@ -249,6 +249,8 @@ impl Tamper for peer::ExchangeSlotsRequest {}
 impl Tamper for peer::ExchangeSlotsResponse {}
 impl Tamper for peer::DeliverResponse {}
 impl Tamper for peer::Introduction {}
+impl Tamper for peer::NotifyRequest {}
+impl Tamper for peer::NotifyResponse {}
 impl Tamper for peer::PullSlotsRequest {}
 impl Tamper for peer::PushPullRequest {}
 impl Tamper for peer::PushPullResponse {}

@@ -1,0 +1,110 @@
+//! Notifications for clients: published messages, and changes of keys. `docs/internals/notifications.md` explains the
+//! protocol and why it misses no change.
+//!
+//! Nodes send each other *notices*. A cluster without subscribers, publishers and watches sends none.
+//!
+//! - `topics`: the subscriptions of a node. No I/O. `publishing`: messages and counts across the cluster.
+//! - `keys`, `prefixes`: the keys and prefixes that this node watches for its clients. No I/O. `watching`: registers
+//!   them at the owners. `reporting`: the owner's side.
+//! - `peer`: the queue of notices for one peer. `sessions`: sends and receives notices, and handles their loss.
+//! - `state`: everything behind the lock. `wire`: encoding.
+
+mod keys;
+mod peer;
+mod prefixes;
+mod publishing;
+mod reporting;
+mod sessions;
+mod state;
+mod topics;
+mod watching;
+mod wire;
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use thiserror::Error;
+
+pub use self::{
+    keys::{Change, Listener},
+    prefixes::TooManyPrefixes,
+    topics::{Delivery, Subscriber, Topic, TopicKind},
+};
+use self::{reporting::Watchers, state::State};
+use crate::{
+    context::NodeContext,
+    protocol::Feature,
+    ring::slot::Quorums,
+    sync::{Mutex, MutexGuard, lock},
+};
+
+/// Identifies a subscriber or a listener on this node.
+pub type ClientId = i64;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    pub quorums: Quorums,
+    /// `server.resp.watched_keys_max`.
+    pub watched_keys_max: usize,
+    /// How long a client's command waits for the answer of a peer (`server.limits.request_timeout`).
+    pub peer_wait: Duration,
+}
+
+/// Why notices cannot be exchanged. Nothing has changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum Refusal {
+    #[error(
+        "a member of the cluster runs a release without messages, blocking commands and tracking: upgrade it first"
+    )]
+    OldMember,
+    #[error("the notices belong to a session that has ended")]
+    OldSession,
+}
+
+/// The notifications of one node.
+///
+/// The lock order is: a shard of the store, `state`, the locks of subscribers and listeners. Code that holds `state`
+/// must therefore not use the store, and subscribers and listeners must not call this type.
+pub struct Notifications {
+    context: NodeContext,
+    settings: Settings,
+    state: Mutex<State>,
+    /// Changes only while `state` is locked.
+    watchers: Watchers,
+    weak_self: Weak<Self>,
+}
+
+impl Notifications {
+    /// Connects to the observer of the node's store. The caller starts [`Self::run`].
+    #[must_use]
+    pub fn new(context: NodeContext, settings: Settings) -> Arc<Self> {
+        Arc::new_cyclic(|weak_self| {
+            context
+                .store
+                .observer()
+                .connect(Box::new(weak_self.clone()));
+            Self {
+                state: Mutex::new(State::new(&context, settings.watched_keys_max)),
+                context,
+                settings,
+                watchers: Watchers::default(),
+                weak_self: weak_self.clone(),
+            }
+        })
+    }
+
+    /// Checks that all members support notices.
+    ///
+    /// # Errors
+    /// [`Refusal::OldMember`].
+    pub fn check_supported(&self) -> Result<(), Refusal> {
+        let is_supported = Feature::Notifications.is_supported_by_all(&self.context.view.borrow());
+        is_supported.then_some(()).ok_or(Refusal::OldMember)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+}

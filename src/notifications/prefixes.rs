@@ -1,0 +1,260 @@
+//! The prefixes of key names that this node watches for its clients. No I/O.
+//!
+//! All nodes report every change under these prefixes, so each owner reports the same write. A listener is told when a
+//! write quorum has reported it. Told earlier, the client could read the old value again and keep it. A change that too
+//! few owners report, such as an eviction on one of them, is passed on at the next tick.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use foldhash::fast::FixedState;
+use lru::LruCache;
+use shard_cache_membership::identity::NodeId;
+use smallvec::SmallVec;
+
+use super::{
+    ClientId,
+    keys::{Change, Listener, Listeners},
+};
+use crate::{key::Database, store::Revision};
+
+/// Maximum number of different prefixes on a node. Owners compare each written key with all of them.
+const PREFIXES_MAX: usize = 1000;
+/// Number of recently changed keys whose reports are counted. Beyond it, listeners may be told of a write twice.
+const RECENT_KEYS_MAX: usize = 16_384;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the clients of this node would track {0} prefixes: at most {PREFIXES_MAX} are allowed")]
+pub struct TooManyPrefixes(usize);
+
+impl TooManyPrefixes {
+    /// # Errors
+    /// If a node cannot watch this number of prefixes.
+    pub const fn check(count: usize) -> Result<(), Self> {
+        if count > PREFIXES_MAX {
+            Err(Self(count))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The reports about one key.
+struct Reports {
+    /// A revision that a write quorum has, and of which listeners were told. Reports up to it are duplicates.
+    settled: Option<Revision>,
+    newest: Revision,
+    /// The owners that have reported `newest`.
+    owners: SmallVec<[NodeId; 3]>,
+}
+
+pub(super) struct WatchedPrefixes {
+    listeners: BTreeMap<Bytes, Listeners>,
+    recent: LruCache<Bytes, Reports, FixedState>,
+    /// The keys in `recent` whose listeners were not told of the latest report.
+    due: BTreeSet<Bytes>,
+    /// Whether the next tick tells all listeners that any key may have changed.
+    pub(super) is_flush_due: bool,
+}
+
+impl Default for WatchedPrefixes {
+    fn default() -> Self {
+        Self {
+            listeners: BTreeMap::new(),
+            recent: LruCache::unbounded_with_hasher(FixedState::default()),
+            due: BTreeSet::new(),
+            is_flush_due: false,
+        }
+    }
+}
+
+impl WatchedPrefixes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.listeners.is_empty()
+    }
+
+    pub(super) fn all(&self) -> Vec<Bytes> {
+        self.listeners.keys().cloned().collect()
+    }
+
+    pub(super) fn add(
+        &mut self,
+        prefixes: &[Bytes],
+        id: ClientId,
+        listener: &Arc<dyn Listener>,
+    ) -> Result<(), TooManyPrefixes> {
+        let new = prefixes
+            .iter()
+            .filter(|it| !self.listeners.contains_key(*it));
+        TooManyPrefixes::check(self.listeners.len() + new.count())?;
+        // A flush that is due concerns only the earlier listeners.
+        self.tick();
+        for prefix in prefixes {
+            let listeners = self.listeners.entry(prefix.clone()).or_default();
+            listeners.insert(id, Arc::clone(listener));
+        }
+        Ok(())
+    }
+
+    /// Returns whether a prefix has lost its last listener.
+    pub(super) fn remove_listener(&mut self, id: ClientId) -> bool {
+        let before = self.listeners.len();
+        self.listeners.retain(|_, listeners| {
+            listeners.remove(&id);
+            !listeners.is_empty()
+        });
+        if self.listeners.is_empty() {
+            *self = Self::default();
+        }
+        self.listeners.len() < before
+    }
+
+    /// The listeners of a key in its stored form.
+    fn listeners_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Arc<dyn Listener>> {
+        let (_database, name) = Database::of_stored(key);
+        let matching = self
+            .listeners
+            .iter()
+            .filter(|(prefix, _)| name.starts_with(prefix));
+        matching.flat_map(|(_, listeners)| listeners.values())
+    }
+
+    pub(super) fn matches(&self, key: &[u8]) -> bool {
+        self.listeners_of(key).next().is_some()
+    }
+
+    /// Handles the report that a key has reached a revision on a node. `owner` is that node if it owns the key.
+    /// `write_quorum` owners must report a revision to settle it. With 0, this report settles it.
+    pub(super) fn report(
+        &mut self,
+        key: &[u8],
+        revision: Revision,
+        owner: Option<NodeId>,
+        write_quorum: usize,
+    ) {
+        let (key, mut reports) = self.recent.pop_entry(key).unwrap_or_else(|| {
+            let reports = Reports {
+                settled: None,
+                newest: revision,
+                owners: SmallVec::new(),
+            };
+            (Bytes::copy_from_slice(key), reports)
+        });
+        if Some(revision) > reports.settled {
+            self.count(&key, &mut reports, revision, owner, write_quorum);
+        }
+        self.recent.put(key, reports);
+        if self.recent.len() > RECENT_KEYS_MAX
+            && let Some((key, oldest)) = self.recent.pop_lru()
+            && self.due.remove(&key)
+        {
+            self.tell(&key, oldest.newest);
+        }
+    }
+
+    fn count(
+        &mut self,
+        key: &Bytes,
+        reports: &mut Reports,
+        revision: Revision,
+        owner: Option<NodeId>,
+        write_quorum: usize,
+    ) {
+        if revision < reports.newest {
+            return self.tell(key, revision);
+        }
+        if revision > reports.newest {
+            if self.due.contains(key) {
+                self.tell(key, reports.newest);
+            }
+            reports.newest = revision;
+            reports.owners.clear();
+        }
+        reports
+            .owners
+            .extend(owner.filter(|it| !reports.owners.contains(it)));
+        if reports.owners.len() >= write_quorum {
+            reports.settled = Some(revision);
+            self.due.remove(key);
+            self.tell(key, revision);
+        } else {
+            self.due.insert(key.clone());
+        }
+    }
+
+    /// Passes on the changes that are due.
+    pub(super) fn tick(&mut self) {
+        for key in std::mem::take(&mut self.due) {
+            if let Some(reports) = self.recent.peek(&key) {
+                self.tell(&key, reports.newest);
+            }
+        }
+        if std::mem::take(&mut self.is_flush_due) {
+            let listeners: BTreeMap<_, _> = self.listeners.values().flatten().collect();
+            listeners.values().for_each(|it| it.changed(&Change::All));
+        }
+    }
+
+    fn tell(&self, key: &Bytes, revision: Revision) {
+        let change = Change::of(key.clone(), revision);
+        self.listeners_of(key).for_each(|it| it.changed(&change));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::notifications::keys::tests::{Log, written};
+
+    const KEY: Bytes = Bytes::from_static(b"user:1");
+
+    /// The versions of which a listener is told after each report of a version by an owner. Version 0 is a tick.
+    fn told(reports: &[(u64, u64)]) -> Vec<Vec<u64>> {
+        let (mut prefixes, log) = (WatchedPrefixes::default(), Arc::new(Log::default()));
+        prefixes
+            .add(&["user:".into()], 1, &(Arc::clone(&log) as _))
+            .unwrap();
+        assert!(prefixes.matches(&KEY) && !prefixes.matches(b"use"));
+        let told = reports.iter().map(|&(version, owner)| {
+            match version {
+                0 => prefixes.tick(),
+                _ => prefixes.report(&KEY, written(version), Some(NodeId(owner)), 2),
+            }
+            let versions = log.take().into_iter().map(|change| match change {
+                Change::Key(_, Some(version)) => version.stamp.raw(),
+                other => panic!("{other:?}"),
+            });
+            versions.collect()
+        });
+        told.collect()
+    }
+
+    #[test]
+    fn a_write_is_passed_on_once_when_a_write_quorum_has_it() {
+        let expected = [vec![], vec![], vec![5], vec![], vec![]];
+        assert_eq!(told(&[(5, 1), (5, 1), (5, 2), (5, 3), (0, 0)]), expected);
+    }
+
+    #[test]
+    fn a_write_on_one_owner_is_passed_on_at_the_tick_and_again_at_the_quorum() {
+        assert_eq!(told(&[(5, 1), (0, 0), (5, 2)]), [vec![], vec![5], vec![5]]);
+    }
+
+    #[test]
+    fn a_newer_write_does_not_hide_an_older_one() {
+        let expected = [vec![], vec![5], vec![5], vec![6], vec![]];
+        assert_eq!(told(&[(5, 1), (6, 1), (5, 2), (6, 2), (5, 3)]), expected);
+    }
+
+    #[test]
+    fn the_number_of_prefixes_is_limited() {
+        let many: Vec<Bytes> = (0..=PREFIXES_MAX).map(|it| it.to_string().into()).collect();
+        let mut prefixes = WatchedPrefixes::default();
+        let added = prefixes.add(&many, 1, &(Arc::new(Log::default()) as _));
+        assert_eq!(added, Err(TooManyPrefixes(1001)));
+        assert!(prefixes.is_empty());
+    }
+}

@@ -1,0 +1,391 @@
+//! Sends notices to peers, receives theirs, and handles the loss of notices.
+//!
+//! A task for each peer has at most one call in flight, and never repeats a call. After a failed call, the node begins a
+//! new *session* with the peer. Each request and response names the sender's session. When either node's session
+//! changes, both forget what they knew of each other: watches are lost, and subscriptions are announced again.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use shard_cache_membership::identity::NodeId;
+use shard_cache_proto::peer::{
+    NotifyRequest, NotifyResponse, Receipt, Session,
+    notice::{Kind, Prefixes},
+};
+use tokio::sync::{Notify, oneshot};
+
+use super::{
+    Notifications, Refusal,
+    peer::{OnReceipt, Peer, messages_in},
+    state::State,
+    wire,
+};
+use crate::{
+    key::Database,
+    transport::LinkState,
+    version::{Stamp, Version},
+};
+
+/// Interval of the checks for lost peers and changed owners.
+const TICK: Duration = Duration::from_millis(100);
+/// A node calls each peer at which it has watches at least this often, to learn whether the peer has lost them.
+const HEARTBEAT: Duration = Duration::from_millis(500);
+/// Pause after a failed call.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// A call to a peer, and what to do with its receipts.
+struct Call {
+    session: u64,
+    on_receipts: Vec<OnReceipt>,
+    /// Number of published messages in it.
+    messages: u64,
+}
+
+impl Notifications {
+    /// Detects lost peers and changed owners, as long as the node runs.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            self.context.clock.sleep(TICK).await;
+            let state = &mut *self.state();
+            self.check_peers(state);
+            self.check_watches(state);
+        }
+    }
+
+    fn check_peers(&self, state: &mut State) {
+        let (context, now) = (&self.context, self.context.clock.monotonic());
+        let boot = context.boot.load(Ordering::Acquire);
+        let has_new_boot = std::mem::replace(&mut state.boot, boot) != boot;
+        let has_prefixes = !state.prefixes.is_empty();
+        let members = if state.peers.is_empty() {
+            Vec::new()
+        } else {
+            self.members()
+        };
+        for node in state.peers.keys().copied().collect::<Vec<_>>() {
+            if !members.contains(&node) {
+                self.forget(state, node);
+                state.peers.remove(&node);
+            }
+            let Some(peer) = state.peers.get_mut(&node) else {
+                continue;
+            };
+            let is_watching = peer.has_watches || has_prefixes;
+            let is_cut_off = is_watching && !peer.is_failing && self.is_down(node);
+            if has_new_boot || peer.has_overflowed || (is_cut_off && peer.has_watches) {
+                peer.discard_notices();
+                self.begin_session(state, node);
+            } else if is_cut_off || (is_watching && now >= peer.called_at + HEARTBEAT) {
+                peer.is_heartbeat_due = true;
+                peer.wake.notify_one();
+            }
+        }
+        // New members must learn of this node's prefixes. So must members that were down, and may have missed topics.
+        if has_prefixes || state.subscriptions.len() > 0 {
+            self.meet_members(state);
+        }
+    }
+
+    pub(super) fn is_down(&self, node: NodeId) -> bool {
+        self.context.transport.reach(node) == LinkState::Down
+    }
+
+    /// The other members that are not down. Empty unless all of them support notices.
+    fn members(&self) -> Vec<NodeId> {
+        let view = Arc::clone(&self.context.view.borrow());
+        let others = view
+            .present()
+            .map(|it| it.node_id)
+            .filter(|it| *it != view.own);
+        self.check_supported()
+            .map_or(Vec::new(), |()| others.collect())
+    }
+
+    /// Adds all other members to `state.peers`.
+    pub(super) fn meet_members(&self, state: &mut State) {
+        for node in self.members() {
+            self.peer(state, node);
+        }
+    }
+
+    /// Returns a peer. If it is new, starts its task and its first session.
+    pub(super) fn peer<'a>(&self, state: &'a mut State, node: NodeId) -> &'a mut Peer {
+        state.peers.entry(node).or_insert_with(|| {
+            state.sessions += 1;
+            let mut peer = Peer::new(state.sessions, &self.context);
+            announce(
+                &mut peer,
+                wire::all_topics(&state.subscriptions),
+                state.prefixes.all(),
+            );
+            if let Some(this) = self.weak_self.upgrade() {
+                let task = this.call_peer(node, Arc::clone(&peer.wake));
+                self.context.workers.spawn("notices", Box::pin(task));
+            }
+            peer
+        })
+    }
+
+    fn begin_session(&self, state: &mut State, node: NodeId) {
+        state.sessions += 1;
+        self.peer(state, node).session = state.sessions;
+        self.forget(state, node);
+    }
+
+    /// Forgets the subscriptions and watches that this node and a peer have at each other, and announces the topics and
+    /// prefixes of this node again.
+    fn forget(&self, state: &mut State, node: NodeId) {
+        let (topics, prefixes) = (wire::all_topics(&state.subscriptions), state.prefixes.all());
+        let peer = self.peer(state, node);
+        peer.topics.0 = None;
+        announce(peer, topics, prefixes);
+        let had_watches = std::mem::take(&mut peer.has_watches);
+        // Reads do not use a peer whose link is down, so its changes do not matter until it is back.
+        state.prefixes.is_flush_due |= !(peer.is_failing && self.is_down(node));
+        if had_watches {
+            state.keys.lose_where(|it| it.asked.contains(&node));
+        }
+        self.watchers.remove_node(node);
+        self.remove_ended(state);
+    }
+
+    /// Handles the session that a request or response of a peer names.
+    fn see_session(&self, state: &mut State, node: NodeId, seen: Session) -> Result<(), Refusal> {
+        let peer = self.peer(state, node);
+        let known = peer.theirs.unwrap_or(seen);
+        if known.boot == seen.boot && seen.number < known.number {
+            return Err(Refusal::OldSession);
+        }
+        peer.theirs = Some(seen);
+        if known.boot != seen.boot {
+            // Boot ids have no order, so the message may be a late one. The peer must learn that this node forgets it.
+            self.begin_session(state, node);
+        } else if known.number != seen.number {
+            self.forget(state, node);
+        }
+        Ok(())
+    }
+
+    /// Sends the notices for a peer, until the peer is removed.
+    async fn call_peer(self: Arc<Self>, node: NodeId, wake: Arc<Notify>) {
+        let context = &self.context;
+        while let Some(next) = self.next_call(node, &wake) {
+            let Some((request, call)) = next else {
+                wake.notified().await;
+                continue;
+            };
+            let response = context.transport.notify(node, request).await;
+            if let Err(error) = &response {
+                tracing::debug!(%error, peer = %node, "failed to deliver notices");
+            }
+            if !self.end_call(node, &wake, call, response.ok()) {
+                context.clock.sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// Returns `None` if the peer of this task was removed, and `Some(None)` if no call is needed.
+    fn next_call(&self, node: NodeId, wake: &Arc<Notify>) -> Option<Option<(NotifyRequest, Call)>> {
+        let state = &mut *self.state();
+        let peer = state
+            .peers
+            .get_mut(&node)
+            .filter(|it| Arc::ptr_eq(&it.wake, wake))?;
+        Some(peer.take_notices().map(|(notices, on_receipts)| {
+            peer.calling_since = Some(self.context.clock.monotonic());
+            let call = Call {
+                session: peer.session,
+                on_receipts,
+                messages: messages_in(notices.iter().filter_map(|it| it.kind.as_ref())),
+            };
+            let request = NotifyRequest {
+                sender: self.context.own.0,
+                session: Some(Session {
+                    boot: state.boot,
+                    number: peer.session,
+                }),
+                receiver: 0,
+                notices,
+            };
+            (request, call)
+        }))
+    }
+
+    /// Handles the response of a peer, or the lack of one. Returns whether the call has succeeded.
+    fn end_call(
+        &self,
+        node: NodeId,
+        wake: &Arc<Notify>,
+        call: Call,
+        response: Option<NotifyResponse>,
+    ) -> bool {
+        let state = &mut *self.state();
+        let Some(peer) = state
+            .peers
+            .get_mut(&node)
+            .filter(|it| Arc::ptr_eq(&it.wake, wake))
+        else {
+            return true;
+        };
+        (peer.calling_since, peer.called_at) = (None, self.context.clock.monotonic());
+        let response = response.filter(|response| {
+            let seen = response.session.map(|it| self.see_session(state, node, it));
+            seen == Some(Ok(())) && response.receipts.len() == call.on_receipts.len()
+        });
+        let Some(response) = response else {
+            self.context.metrics.messages_dropped.inc_by(call.messages);
+            self.peer(state, node).discard_notices();
+            self.begin_session(state, node);
+            self.peer(state, node).is_failing = true;
+            return false;
+        };
+        let peer = self.peer(state, node);
+        peer.is_failing = false;
+        let is_current = peer.session == call.session;
+        for (on_receipt, receipt) in call.on_receipts.into_iter().zip(response.receipts) {
+            match on_receipt {
+                OnReceipt::Send(waiter) => drop(waiter.send(receipt)),
+                OnReceipt::ConfirmWatch(key, number) if is_current && receipt.watching => {
+                    state
+                        .keys
+                        .confirm(&key, number, receipt.revision.map(Into::into));
+                }
+                OnReceipt::ConfirmWatch(key, _) => state.keys.lose(&key),
+                OnReceipt::ConfirmPrefixes(waiter) => {
+                    let is_awaited = waiter.is_some_and(|waiter| waiter.send(receipt).is_ok());
+                    state.prefixes.is_flush_due |= !is_awaited;
+                }
+                OnReceipt::Ignore => {}
+            }
+        }
+        self.remove_ended(state);
+        true
+    }
+
+    /// Waits for receipts. Leaves out those that do not arrive within `Settings::peer_wait`.
+    pub(super) async fn await_receipts(
+        &self,
+        awaited: Vec<oneshot::Receiver<Receipt>>,
+    ) -> Vec<Receipt> {
+        let mut receipts = Vec::with_capacity(awaited.len());
+        if awaited.is_empty() {
+            return receipts;
+        }
+        let mut timeout = self.context.clock.sleep(self.settings.peer_wait);
+        let mut is_late = false;
+        for mut receipt in awaited {
+            if !is_late {
+                tokio::select! {
+                    biased;
+                    received = &mut receipt => receipts.extend(received),
+                    () = &mut timeout => is_late = true,
+                }
+            } else {
+                receipts.extend(receipt.try_recv());
+            }
+        }
+        receipts
+    }
+
+    /// Handles the notices of a peer.
+    ///
+    /// # Errors
+    /// [`Refusal`]. No notice was handled.
+    pub fn receive(&self, request: NotifyRequest) -> Result<NotifyResponse, Refusal> {
+        self.check_supported()?;
+        let (node, mut state) = (NodeId(request.sender), self.state());
+        self.see_session(&mut state, node, request.session.unwrap_or_default())?;
+        let session = Session {
+            boot: state.boot,
+            number: self.peer(&mut state, node).session,
+        };
+        let (mut receipts, mut watched) = (Vec::with_capacity(request.notices.len()), Vec::new());
+        for notice in request.notices {
+            if let Some(Kind::Watch(key)) = &notice.kind {
+                watched.push((receipts.len(), key.clone()));
+            }
+            let receipt = notice.kind.map(|kind| self.handle(&mut state, node, kind));
+            receipts.push(receipt.unwrap_or_default());
+        }
+        self.remove_ended(&mut state);
+        drop(state);
+        for (place, key) in watched {
+            receipts[place].revision = self.revision_of(key).map(Into::into);
+        }
+        Ok(NotifyResponse {
+            session: Some(session),
+            receipts,
+        })
+    }
+
+    /// Handles a notice from a peer or from this node itself.
+    pub(super) fn handle(&self, state: &mut State, sender: NodeId, kind: Kind) -> Receipt {
+        let mut receipt = Receipt::default();
+        let (subscriptions, peer) = (&state.subscriptions, state.peers.get_mut(&sender));
+        let topics = peer.map(|peer| &mut peer.topics.0);
+        match kind {
+            Kind::Publish(it) => {
+                let channel = it.channel.unwrap_or_default().into();
+                receipt.subscribers = subscriptions.deliver(&channel, &it.message);
+                self.context
+                    .metrics
+                    .messages_delivered
+                    .inc_by(receipt.subscribers);
+            }
+            Kind::Subscribe(topic) => {
+                if let Some(Some(topics)) = topics {
+                    topics.insert(topic.into());
+                }
+            }
+            Kind::Unsubscribe(topic) => {
+                if let Some(Some(topics)) = topics {
+                    topics.remove(&topic.into());
+                }
+            }
+            Kind::Topics(it) => {
+                if let Some(topics) = topics {
+                    *topics = (!it.all).then(|| it.topics.into_iter().map(Into::into).collect());
+                }
+            }
+            Kind::Count(topic) => receipt.subscribers = subscriptions.count(&topic.into()),
+            Kind::Reach(channel) => receipt.subscribers = subscriptions.reach(&channel.into()),
+            Kind::List(filter) => receipt.names = subscriptions.names(&filter.into()),
+            Kind::Watch(key) => receipt.watching = self.add_watcher(&key, sender),
+            Kind::Unwatch(key) => self.watchers.remove(&key, sender),
+            Kind::Prefixes(it) => self.set_prefixes(sender, &it.prefixes),
+            Kind::Changed(it) => {
+                self.handle_report(
+                    state,
+                    sender,
+                    &it.key,
+                    it.revision.unwrap_or_default().into(),
+                );
+            }
+            Kind::Flushed(it) => {
+                let database = u8::try_from(it.database).ok().and_then(Database::new);
+                let version = Version::new(Stamp::from_raw(it.stamp), it.writer);
+                state.keys.flush(database.unwrap_or_default(), version);
+                // The other owners report the same flush, so listeners are told at the next tick.
+                state.prefixes.is_flush_due = true;
+                if state.peers.is_empty() {
+                    state.prefixes.tick();
+                }
+            }
+        }
+        receipt
+    }
+}
+
+/// Queues the notices with which a session begins.
+fn announce(peer: &mut Peer, topics: Kind, prefixes: Vec<Bytes>) {
+    peer.send(topics, OnReceipt::Ignore);
+    if !prefixes.is_empty() {
+        peer.send(
+            Kind::Prefixes(Prefixes { prefixes }),
+            OnReceipt::ConfirmPrefixes(None),
+        );
+    }
+}

@@ -1,0 +1,39 @@
+//! The state of a node's notifications, which one lock protects.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
+
+use shard_cache_membership::identity::NodeId;
+
+use super::{keys::WatchedKeys, peer::Peer, prefixes::WatchedPrefixes, topics::Subscriptions};
+use crate::{context::NodeContext, ring::slot_snapshot::SlotSnapshot};
+
+pub(super) struct State {
+    pub(super) subscriptions: Subscriptions,
+    pub(super) keys: WatchedKeys,
+    pub(super) prefixes: WatchedPrefixes,
+    /// The peers with which this node exchanges notices.
+    pub(super) peers: BTreeMap<NodeId, Peer>,
+    /// The boot id to which the present sessions belong.
+    pub(super) boot: u64,
+    /// The number of the newest session with any peer.
+    pub(super) sessions: u64,
+    /// The slot configurations against which the watches were last checked.
+    pub(super) snapshot: Arc<SlotSnapshot>,
+}
+
+impl State {
+    pub(super) fn new(context: &NodeContext, watched_keys_max: usize) -> Self {
+        Self {
+            subscriptions: Subscriptions::default(),
+            keys: WatchedKeys::new(watched_keys_max),
+            prefixes: WatchedPrefixes::default(),
+            peers: BTreeMap::new(),
+            boot: context.boot.load(Ordering::Acquire),
+            sessions: 0,
+            snapshot: context.map.snapshot.load(),
+        }
+    }
+}
