@@ -1,7 +1,7 @@
 //! The Redis clients of a node: the part of each connection that other connections and threads can use.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     ops::Deref,
     sync::{
@@ -11,10 +11,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 
-use super::{mailbox::Mailbox, reply::Protocol};
+use super::{
+    mailbox::Mailbox,
+    reply::{Protocol, Reply},
+};
 use crate::{
     api::{RequestGuard, idle::OpenConnection},
+    notifications::Topic,
     sync::{Mutex, lock},
     telemetry::ConnectionEnd,
 };
@@ -45,6 +50,12 @@ pub(super) struct Client {
     pub(super) socket: Option<Socket>,
     pub(super) mailbox: Mailbox,
     is_resp3: AtomicBool,
+    /// The channels and patterns to which the client has subscribed.
+    pub(super) topics: Mutex<BTreeSet<Topic>>,
+    /// Whether `topics` has any.
+    pub(super) is_subscribed: AtomicBool,
+    /// Ends the blocking command that the client waits in, with the reply that is sent here.
+    pub(super) unblock: Mutex<Option<oneshot::Sender<Reply>>>,
 }
 
 impl Client {
@@ -59,6 +70,16 @@ impl Client {
 
     pub(super) fn set_protocol(&self, protocol: Protocol) {
         self.is_resp3.store(protocol == Protocol::Resp3, Relaxed);
+    }
+
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.is_subscribed.load(Relaxed)
+    }
+
+    /// Ends the client's blocking command with this reply. Returns `false` if the client has none.
+    pub(super) fn unblock(&self, reply: Reply) -> bool {
+        let sender = lock(&self.unblock).take();
+        sender.is_some_and(|sender| sender.send(reply).is_ok())
     }
 
     /// Queues an encoded push. Closes the connection if too many pushes wait for the client.
@@ -121,6 +142,9 @@ impl Clients {
             socket,
             mailbox: Mailbox::new(Arc::clone(&guard.clock), Arc::clone(&guard.metrics)),
             is_resp3: AtomicBool::new(false),
+            topics: Mutex::new(BTreeSet::new()),
+            is_subscribed: AtomicBool::new(false),
+            unblock: Mutex::new(None),
         });
         lock(&self.connected).insert(client.id, Arc::clone(&client));
         ConnectedClient {

@@ -9,6 +9,7 @@ use super::{
     command::Question,
     entry::type_name,
     pattern::Pattern,
+    pubsub,
     reply::{OK, Reply},
     requests::{Requests, refused},
     scanning::ScanOptions,
@@ -51,6 +52,9 @@ impl Requests {
             }
             Question::AreLoaded(digests) => {
                 return self.are_loaded(&self.route.scripts, digests).await;
+            }
+            Question::Channels(command) => {
+                return pubsub::execute(&self.route.guard, command).await;
             }
             Question::FlushScripts => return self.flush_scripts(&self.route.scripts).await,
         };

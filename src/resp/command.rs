@@ -1,5 +1,7 @@
 //! What a command asks for, independent of how it is written.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::{
@@ -11,8 +13,13 @@ use super::{
     pattern::Pattern,
     reply::{Protocol, Reply},
     scanning::ScanOptions,
+    tracking::options::TrackingCommand,
 };
-use crate::{key::Database, security::TokenHash};
+use crate::{
+    key::Database,
+    notifications::{Topic, TopicKind},
+    security::TokenHash,
+};
 
 /// A parsed command.
 #[derive(Clone, Debug)]
@@ -23,6 +30,8 @@ pub(super) enum ParsedCommand {
     Each(Keys),
     /// A command that computes its reply or new values from the stored values of its keys, such as INCR.
     Call(Call),
+    /// A command that waits until one of its keys has a value, such as BLPOP.
+    Block(Box<BlockingCall>),
     /// A command on the whole cluster, such as SCAN, FLUSHDB or SCRIPT LOAD.
     Cluster(Question),
     /// A command about the node, such as INFO or PING.
@@ -44,17 +53,27 @@ impl From<Call> for ParsedCommand {
 }
 
 impl ParsedCommand {
-    /// Whether this is a command without keys that Redis refuses while the server loads its data.
-    ///
-    /// In Redis, such commands lack the flag `loading`. This node refuses them while it cannot serve requests. The
-    /// coordinator refuses commands on keys in that state, so they need no check here.
+    /// The command as a transaction or a script executes it. A blocking command does not wait there.
+    pub(super) fn without_blocking(self) -> Self {
+        match self {
+            Self::Block(blocking) => Self::Call(blocking.call),
+            other => other,
+        }
+    }
+
+    /// Whether this is a command without keys that the node refuses while it cannot serve requests. The coordinator
+    /// refuses commands on keys in that state, so they need no check here.
     pub(super) const fn is_refused_while_loading(&self) -> bool {
         matches!(
             self,
             Self::Node(About::Ping(_))
                 | Self::Cluster(
-                    Question::Scan(_) | Question::LoadScript(_) | Question::AreLoaded(_)
+                    Question::Scan(_)
+                        | Question::LoadScript(_)
+                        | Question::AreLoaded(_)
+                        | Question::Channels(_)
                 )
+                | Self::Session(SessionCommand::Subscribe(_))
                 | Self::Script(_)
         )
     }
@@ -98,6 +117,32 @@ pub(super) enum Question {
     /// Whether scripts with these digests are loaded.
     AreLoaded(Vec<String>),
     FlushScripts,
+    Channels(ChannelCommand),
+}
+
+/// A command that concerns the subscribers of all nodes.
+#[derive(Clone, Debug)]
+pub(super) enum ChannelCommand {
+    Publish(Topic, Bytes),
+    /// The reply that `Publish` would have, without a message. Scripts use it, because they publish when they end.
+    Reach(Topic),
+    /// The number of subscribers of each channel.
+    Subscribers(Vec<Topic>),
+    /// The channels of this kind that have subscribers and match the pattern.
+    List(TopicKind, Pattern),
+    /// The number of patterns that have subscribers.
+    PatternCount,
+}
+
+/// A command such as BLPOP.
+#[derive(Clone, Debug)]
+pub(super) struct BlockingCall {
+    /// The command on all its keys, which returns null instead of waiting.
+    pub(super) call: Call,
+    /// If the command waits for several keys, the same command on each single one of them. Otherwise empty.
+    pub(super) sources: Vec<Call>,
+    /// `None` means no limit.
+    pub(super) timeout: Option<Duration>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -135,6 +180,12 @@ pub(super) enum SessionCommand {
     Discard,
     Watch(Vec<Bytes>),
     Unwatch,
+    Subscribe(Vec<Topic>),
+    /// Without names, ends all subscriptions of this kind.
+    Unsubscribe(TopicKind, Vec<Bytes>),
+    Tracking(TrackingCommand),
+    /// Ends the blocking command of the client with this id, with this reply.
+    Unblock(i64, Reply),
     Reset,
     Quit,
 }

@@ -9,6 +9,7 @@
 //! that read is the next one to send.
 
 mod inline;
+mod pushes;
 mod transfer;
 
 use std::{
@@ -26,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use self::transfer::Transfer;
 use super::{
     Port,
+    blocking::Blocked,
     call::{Call, KeyFunction, Replies},
     clients::{PortKind, Socket},
     entry::Caller,
@@ -130,6 +132,8 @@ enum Event {
     /// The rest of a large argument, with this size in bytes, needs a reservation. There is no memory for it now, and
     /// no command of this connection is in flight that could release some.
     NoReservation(usize),
+    /// The next command may wait for a key. No other command is in flight.
+    Block(Protocol, Box<Blocked>),
     /// The replies to commands that have just arrived are ready. The other connections of this thread get a turn before
     /// the replies are written. The writes of all connections then follow each other closely, so that a client process
     /// with several connections is woken once instead of once per write.
@@ -168,6 +172,7 @@ impl Connection {
                 guard: Arc::clone(&port.guard),
                 transit: port.guard.transit.for_connection(),
                 scripts: Arc::clone(&port.scripts),
+                tracked: None,
             }),
             parser: Parser::new(bounds),
             input: first,
@@ -191,8 +196,9 @@ impl Connection {
 
     /// Serves the connection until the client closes it. After `closing` is cancelled, the connection ends when no
     /// command is arriving or in flight.
-    pub(super) async fn serve(mut self, closing: CancellationToken) {
-        let mut closing = pin!(PollOnWake::new(closing.cancelled()));
+    pub(super) async fn serve(mut self, token: CancellationToken) {
+        let mut closing = pin!(PollOnWake::new(token.cancelled()));
+        self.wake_on_push().await;
         let mut is_closing = false;
         loop {
             let event = std::future::poll_fn(|context| {
@@ -205,6 +211,9 @@ impl Connection {
                 }
                 Ok(Event::Rest(protocol, rest)) => self.send_rest(protocol, rest).await,
                 Ok(Event::NoReservation(bytes)) => self.await_reservation(bytes).await,
+                Ok(Event::Block(protocol, blocked)) => {
+                    Box::pin(self.block(protocol, *blocked, &token)).await
+                }
                 Ok(Event::Answered) => {
                     yield_to_ready_tasks().await;
                     Ok(())
@@ -359,6 +368,7 @@ impl Connection {
             } = self.pending.pop_front()?;
             let reply = match step {
                 Step::Answer(reply) => self.window.push(protocol, reply),
+                Step::Block(blocked) => return self.begin_blocking(protocol, blocked),
                 step => {
                     let work = step.run(self.requests(), span);
                     self.window
@@ -440,6 +450,9 @@ impl Connection {
     /// cache. The CPU then waits for these memory loads in parallel, not one by one.
     fn parse_pending(&mut self) {
         self.session.begin_batch();
+        if self.session.client.mailbox.has_pushes() {
+            self.queue_pushes();
+        }
         while self.pending.len() < PARSED_MAX
             && let Some(step) = self.next_step()
         {
@@ -463,7 +476,7 @@ impl Connection {
         if let Some(queued) = self.session.next_queued() {
             return Some(queued);
         }
-        if self.session.is_over || self.session.is_undecided() {
+        if self.session.is_over || self.session.is_undecided() || self.session.ends_batch {
             return None;
         }
         let parsed = loop {

@@ -6,6 +6,7 @@ use super::{
     parser::{Arguments, Rejection},
     reply::Reply,
 };
+use crate::notifications::{Refusal, TooManyPrefixes};
 
 /// Maximum number of bytes of an unknown command that the error message repeats.
 const REPEATED_BYTES_MAX: usize = 128;
@@ -49,6 +50,24 @@ pub(super) enum Fault {
         "ERR collection exceeds maximum allowed size: {max} bytes (server.cache.max_value_size)"
     )]
     LargeCollection { max: usize },
+    #[error("ERR shard-cache: {0}")]
+    Notifications(#[from] Refusal),
+    #[error(
+        "ERR shard-cache: a channel or prefix has {size} bytes: at most {max} are allowed (server.cache.max_key_size)"
+    )]
+    LongName { size: usize, max: usize },
+    #[error("ERR shard-cache: {0}")]
+    Prefixes(#[from] TooManyPrefixes),
+    #[error(
+        "ERR Prefix '{prefix}' overlaps with {kind} prefix '{other}'. Prefixes for a single client must not overlap."
+    )]
+    Overlap {
+        prefix: String,
+        kind: &'static str,
+        other: String,
+    },
+    #[error("ERR shard-cache: the command waits for {count} keys: at most {max} are allowed")]
+    BlockingKeys { count: usize, max: usize },
     #[error("ERR no such key")]
     NoKey,
     #[error("ERR index out of range")]
@@ -172,6 +191,14 @@ impl Fault {
         Self::Unknown {
             name: lossy_text(name),
             arguments,
+        }
+    }
+
+    /// Checks the length of a channel, a pattern of channels, or a prefix of keys.
+    pub(super) const fn check_name(name: &[u8], max: usize) -> Result<(), Self> {
+        match name.len() {
+            size if size > max => Err(Self::LongName { size, max }),
+            _ => Ok(()),
         }
     }
 

@@ -1,13 +1,15 @@
 //! The user of a connection, and its permissions.
 
 use super::{
-    command::{Credentials, Keys, ParsedCommand, Question, SessionCommand},
+    command::{ChannelCommand, Credentials, Keys, ParsedCommand, Question, SessionCommand},
     fault::Fault,
     pattern::Pattern,
+    tracking::options::INVALIDATIONS,
 };
 use crate::{
     api::RequestGuard,
     key::Database,
+    notifications::{Topic, TopicKind},
     security::{Access, Accounts, Denied},
 };
 
@@ -51,6 +53,25 @@ pub(super) fn authorize_question(access: &Access, question: &Question) -> Result
         | Question::FlushAll
         | Question::FlushScripts => access.all_keys(),
         Question::LoadScript(_) | Question::AreLoaded(_) => Ok(()),
+        Question::Channels(command) => match command {
+            ChannelCommand::Publish(channel, _) | ChannelCommand::Reach(channel) => {
+                access.key(true, &Database::DEFAULT.stored(channel.name.clone()))
+            }
+            ChannelCommand::Subscribers(channels) => channels
+                .iter()
+                .try_for_each(|it| authorize_topic(access, it)),
+            ChannelCommand::List(_, pattern) => access.scan(&pattern.prefix()),
+            ChannelCommand::PatternCount => Ok(()),
+        },
+    }
+}
+
+/// Checks the permission to subscribe. A user's key prefixes also apply to channels.
+pub(super) fn authorize_topic(access: &Access, topic: &Topic) -> Result<(), Denied> {
+    match topic.kind {
+        TopicKind::Pattern => access.scan(&Pattern(topic.name.clone()).prefix()),
+        TopicKind::Channel if topic.name == INVALIDATIONS => Ok(()),
+        TopicKind::Channel | TopicKind::ShardChannel => access.scan(&topic.name),
     }
 }
 
@@ -124,7 +145,8 @@ impl Identity {
         Ok(())
     }
 
-    /// Checks the permissions that a command needs. The key of a [`ParsedCommand::Plain`] is checked separately.
+    /// Checks the permissions that a command needs. The keys of [`ParsedCommand::Plain`] and
+    /// [`ParsedCommand::Block`] are checked separately.
     pub(super) fn authorize(
         &self,
         database: Database,
@@ -152,7 +174,12 @@ impl Identity {
                 let mut names = call.keys().iter();
                 names.try_for_each(|name| of_key(call.is_write, name))
             }
+            ParsedCommand::Session(SessionCommand::Subscribe(topics)) => topics
+                .iter()
+                .try_for_each(|it| authorize_topic(&self.access, it)),
+            ParsedCommand::Session(SessionCommand::Unblock(..)) => self.access.all_keys(),
             ParsedCommand::Plain(..)
+            | ParsedCommand::Block(_)
             | ParsedCommand::Node(_)
             | ParsedCommand::Discovery(_)
             | ParsedCommand::Session(_)

@@ -35,12 +35,14 @@ impl InProcessClient {
                 guard: Arc::clone(&port.guard),
                 transit: port.guard.transit.for_connection(),
                 scripts: Arc::clone(&port.scripts),
+                tracked: None,
             }),
         }
     }
 
     /// Executes a command, which consists of its name and its arguments. Returns the encoded reply.
     pub async fn execute(&mut self, command: &[Bytes]) -> Bytes {
+        self.session.begin_batch();
         let step = self.session.take(&Arguments::of_parts(command));
         let reply = match self.run(step).await {
             // EXEC of a transaction whose commands share no key. They are executed one by one, and their replies follow
@@ -58,6 +60,13 @@ impl InProcessClient {
         let mut encoded = BytesMut::new();
         reply.write(self.session.protocol, &mut encoded);
         encoded.freeze()
+    }
+
+    /// Removes the pushes that have arrived, such as messages and invalidations. Returns them encoded.
+    pub fn take_pushes(&mut self) -> Vec<Bytes> {
+        std::iter::from_fn(|| self.session.next_pushes())
+            .flatten()
+            .collect()
     }
 
     async fn run(&mut self, step: Step) -> Reply {

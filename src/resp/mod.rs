@@ -17,11 +17,14 @@
 //! - `transactions`: commands that are executed together. `workspace`: the values that they use.
 //! - `scripts`: finds and executes scripts. `lua`: the interpreter. `pending_keys`: the keys that a script has created
 //!   or deleted.
+//! - `clients`: the connected clients. `mailbox`: pushes that wait for a client. `pubsub`: published messages.
+//!   `tracking`: invalidations for client-side caches. `blocking`: BLPOP and its relatives.
 //! - `discovery`: tells Sentinel and cluster clients which node to use.
 //! - `in_process`: a client without a network connection, for the simulator.
 
 mod about;
 mod bits;
+mod blocking;
 mod call;
 mod clients;
 mod cluster;
@@ -46,6 +49,7 @@ mod objects;
 mod outbox;
 mod parser;
 mod pending_keys;
+mod pubsub;
 #[cfg(test)]
 mod reference;
 mod remote;
@@ -64,6 +68,7 @@ mod step;
 mod strings;
 mod subcommand;
 mod table;
+mod tracking;
 mod transactions;
 mod unread;
 mod window;
@@ -106,6 +111,8 @@ pub struct Port {
     /// The nodes that Sentinel and cluster clients may use.
     pub(crate) discovery: discovery::Discovery,
     scripts: Arc<Scripts>,
+    /// The clients that wait in blocking commands.
+    waiters: blocking::Waiters,
     /// `server.resp.script_timeout`, in milliseconds.
     script_timeout_millis: u32,
     /// The first seed for the next batch of commands. Commands that choose random members, such as SPOP, need a seed.
@@ -128,6 +135,7 @@ impl Port {
             number,
             discovery: discovery::Discovery::default(),
             scripts: Arc::default(),
+            waiters: blocking::Waiters::default(),
             seed: AtomicU64::new(seed),
         })
     }

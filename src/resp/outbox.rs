@@ -62,6 +62,11 @@ impl Outbox {
         self.current.bytes.is_empty() && !self.is_blocked
     }
 
+    /// Whether the socket has not accepted all replies of the last write.
+    pub(super) const fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
     /// Whether unwritten replies keep memory for large values reserved in the budget of `api::transit`.
     pub(super) fn holds_reservation(&self) -> bool {
         let mut chunks = self.queue.iter().chain([&self.current]);

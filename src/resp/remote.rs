@@ -67,7 +67,7 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
 
 /// Parses a command or script that only reads or changes the values of its keys. Other commands are a syntax error.
 pub(super) fn call(command: &Arguments) -> Result<Call, Fault> {
-    match table::parse(command)? {
+    match table::parse(command)?.without_blocking() {
         ParsedCommand::Call(call) => Ok(call),
         ParsedCommand::Script(call) => scripts::decode(*call, command),
         _ => Err(Fault::Syntax),

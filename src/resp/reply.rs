@@ -38,6 +38,8 @@ pub(super) enum Reply {
     Double(f64),
     /// One or more replies that are already encoded for the protocol of the client.
     Encoded(Bytes),
+    /// Encoded pushes, such as published messages. Their size is limited by the mailbox that they come from.
+    Pushes(Vec<Bytes>),
     /// A reply of a type that only RESP3 has: its form in RESP2, and its encoding in RESP3.
     Typed(Box<Self>, Bytes),
     /// Human-readable text, such as the reply to INFO. A verbatim string in RESP3.
@@ -109,6 +111,7 @@ impl Reply {
             | Self::Null
             | Self::NullArray
             | Self::Text(_)
+            | Self::Pushes(_)
             | Self::ArrayHeader(_)
             | Self::Deferred(_) => 0,
             Self::Begun(begun) => begun.1.iter().map(Self::value_bytes).sum(),
@@ -127,6 +130,7 @@ impl Reply {
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::encoded_bytes).sum(),
             Self::Map(pairs) | Self::Pairs(pairs) => pairs.iter().map(of_pair).sum(),
             Self::Status(text) => text.len(),
+            Self::Pushes(pushes) => pushes.iter().map(Bytes::len).sum(),
             Self::Begun(begun) => begun.1.iter().map(Self::encoded_bytes).sum(),
             Self::Integer(_)
             | Self::Double(_)
@@ -186,6 +190,7 @@ impl Reply {
             (Self::Encoded(bytes), _) | (Self::Typed(_, bytes), Protocol::Resp3) => {
                 out.put_slice(bytes);
             }
+            (Self::Pushes(pushes), _) => pushes.iter().for_each(|push| out.put_slice(push)),
             (Self::Typed(plain, _), Protocol::Resp2) => plain.write(protocol, out),
             (Self::Map(pairs) | Self::Pairs(pairs), _) => {
                 match protocol {
@@ -207,6 +212,20 @@ impl Reply {
             }
         }
     }
+}
+
+/// Encodes a push that consists of its kind, such as `message`, and further parts. A push is an array in RESP2.
+pub(super) fn push(protocol: Protocol, kind: &str, parts: &[Reply]) -> Bytes {
+    let part_bytes: usize = parts.iter().map(Reply::encoded_bytes).sum();
+    let mut out = BytesMut::with_capacity(2 * kind.len() + part_bytes + 16);
+    let prefix = match protocol {
+        Protocol::Resp2 => b'*',
+        Protocol::Resp3 => b'>',
+    };
+    write_length(prefix, 1 + parts.len(), &mut out);
+    write_bytes(kind.as_bytes(), &mut out);
+    parts.iter().for_each(|part| part.write(protocol, &mut out));
+    out.freeze()
 }
 
 /// Formats a number as the shortest text that parses to the same value. Very large and very small numbers have an

@@ -12,10 +12,11 @@ use super::{
     fault::Fault,
     reply::{OK, Reply},
     scripts::cache::Scripts,
+    tracking::Tracked,
 };
 use crate::{
     api::{ApiError, Invalid, Limits, RequestGuard, Transit, convert, transit::SMALL_BYTES},
-    clock::Monotonic,
+    clock::{BoxFuture, Monotonic},
     collections::kind_of,
     coordinator::{
         Command, CommandResult, Consistency, Degrade, Detail, Hit, Request, RequestError,
@@ -89,6 +90,8 @@ pub(super) struct Route {
     /// Memory for large values on their way to the client.
     pub(super) transit: Transit,
     pub(super) scripts: Arc<Scripts>,
+    /// Set for the requests of a client that has CLIENT TRACKING on.
+    pub(super) tracked: Option<Tracked>,
 }
 
 impl Route {
@@ -149,6 +152,37 @@ impl Requests {
         }
     }
 
+    /// Returns a copy with another value of [`Route::tracked`], whose deadlines count from now.
+    pub(super) fn tracked_by(&self, tracked: Option<Tracked>) -> Self {
+        let route = Route {
+            guard: Arc::clone(&self.route.guard),
+            transit: self.route.transit.clone(),
+            scripts: Arc::clone(&self.route.scripts),
+            tracked,
+        };
+        Self {
+            arrived: route.guard.clock.monotonic(),
+            route: Arc::new(route),
+        }
+    }
+
+    /// Executes a request of a client that has CLIENT TRACKING on.
+    fn ask_tracked(
+        &self,
+        tracked: Tracked,
+        key: Key,
+        command: Command,
+        span: Option<Box<Span>>,
+    ) -> BoxFuture<Result<CommandResult, ApiError>> {
+        let untracked = self.tracked_by(None);
+        Box::pin(async move {
+            let request = tracked.begin(&key, &command).await;
+            let result = untracked.next_turn().ask_traced(key, command, span).await;
+            request.end(result.as_ref().ok());
+            result
+        })
+    }
+
     /// The deadline of a request.
     pub(super) fn deadline(&self, op: Op) -> Result<Monotonic, ApiError> {
         let guard = &self.route.guard;
@@ -174,6 +208,9 @@ impl Requests {
         mut span: Option<Box<Span>>,
     ) -> Result<CommandResult, ApiError> {
         let Self { route, arrived } = self;
+        if let Some(tracked) = &route.tracked {
+            return self.ask_tracked(tracked.clone(), key, command, span).await;
+        }
         let (guard, op) = (&route.guard, command.op());
         let deadline = self.deadline(op)?;
         let trace = span.as_deref().map(|span| Arc::clone(span.scope()));

@@ -122,7 +122,7 @@ impl ScriptStep {
                 };
             }
         };
-        let before = state.workspace.save();
+        let (before, messages) = (state.workspace.save(), state.messages.len());
         let host = Keyspace {
             port: Arc::clone(&self.port),
             database: self.database,
@@ -136,6 +136,7 @@ impl ScriptStep {
         let (result, mut host) = lua::run(script, &self.names, &self.arguments, host);
         if result.is_err() {
             host.state.workspace.restore(before);
+            host.state.messages.truncate(messages);
         }
         host.state.work.add(&host.work);
         Run {

@@ -6,9 +6,10 @@ use super::{
     numbers::{database, integer},
     parser::Arguments,
     pattern::Pattern,
-    reply::Protocol,
+    reply::{Protocol, Reply},
     row::{Group, ParseResult, other},
     subcommand::{Subcommand, lower},
+    tracking::options::TrackingCommand,
 };
 use crate::security::TokenHash;
 
@@ -30,7 +31,7 @@ pub(super) const GROUPS: &[Group] = &[
     },
     Group {
         commands: &[
-            other("client", -2, client).options("GETNAME ID NO-EVICT NO-TOUCH SETINFO SETNAME"),
+            other("client", -2, client).options("CACHING GETNAME GETREDIR ID NO-EVICT NO-TOUCH SETINFO SETNAME TRACKING TRACKINGINFO UNBLOCK"),
             other("ping", -1, ping),
             other("echo", 2, |command| {
                 Ok(ParsedCommand::Node(About::Echo(command.bytes(1))))
@@ -45,7 +46,7 @@ pub(super) const GROUPS: &[Group] = &[
             other("command", -1, commands).options("COUNT INFO"),
             other("config", -2, config).options("GET"),
         ],
-        differences: "`CLIENT` has only the subcommands `SETNAME`, `GETNAME`, `SETINFO`, `ID`, `NO-EVICT` and `NO-TOUCH`. `COMMAND` has only `COUNT` and `INFO`, and `CONFIG` only `GET`.",
+        differences: "Only the listed subcommands exist. Client ids are large numbers, and are valid only at the node that has issued them. See [client-side caching](redis-messages.md#client-side-caching) for `CLIENT TRACKING`.",
     },
 ];
 
@@ -114,6 +115,14 @@ fn client(command: &Arguments) -> ParseResult {
         "id" => (2, SessionCommand::Id),
         "setinfo" => (4, SessionCommand::Ignored),
         "no-evict" | "no-touch" => (3, SessionCommand::Ignored),
+        "tracking" | "caching" | "getredir" | "trackinginfo" => {
+            let tracking = TrackingCommand::parse(&part, command)?;
+            (-2, SessionCommand::Tracking(tracking))
+        }
+        "unblock" => {
+            part.check(-3)?;
+            (-3, unblock(command)?)
+        }
         _ => return Err(part.unknown()),
     };
     part.check(arity)?;
@@ -123,6 +132,21 @@ fn client(command: &Arguments) -> ParseResult {
         return Err(Fault::Syntax);
     }
     Ok(ParsedCommand::Session(session))
+}
+
+/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
+fn unblock(command: &Arguments) -> Result<SessionCommand, Fault> {
+    let reply = match (command.len(), lower(command.get(3)).as_str()) {
+        (3, _) | (4, "timeout") => Reply::NullArray,
+        (4, "error") => Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+        (4, _) => {
+            return Err(Fault::Other(
+                "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR",
+            ));
+        }
+        _ => return Err(Fault::Syntax),
+    };
+    Ok(SessionCommand::Unblock(integer(command.get(2))?, reply))
 }
 
 fn name(given: &[u8]) -> Result<String, Fault> {

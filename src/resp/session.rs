@@ -1,5 +1,7 @@
 //! The state of a connection: protocol, database, user, transaction. It determines what a command means.
 
+mod pushes;
+
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
     sync::Arc,
@@ -9,9 +11,13 @@ use bytes::Bytes;
 
 use super::{
     Port, about,
+    blocking::Blocked,
     call::{Call, ReplyLimit},
     clients::{ConnectedClient, Socket},
-    command::{HelloOption, ParsedCommand, Plain, SessionCommand, plain},
+    command::{
+        BlockingCall, ChannelCommand, HelloOption, ParsedCommand, Plain, Question, SessionCommand,
+        plain,
+    },
     entry::Caller,
     fault::Fault,
     identity::{Identity, is_allowed_unauthenticated},
@@ -21,6 +27,7 @@ use super::{
     scripts::ScriptStep,
     step::{Step, answer},
     table,
+    tracking::Tracking,
     transactions::{Item, Transaction, Watched},
 };
 use crate::{
@@ -64,7 +71,15 @@ pub(super) struct Session {
     /// Settings that commands need, such as the protocol and the script timeout. They are computed once for each batch
     /// of commands that are parsed together. `None` until a command of the batch needs them.
     caller: Option<Caller>,
-    /// The client has sent QUIT.
+    /// Set while CLIENT TRACKING is on.
+    tracking: Option<Tracking>,
+    /// Whether the client has subscriptions or tracks keys. Its commands then need further checks.
+    receives_pushes: bool,
+    /// Whether the last command must start before the next one is parsed, because it changes what that one means.
+    pub(super) ends_batch: bool,
+    /// The value of `Accounts::changes` for which the subscriptions and the tracking were checked.
+    pushes_authorized: u64,
+    /// The client has sent QUIT, or has lost the permission to receive its pushes.
     pub(super) is_over: bool,
 }
 
@@ -82,6 +97,10 @@ impl Session {
             watched: BTreeMap::new(),
             pipeline: VecDeque::new(),
             caller: None,
+            tracking: None,
+            receives_pushes: false,
+            ends_batch: false,
+            pushes_authorized: 0,
             is_over: false,
         }
     }
@@ -89,6 +108,9 @@ impl Session {
     /// Begins a batch of commands that are parsed together.
     pub(super) fn begin_batch(&mut self) {
         self.caller = None;
+        if std::mem::take(&mut self.ends_batch) {
+            self.receives_pushes = self.tracking.is_some() || self.client.is_subscribed();
+        }
     }
 
     /// The next command of a transaction that is executed like a pipeline. Call this before parsing further input.
@@ -103,6 +125,9 @@ impl Session {
             (None, Some(parsed)) => parsed,
             _ => table::parse(command).unwrap_or_else(ParsedCommand::Fault),
         };
+        if self.receives_pushes {
+            return self.take_with_pushes(parsed, command);
+        }
         self.take_parsed(parsed, command)
     }
 
@@ -142,6 +167,20 @@ impl Session {
             }
             _ => {
                 queue.bytes += command.size();
+                let parsed = match parsed {
+                    ParsedCommand::Session(
+                        SessionCommand::Subscribe(_) | SessionCommand::Unsubscribe(..),
+                    ) => ParsedCommand::Fault(Fault::Other(
+                        "ERR shard-cache: a transaction cannot subscribe or unsubscribe",
+                    )),
+                    ParsedCommand::Block(_) => {
+                        match self.port.guard.notifications.check_supported() {
+                            Ok(()) => parsed.without_blocking(),
+                            Err(refusal) => ParsedCommand::Fault(refusal.into()),
+                        }
+                    }
+                    parsed => parsed,
+                };
                 queue.commands.push_back((command.clone(), parsed));
                 Step::Answer(Reply::Status("QUEUED"))
             }
@@ -164,6 +203,7 @@ impl Session {
         match parsed {
             ParsedCommand::Plain(name, plain) => self.plain(name, plain),
             ParsedCommand::Call(call) => self.call(call).unwrap_or_else(answer),
+            ParsedCommand::Block(blocking) => self.block(*blocking).unwrap_or_else(answer),
             ParsedCommand::Each(keys) => Step::Each(self.database, keys),
             ParsedCommand::Cluster(question) => Step::Ask(self.database, question),
             ParsedCommand::Node(question) => Step::Answer(about::answer(&self.port, question)),
@@ -227,6 +267,24 @@ impl Session {
         Ok(Step::Transaction(Box::new(transaction)))
     }
 
+    fn block(&mut self, blocking: BlockingCall) -> Result<Step, ApiError> {
+        if let Err(refusal) = self.port.guard.notifications.check_supported() {
+            return Ok(Step::Answer(Fault::from(refusal).into()));
+        }
+        let calls = match blocking.sources {
+            sources if sources.is_empty() => vec![blocking.call],
+            sources => sources,
+        };
+        let attempts = calls.into_iter().map(|call| Ok((self.keys(&call)?, call)));
+        Ok(Step::Block(Box::new(Blocked {
+            attempts: attempts.collect::<Result<_, ApiError>>()?,
+            timeout: blocking.timeout,
+            caller: self.next_caller(),
+            port: Arc::clone(&self.port),
+            client: Arc::clone(&self.client),
+        })))
+    }
+
     /// Settings of this client and node for the next command, with a new random seed.
     fn next_caller(&mut self) -> Caller {
         let port = &self.port;
@@ -244,10 +302,15 @@ impl Session {
 
     /// Converts a command to an item of a transaction. Fails if one of its keys is too long or not permitted.
     fn item(&self, call: Call) -> Result<Item, ApiError> {
+        Ok(Item::Call(self.keys(&call)?, call))
+    }
+
+    fn keys(&self, call: &Call) -> Result<Vec<Key>, ApiError> {
         let op = if call.is_write { Op::Update } else { Op::Get };
         let names = call.keys_in(self.database);
-        let keys = names.map(|(database, name)| self.key_in(database, name.clone(), op));
-        Ok(Item::Call(keys.collect::<Result<_, _>>()?, call))
+        names
+            .map(|(database, name)| self.key_in(database, name.clone(), op))
+            .collect()
     }
 
     fn session_command(&mut self, command: SessionCommand) -> Step {
@@ -290,6 +353,15 @@ impl Session {
                 self.watched.clear();
                 OK
             }
+            SessionCommand::Subscribe(topics) => return self.subscribe(topics),
+            SessionCommand::Unsubscribe(kind, names) => return self.unsubscribe(kind, names),
+            SessionCommand::Tracking(command) => return self.track(command),
+            SessionCommand::Unblock(id, reply) => Reply::flag(
+                self.port
+                    .clients
+                    .find(id)
+                    .is_some_and(|it| it.unblock(reply)),
+            ),
             SessionCommand::Reset => return self.reset(),
             SessionCommand::Quit => {
                 self.is_over = true;
@@ -304,6 +376,7 @@ impl Session {
         self.identity = Identity::new(&self.port.guard, self.identity.is_certified());
         (self.protocol, self.database) = Default::default();
         (self.name, self.queue, self.watched) = Default::default();
+        self.end_pushes();
         self.client.set_protocol(self.protocol);
         Step::Answer(Reply::Status("RESET"))
     }
@@ -361,7 +434,7 @@ impl Session {
         if queue.is_aborted {
             return Step::Answer(Fault::Aborted.into());
         }
-        if watched.is_empty() && is_pipeline(&queue.commands) {
+        if watched.is_empty() && self.tracking.is_none() && is_pipeline(&queue.commands) {
             let count = queue.commands.len();
             self.pipeline = queue.commands;
             return Step::Answer(Reply::ArrayHeader(count));
@@ -403,6 +476,8 @@ impl Session {
             },
             parsed => match self.step(parsed) {
                 Step::Answer(reply) => Item::Answer(reply),
+                // CLIENT TRACKING has taken effect. A transaction does not wait for the confirmation of other nodes.
+                Step::Task(_) => Item::Answer(OK),
                 Step::Ask(database, question) => Item::Ask(database, question),
                 Step::Script(script, _) => Item::Script(script),
                 _ => Item::Answer(Fault::Syntax.into()),
@@ -420,13 +495,34 @@ impl Session {
     pub(super) fn decide(&mut self, is_executed: bool) {
         if let Some(before) = self.before.take().filter(|_| !is_executed) {
             (self.protocol, self.database) = before;
+            self.client.set_protocol(self.protocol);
         }
     }
 }
 
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.end_pushes();
+    }
+}
+
 /// Whether the commands of a transaction without watched keys can be executed like a pipeline, which is faster. They
-/// can if no two commands share a key, because a transaction is atomic only for each single key.
+/// can if no two commands share a key, because a transaction is atomic only for each single key. Messages must be
+/// published after all changes.
 fn is_pipeline(commands: &VecDeque<(Arguments, ParsedCommand)>) -> bool {
+    let is_publish = |(_, parsed): &(Arguments, ParsedCommand)| {
+        matches!(
+            parsed,
+            ParsedCommand::Cluster(Question::Channels(ChannelCommand::Publish(..)))
+        )
+    };
+    if !commands
+        .iter()
+        .skip_while(|it| !is_publish(it))
+        .all(is_publish)
+    {
+        return false;
+    }
     let mut seen = HashSet::new();
     let mut keys = commands.iter().flat_map(|(_, parsed)| match parsed {
         ParsedCommand::Call(call) => call.keys(),

@@ -3,18 +3,21 @@
 use std::sync::Arc;
 
 use super::{
+    blocking::Blocked,
     call::{Call, KeyFunction, split_replies},
-    command::{Keys, Question},
+    command::{ChannelCommand, Keys, Question},
     entry::Caller,
     fault::Fault,
     reply::Reply,
     requests::{Form, Requests, encoded_reply, refused, update_of},
     scripts::ScriptStep,
+    tracking::Tracked,
     transactions::{Item, Transaction, Watched},
     window::AccessSet,
 };
 use crate::{
     api::ApiError,
+    clock::BoxFuture,
     coordinator::{Command, Set},
     key::{Database, Key},
     telemetry::traces::Span,
@@ -37,6 +40,12 @@ pub(super) enum Step {
     /// Commands on several keys that are executed together.
     Transaction(Box<Transaction>),
     Script(Box<ScriptStep>, Caller),
+    /// A command that may wait for a key, such as BLPOP. A connection runs no other command at the same time.
+    Block(Box<Blocked>),
+    /// A command on the connection that needs the answers of other nodes, such as SUBSCRIBE.
+    Task(BoxFuture<Reply>),
+    /// A command of a client that has CLIENT TRACKING on.
+    Tracked(Box<(Self, Tracked)>),
 }
 
 impl Step {
@@ -53,7 +62,14 @@ impl Step {
             Self::Transaction(transaction) => transaction
                 .single_key()
                 .map_or(AccessSet::Many, |it| key(it, true)),
-            Self::Watch(_) | Self::Each(..) | Self::Ask(..) | Self::Script(..) => AccessSet::Many,
+            Self::Ask(_, Question::Channels(ChannelCommand::Publish(..))) => AccessSet::Message,
+            Self::Tracked(tracked) => tracked.0.access_set(),
+            Self::Watch(_)
+            | Self::Each(..)
+            | Self::Ask(..)
+            | Self::Script(..)
+            | Self::Block(_)
+            | Self::Task(_) => AccessSet::Many,
         }
     }
 
@@ -122,6 +138,10 @@ impl Step {
                 Ok(done) => Form::Found.reply(done),
                 Err(refusal) => refused(&refusal),
             },
+            Self::Call(key, call, caller) if call.is_write => {
+                let function = Arc::new(KeyFunction::single(call, caller));
+                requests.change(key, function, None).await
+            }
             Self::Call(key, call, caller) => {
                 requests.read(key, KeyFunction::single(call, caller)).await
             }
@@ -130,7 +150,46 @@ impl Step {
             Self::Watch(watched) => requests.watch(&watched).await,
             Self::Transaction(transaction) => requests.transact(*transaction).await,
             Self::Script(script, caller) => requests.run_script(script, caller).await,
+            Self::Block(blocked) => blocked.run(&requests).await,
+            Self::Task(task) => task.await,
+            Self::Tracked(tracked) => tracked.0.run_tracked(requests, tracked.1).await,
         }
+    }
+
+    fn run_tracked(self, requests: Requests, tracked: Tracked) -> BoxFuture<Reply> {
+        Box::pin(async move {
+            let reply = self
+                .run_rare(requests.tracked_by(Some(tracked.clone())))
+                .await;
+            // The connection reads the remaining values of a large MGET without this step.
+            if let Reply::Begun(begun) = &reply {
+                let (_, _, rest) = &**begun;
+                for name in &rest.names {
+                    tracked
+                        .watch(&Key::new(rest.database.stored(name.clone())))
+                        .await;
+                }
+            }
+            reply
+        })
+    }
+
+    /// Whether a client may keep a local copy of what the command returns. `None` if the command uses no key.
+    pub(super) fn is_cacheable(&self) -> Option<bool> {
+        Some(match self {
+            Self::Plain(_, command, _) => !command.op().is_write(),
+            Self::Call(_, call, _) => !call.is_write,
+            Self::Each(_, keys) => matches!(keys, Keys::Get(_) | Keys::Exist(_)),
+            Self::Transaction(transaction) => transaction.items.iter().any(Item::may_read),
+            Self::Script(..) => true,
+            Self::Delete(_) => false,
+            Self::Answer(_)
+            | Self::Ask(..)
+            | Self::Watch(_)
+            | Self::Block(_)
+            | Self::Task(_)
+            | Self::Tracked(_) => return None,
+        })
     }
 }
 

@@ -6,12 +6,13 @@ use std::{collections::HashMap, sync::LazyLock};
 use foldhash::fast::FixedState;
 
 use super::{
-    bits,
+    bits, blocking,
     command::ParsedCommand,
     discovery, expiry_commands,
     fault::Fault,
     hashes, keys, lists, objects,
     parser::Arguments,
+    pubsub,
     row::{Group, ParseResult, Row},
     scripts, server, sets, sort, sorted_sets, strings,
     subcommand::has_count,
@@ -28,9 +29,11 @@ pub(super) const GROUPS: &[&[Group]] = &[
     lists::GROUPS,
     sets::GROUPS,
     sorted_sets::GROUPS,
+    blocking::commands::GROUPS,
     sort::GROUPS,
     transactions::commands::GROUPS,
     scripts::commands::GROUPS,
+    pubsub::commands::GROUPS,
     server::GROUPS,
     discovery::GROUPS,
     objects::GROUPS,

@@ -16,10 +16,11 @@ use std::{
 use futures_util::future::join_all;
 
 use super::{
-    call::{Call, KeyFunction, Replies, ReplyLimit, WatchedState},
-    command::Question,
+    call::{Call, KeyFunction, Replies, ReplyLimit, WatchedState, split_replies},
+    command::{ChannelCommand, Question},
     entry::Caller,
     fault::Fault,
+    pubsub,
     reply::{OK, Reply},
     requests::{Requests, refused},
     scripts::ScriptStep,
@@ -75,6 +76,15 @@ impl Item {
             Self::Call(keys, _) => keys,
             Self::Script(script) => &script.keys,
             Self::Answer(_) | Self::Ask(..) => &[],
+        }
+    }
+
+    /// Whether the command is a script, or only reads its keys.
+    pub(super) const fn may_read(&self) -> bool {
+        match self {
+            Self::Call(_, call) => !call.is_write,
+            Self::Script(_) => true,
+            Self::Answer(_) | Self::Ask(..) => false,
         }
     }
 
@@ -184,8 +194,28 @@ impl Requests {
         OK
     }
 
-    /// Executes a transaction.
-    pub(super) async fn transact(&self, transaction: Transaction) -> Reply {
+    /// Executes a transaction. Its messages are published after its changes are stored.
+    pub(super) async fn transact(&self, mut transaction: Transaction) -> Reply {
+        let mut messages = Vec::new();
+        for (place, item) in transaction.items.iter_mut().enumerate() {
+            if let Item::Ask(_, Question::Channels(publish @ ChannelCommand::Publish(..))) = item {
+                messages.push((place, publish.clone()));
+                *item = Item::Answer(Reply::Null);
+            }
+        }
+        let mut reply = self.transact_without_messages(transaction).await;
+        if let Reply::Array(replies) = &mut reply {
+            let (places, messages): (Vec<_>, _) = messages.into_iter().unzip();
+            let counts = pubsub::execute_all(&self.route.guard, messages).await;
+            places
+                .into_iter()
+                .zip(counts)
+                .for_each(|(place, count)| replies[place] = count);
+        }
+        reply
+    }
+
+    async fn transact_without_messages(&self, transaction: Transaction) -> Reply {
         if transaction.is_exec {
             let is_question = |item: &Item| matches!(item, Item::Ask(..));
             if transaction.items.iter().any(is_question) {
@@ -215,7 +245,7 @@ impl Requests {
                     caller: transaction.caller,
                 };
                 let count = part.items.len();
-                match self.transact(part).await {
+                match self.transact_without_messages(part).await {
                     Reply::Array(more) => replies.extend(more),
                     failed if replies.is_empty() => return failed,
                     // Earlier parts have been executed, and a single error reply would suggest that nothing was. Each
@@ -280,6 +310,15 @@ impl Requests {
         if is_refused {
             return Reply::Array(vec![Fault::LargeReplies.into(); function.calls.len()]);
         }
-        self.change_together(key, Arc::new(function)).await
+        if function.is_write() || function.watched.is_some() {
+            return self.change_together(key, Arc::new(function)).await;
+        }
+        // An atomic update would give the key a new version, which invalidates the local copies of clients.
+        let count = function.calls.len();
+        match self.read(key, function).await {
+            Reply::Encoded(replies) => Reply::Array(split_replies(replies)),
+            Reply::Array(replies) => Reply::Array(replies),
+            error => Reply::Array(vec![error; count]),
+        }
     }
 }

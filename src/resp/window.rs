@@ -28,7 +28,9 @@ pub(super) enum AccessSet {
         hash: u64,
         is_write: bool,
     },
-    /// Several keys, or all. Conflicts with every command that accesses a key.
+    /// A published message. Conflicts with commands on keys, so that subscribers see the effects of earlier commands.
+    Message,
+    /// Several keys, or all. Conflicts with every command that accesses a key or publishes.
     Many,
 }
 
@@ -36,8 +38,8 @@ impl AccessSet {
     /// Whether the later one of two commands must wait for the earlier one.
     const fn conflicts_with(self, other: Self) -> bool {
         match (self, other) {
-            (Self::Empty, _) | (_, Self::Empty) => false,
-            (Self::Many, _) | (_, Self::Many) => true,
+            (Self::Empty, _) | (_, Self::Empty) | (Self::Message, Self::Message) => false,
+            (Self::Many | Self::Message, _) | (_, Self::Many | Self::Message) => true,
             (
                 Self::Key { hash, is_write },
                 Self::Key {

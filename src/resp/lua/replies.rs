@@ -61,6 +61,7 @@ impl ValueBuilder<'_> {
             | Reply::NullArray
             | Reply::ArrayHeader(_)
             | Reply::Deferred(_)
+            | Reply::Pushes(_)
             | Reply::Begun(_) => self.null(),
         })
     }

@@ -8,10 +8,11 @@ use super::work::ScriptWork;
 use crate::{
     api::ApiError,
     key::{Database, Key},
+    notifications::Topic,
     resp::{
         Port, about,
         call::Call,
-        command::{About, ParsedCommand, Question, SessionCommand},
+        command::{About, ChannelCommand, ParsedCommand, Question, SessionCommand},
         entry::{Caller, Entry},
         fault::Fault,
         identity::authorize_question,
@@ -29,6 +30,9 @@ use crate::{
     telemetry::Op,
 };
 
+/// Maximum size of the messages that the scripts of a transaction publish, in bytes.
+const MESSAGE_BYTES_MAX: usize = 8 << 20;
+
 /// What the commands and scripts of a transaction share.
 #[derive(Default)]
 pub(in crate::resp) struct TransactionState {
@@ -36,6 +40,9 @@ pub(in crate::resp) struct TransactionState {
     /// Replies to questions, which are commands on all keys such as KEYS and DBSIZE. Indexed by the database and the
     /// arguments of the command.
     pub(in crate::resp) answers: BTreeMap<(Database, Vec<Bytes>), Reply>,
+    /// The messages to publish after the changes are stored, and their size.
+    pub(in crate::resp) messages: Vec<ChannelCommand>,
+    pub(in crate::resp) message_bytes: usize,
     /// The estimated run time of all scripts of the transaction, including repeated runs.
     pub(in crate::resp) work: ScriptWork,
     /// The system time that all commands see. It is set when the first keys are read.
@@ -90,7 +97,7 @@ fn parse_in_script(command: &Arguments, is_read_only: bool) -> Result<ParsedComm
         Err(Fault::UnknownSubcommand { .. }) => Err(UNKNOWN),
         Err(Fault::Count(_)) => Err(COUNT),
         _ if NOT_IN_SCRIPTS.contains(&row.name) => Err(NOT_ALLOWED),
-        parsed => parsed,
+        parsed => parsed.map(ParsedCommand::without_blocking),
     }
 }
 
@@ -166,7 +173,32 @@ impl Keyspace {
         Ok(reply.unwrap_or(Reply::Null))
     }
 
+    /// Keeps a message until the script has ended. Returns the number of subscribers that it would reach now.
+    fn publish(&mut self, channel: Topic, message: Bytes, command: &Arguments) -> Reply {
+        const LARGE: Fault = Fault::Other(
+            "ERR shard-cache: the messages of a script can have at most 8 MiB together",
+        );
+        self.state.message_bytes += command.size() + size_of::<ChannelCommand>();
+        if self.state.message_bytes > MESSAGE_BYTES_MAX {
+            return LARGE.into();
+        }
+        let reach = Question::Channels(ChannelCommand::Reach(channel.clone()));
+        let reply = self.ask(
+            reach,
+            &Arguments::of_parts(&[command.get(0), command.get(1)]),
+        );
+        if matches!(reply, Reply::Integer(_)) {
+            self.state
+                .messages
+                .push(ChannelCommand::Publish(channel, message));
+        }
+        reply
+    }
+
     fn ask(&mut self, question: Question, command: &Arguments) -> Reply {
+        if let Question::Channels(ChannelCommand::Publish(channel, message)) = question {
+            return self.publish(channel, message, command);
+        }
         let asked = (self.database, command.bytes_from(0));
         if let Some(answer) = self.state.answers.get(&asked) {
             let changes = self.state.workspace.changed_keys(self.database);
@@ -177,9 +209,15 @@ impl Keyspace {
         }
         let placeholder = match question {
             Question::Scan(_) => Reply::Array(vec![Reply::text("0"), Reply::Array(Vec::new())]),
-            Question::Keys(_) => Reply::Array(Vec::new()),
+            Question::Keys(_) | Question::Channels(ChannelCommand::List(..)) => {
+                Reply::Array(Vec::new())
+            }
+            Question::Channels(ChannelCommand::Subscribers(ref channels)) => {
+                let zero = |it: &Topic| [Reply::Bytes(it.name.clone()), Reply::Integer(0)];
+                Reply::Array(channels.iter().flat_map(zero).collect())
+            }
             Question::RandomKey => Reply::Null,
-            Question::Count => Reply::Integer(0),
+            Question::Count | Question::Channels(_) => Reply::Integer(0),
             _ => return NOT_ALLOWED.into(),
         };
         // RANDOMKEY reads a whole page of keys, because the script may have deleted some of them.

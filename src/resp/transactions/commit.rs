@@ -146,6 +146,9 @@ impl Requests {
         let turn = self.next_turn();
         let options = RequestOptions::quorum(turn.arrived, turn.deadline(Op::Update)?);
         let done = leases.update(key, Arc::clone(change) as _, options).await?;
+        if let Some(tracked) = &self.route.tracked {
+            tracked.note_written(key, &done);
+        }
         Ok(done.updated.and_then(|updated| updated.reply) == Some(STORED))
     }
 }

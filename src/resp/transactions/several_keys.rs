@@ -20,6 +20,7 @@ use crate::{
         call::ReplyLimit,
         entry::Caller,
         fault::Fault,
+        pubsub,
         reply::Reply,
         requests::{Requests, refused},
         scripts::{Missing, TransactionState},
@@ -112,6 +113,8 @@ impl Try<'_> {
             let changes = workspace.into_changes();
             self.requests.commit(transaction, changes, leases).await?;
         }
+        drop(self.leases);
+        pubsub::execute_all(&self.requests.route.guard, self.state.messages).await;
         Ok(if transaction.is_exec {
             Reply::Array(replies)
         } else {
@@ -141,6 +144,7 @@ impl Try<'_> {
                 return Ok(replies);
             }
             self.state.workspace.reset();
+            (self.state.messages, self.state.message_bytes) = Default::default();
             self.load(&missing.keys).await?;
             for (asked, question) in missing.questions {
                 let answer = self

@@ -1,0 +1,228 @@
+//! Blocking commands, such as BLPOP: a client waits until one of its keys has a value, and then takes an element.
+//!
+//! The clients of a node that wait for the same key form a queue. Only the first one watches the key, so a new element
+//! wakes one client per node. An atomic update decides which of them gets it.
+
+pub(super) mod commands;
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures_util::future::select_all;
+use tokio::sync::{Mutex as FairMutex, Notify, oneshot};
+
+use super::{
+    Port,
+    call::{Call, KeyFunction},
+    clients::Client,
+    entry::Caller,
+    reply::Reply,
+    requests::{Requests, refused},
+    transactions::{Item, Transaction},
+};
+use crate::{
+    coordinator::Command,
+    key::Key,
+    notifications::{Change, ClientId, Listener},
+    sync::{Mutex, lock},
+};
+
+/// Pause before a client watches a key again after its watch was lost. The next watch may be lost at once, too.
+const LOST_PAUSE: Duration = Duration::from_millis(50);
+
+/// The clients of a node that wait for keys.
+#[derive(Default)]
+pub(super) struct Waiters {
+    /// The first client in the queue of a key holds the mutex.
+    queues: Mutex<HashMap<Key, Arc<FairMutex<()>>>>,
+    /// The id of the latest listener. These ids are negative, and thus differ from those of tracking clients.
+    last_id: AtomicI64,
+}
+
+/// A blocking command that is ready to be executed.
+pub(super) struct Blocked {
+    /// For each key to wait for, the command that takes an element from it, and all keys of that command.
+    pub(super) attempts: Vec<(Vec<Key>, Call)>,
+    pub(super) timeout: Option<Duration>,
+    pub(super) caller: Caller,
+    pub(super) port: Arc<Port>,
+    pub(super) client: Arc<Client>,
+}
+
+impl Blocked {
+    /// Executes the command. [`Client::unblock`] ends its wait, even before the future is polled.
+    pub(super) fn run(self, requests: &Requests) -> impl Future<Output = Reply> {
+        let (sender, unblocked) = oneshot::channel();
+        *lock(&self.client.unblock) = Some(sender);
+        self.take_or_wait(requests, unblocked)
+    }
+
+    async fn take_or_wait(self, requests: &Requests, unblocked: oneshot::Receiver<Reply>) -> Reply {
+        let timeout = match self.timeout {
+            Some(timeout) => self.port.guard.clock.sleep(timeout),
+            None => Box::pin(std::future::pending()),
+        };
+        // Held while an element is taken. The command must not end during that time, or the element would be lost.
+        let taking = FairMutex::new(());
+        for attempt in &self.attempts {
+            if let Some(reply) = self.try_take(requests, attempt, &taking).await {
+                return reply;
+            }
+        }
+        let _waiting = Waiting::begin(&self);
+        let ended = async {
+            let reply = tokio::select! {
+                biased;
+                Ok(reply) = unblocked => reply,
+                () = timeout => Reply::NullArray,
+            };
+            let _taking = taking.lock().await;
+            reply
+        };
+        let waits = self
+            .attempts
+            .iter()
+            .map(|it| Box::pin(self.wait(requests, it, &taking)));
+        tokio::select! {
+            biased;
+            reply = ended => reply,
+            (reply, ..) = select_all(waits) => reply,
+        }
+    }
+
+    /// Waits until it has taken an element from one key, or has failed.
+    async fn wait(
+        &self,
+        requests: &Requests,
+        attempt: &(Vec<Key>, Call),
+        taking: &FairMutex<()>,
+    ) -> Reply {
+        let (guard, key) = (&self.port.guard, &attempt.0[0]);
+        let place = Place::new(&self.port, key);
+        let _first = place.queue.lock().await;
+        let alarm = Arc::new(Alarm::default());
+        let listener = Arc::clone(&alarm) as Arc<dyn Listener>;
+        loop {
+            guard.notifications.watch(key, place.id, &listener).await;
+            if let Some(reply) = self.try_take(requests, attempt, taking).await {
+                return reply;
+            }
+            alarm.rung.notified().await;
+            if !alarm.is_write.load(Relaxed) {
+                guard.clock.sleep(LOST_PAUSE).await;
+            }
+        }
+    }
+
+    /// Takes an element if the key has one. Returns the reply, which may be an error.
+    async fn try_take(
+        &self,
+        requests: &Requests,
+        (keys, call): &(Vec<Key>, Call),
+        taking: &FairMutex<()>,
+    ) -> Option<Reply> {
+        // An update of a key without a value would store a tombstone, which wakes the waiting clients of all nodes.
+        match requests
+            .next_turn()
+            .ask(keys[0].clone(), Command::Exists)
+            .await
+        {
+            Ok(done) if done.found => {}
+            Ok(_) => return None,
+            Err(refusal) => return Some(refused(&refusal)),
+        }
+        let _taking = taking.lock().await;
+        let requests = requests.next_turn();
+        let reply = if let [key] = &keys[..] {
+            let function = KeyFunction::single(call.clone(), self.caller);
+            requests.change(key.clone(), Arc::new(function), None).await
+        } else {
+            let transaction = Transaction {
+                items: vec![Item::Call(keys.clone(), call.clone())],
+                watched: Vec::new(),
+                is_exec: false,
+                caller: self.caller,
+            };
+            Box::pin(requests.transact(transaction)).await
+        };
+        let is_null = match &reply {
+            Reply::Encoded(encoded) => matches!(&encoded[..], b"*-1\r\n" | b"_\r\n"),
+            reply => *reply == Reply::Null,
+        };
+        (!is_null).then_some(reply)
+    }
+}
+
+/// Counts a client as blocked until it is dropped.
+struct Waiting<'a>(&'a Blocked);
+
+impl<'a> Waiting<'a> {
+    fn begin(blocked: &'a Blocked) -> Self {
+        blocked.port.guard.metrics.blocked_clients.inc();
+        blocked.client.set_waiting(true);
+        Self(blocked)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.port.guard.metrics.blocked_clients.dec();
+        self.0.client.set_waiting(false);
+    }
+}
+
+/// A client's place in the queue of a key. Dropping it ends the client's watch.
+struct Place<'a> {
+    port: &'a Port,
+    key: &'a Key,
+    id: ClientId,
+    queue: Arc<FairMutex<()>>,
+}
+
+impl<'a> Place<'a> {
+    fn new(port: &'a Port, key: &'a Key) -> Self {
+        let waiters = &port.waiters;
+        Self {
+            port,
+            key,
+            id: waiters.last_id.fetch_sub(1, Relaxed) - 1,
+            queue: Arc::clone(lock(&waiters.queues).entry(key.clone()).or_default()),
+        }
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.port.guard.notifications.unwatch(self.id);
+        let mut queues = lock(&self.port.waiters.queues);
+        drop(std::mem::take(&mut self.queue));
+        if queues
+            .get(self.key)
+            .is_some_and(|it| Arc::strong_count(it) == 1)
+        {
+            queues.remove(self.key);
+        }
+    }
+}
+
+/// Wakes a waiting client.
+#[derive(Default)]
+struct Alarm {
+    rung: Notify,
+    /// Whether a write has caused the last alarm.
+    is_write: AtomicBool,
+}
+
+impl Listener for Alarm {
+    fn changed(&self, change: &Change) {
+        self.is_write
+            .store(matches!(change, Change::Key(_, Some(_))), Relaxed);
+        self.rung.notify_one();
+    }
+}
