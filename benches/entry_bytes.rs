@@ -8,7 +8,7 @@ use std::fs;
 use bytes::Bytes;
 use shard_cache::{
     key::Key,
-    store::{Body, Form, Limits, Record, Store, Value},
+    store::{Body, Eviction, Form, Limits, Record, Store, Value},
     version::{Stamp, Version},
 };
 
@@ -33,6 +33,7 @@ fn main() {
             tombstone_life_millis: u64::MAX,
             ghosts: 1 << 16,
             promises: 0,
+            eviction: Eviction::All,
             slots: 16384,
         });
         for round in 1..=2 {

@@ -14,7 +14,7 @@ use shard_cache::{
     coordinator::{Command, Consistency, Degrade, Detail, Request, RequestOptions, Ttl},
     key::Key,
     ring::{Bootstrap, Ring, RingMember, Shape, zone::ZonedMember},
-    store::{Body, Form, Limits, Record, Store, Value},
+    store::{Body, Eviction, Form, Limits, Record, Store, Value},
     version::{HybridClock, Stamp, Version},
 };
 use shard_cache_membership::identity::{BootId, NodeId};
@@ -81,6 +81,7 @@ fn store(criterion: &mut Criterion) {
         tombstone_life_millis: 1 << 40,
         ghosts: 1 << 16,
         promises: 1 << 16,
+        eviction: Eviction::All,
         slots: 16384,
     };
     for (name, expires) in [("lasting", false), ("expiring", true)] {

@@ -38,7 +38,7 @@ use crate::{
     },
     slot_copy::slots::{OnLoss, Slots},
     slot_set::SlotSet,
-    store::{Body, Fingerprint, Form, Limits, Lookup, Record, Store, Value},
+    store::{Body, Eviction, Fingerprint, Form, Limits, Lookup, Record, Store, Value},
     survey::{Survey, SurveyKind, SurveyResult},
     sync::lock,
     telemetry::{Metrics, traces::Tracer},
@@ -166,6 +166,7 @@ impl NodeState {
             tombstone_life_millis: 1 << 40,
             ghosts: 1_000,
             promises: 1_000,
+            eviction: Eviction::All,
             slots,
         }));
         let (hybrid, map) = (Arc::new(HybridClock::default()), ClusterMap::new(slots));

@@ -389,6 +389,11 @@ fn store_limits(config: &Config, memory_limit_bytes: u64) -> store::Limits {
     store::Limits {
         capacity_entries: config.server.cache.capacity,
         memory_bytes: usize::try_from(memory_limit_bytes).unwrap_or(usize::MAX),
+        eviction: match config.server.cache.eviction {
+            config::Eviction::All => store::Eviction::All,
+            config::Eviction::Expiring => store::Eviction::Expiring,
+            config::Eviction::None => store::Eviction::None,
+        },
         tombstone_bytes: config.tombstones.bytes_max,
         tombstone_life_millis: millis(config.tombstones.life),
         ghosts: config.ghosts_max(),

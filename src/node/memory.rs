@@ -10,7 +10,7 @@ use crate::{
         purge::PurgePolicy,
         system::MemorySource,
     },
-    store::Store,
+    store::{Eviction, Store},
     workers,
 };
 
@@ -51,6 +51,9 @@ impl MemoryWatch {
                 }
             }
             pause = if self.shrink().await {
+                if self.store.eviction() != Eviction::All {
+                    guard.keep(self.store.stats().memory_bytes as u64);
+                }
                 INTERVAL
             } else {
                 STEP_PAUSE
@@ -84,7 +87,7 @@ impl MemoryWatch {
         }
     }
 
-    /// Evicts values. Returns whether the store is within its limit.
+    /// Evicts values. Returns whether the store is within its limit, or may evict nothing more.
     async fn shrink(&mut self) -> bool {
         for _ in 0..STEPS_MAX {
             if self.store.shrink(STEP_VALUES) < STEP_VALUES {
@@ -169,6 +172,10 @@ mod tests {
     }
 
     fn full_store() -> Arc<Store> {
+        full_store_with(Eviction::All)
+    }
+
+    fn full_store_with(eviction: Eviction) -> Arc<Store> {
         let store = Store::new(Limits {
             capacity_entries: 1 << 20,
             memory_bytes: LIMIT,
@@ -176,6 +183,7 @@ mod tests {
             tombstone_life_millis: 1,
             ghosts: 1000,
             promises: 1000,
+            eviction,
             slots: 256,
         });
         for number in 0..80 {
@@ -226,6 +234,17 @@ mod tests {
         store.clear();
         watch(&store, DoubledMemory(Some(Arc::clone(&store))), 2000);
         assert_eq!(store.allowed_bytes(), LIMIT);
+    }
+
+    #[test]
+    fn without_eviction_high_resident_memory_only_stops_growth() {
+        let store = full_store_with(Eviction::None);
+        let used = store.stats().memory_bytes;
+        watch(&store, DoubledMemory(Some(Arc::clone(&store))), 30);
+        assert_eq!(
+            (store.stats().memory_bytes, store.allowed_bytes()),
+            (used, used)
+        );
     }
 
     #[tokio::test]

@@ -107,6 +107,12 @@ impl MemoryGuard {
         excess.min(fall.div_ceil(factor))
     }
 
+    /// Raises the allowance to `used`, the memory of the entries that are left after all possible evictions. A lower
+    /// allowance would free nothing, and writes would still be rejected after clients have deleted entries.
+    pub fn keep(&mut self, used: u64) {
+        self.allowed = self.allowed.max(used.min(self.limit));
+    }
+
     /// Whether the allowance is below the limit.
     pub const fn is_lowered(&self) -> bool {
         self.allowed < self.limit

@@ -6,8 +6,8 @@
 use crate::{
     key::{Key, Slot},
     store::{
-        Applied, Body, ENTRY_OVERHEAD_BYTES, Form, Inventory, Limits, Lookup, Record, SlotSet,
-        Store, TOMBSTONE_OVERHEAD_BYTES, Value,
+        Applied, Body, ENTRY_OVERHEAD_BYTES, Eviction, Form, Inventory, Limits, Lookup, Record,
+        SlotSet, Store, TOMBSTONE_OVERHEAD_BYTES, Value,
     },
     version::{Stamp, Version},
 };
@@ -32,6 +32,7 @@ const SMALL: Limits = Limits {
     tombstone_life_millis: 1 << 40,
     ghosts: 100,
     promises: 100,
+    eviction: Eviction::All,
     slots: SLOTS,
 };
 
