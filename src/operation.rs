@@ -260,6 +260,9 @@ pub enum Failure {
     /// The owner had no memory for the value of a write, or has reached its limit of promises. A write that fails in
     /// this way has still removed the older value of the key.
     Shed,
+    /// The owner has no room for the value of a write, and `server.cache.eviction` lets it evict nothing more. The key
+    /// keeps its older value.
+    OutOfMemory,
     /// The owner is not full, so it cannot take part in the prepare round of an atomic update.
     NotFull,
     /// The key is in doubt on this owner: an unfinished atomic update may have stored a newer value on other owners.
@@ -283,7 +286,7 @@ impl Failure {
         match self {
             Self::WrongConfig => "wrong_config",
             Self::Drift | Self::Ahead => "drift",
-            Self::Shed => "shed",
+            Self::Shed | Self::OutOfMemory => "shed",
             Self::NotFull => "not_full",
             Self::Unsettled => "unsettled",
             Self::Expired => "expired",

@@ -23,8 +23,8 @@ use crate::{
     patch::Patch,
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     store::{
-        Applied, Fingerprint, Inventory, Lookup, NotPromised, Record, Remnants, ScanPage, SlotSet,
-        Store,
+        Applied, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record, Remnants, ScanPage,
+        SlotSet, Store,
     },
     telemetry::traces::{KeyValue, Tracer},
     trace::TraceParent,
@@ -170,7 +170,13 @@ impl Replica {
                     if *origin != Origin::Update
                         && self.snapshot.root(operation.slot) == Some(configuration.root)
                     {
-                        self.store.merge(key, record.clone(), now_millis);
+                        // A merge may exceed the limits of a store that does not evict all values. A client's write
+                        // must not, because no owner may have accepted it.
+                        if *origin == Origin::Client && self.store.eviction() != Eviction::All {
+                            self.store.write(key, record, now_millis);
+                        } else {
+                            self.store.merge(key, record.clone(), now_millis);
+                        }
                         self.discard_if_root_changed(operation, key, record);
                     }
                     return OperationReply::Failed(Failure::WrongConfig);
@@ -587,5 +593,6 @@ const fn write_reply(applied: Applied, vote: Vote) -> OperationReply {
         // `Full` means that the store has no room even after eviction. `Refused` does not occur here, only when records
         // are merged.
         Applied::Full | Applied::Refused => OperationReply::Failed(Failure::Shed),
+        Applied::OutOfMemory => OperationReply::Failed(Failure::OutOfMemory),
     }
 }

@@ -237,6 +237,11 @@ pub enum NotUpdated {
         "overloaded: the node that executes this key's updates has too many pending requests to other nodes"
     )]
     Overloaded,
+    #[error(
+        "out_of_memory: an owner has reached server.cache.max_memory or server.cache.capacity, and \
+         server.cache.eviction lets it evict nothing more"
+    )]
+    OutOfMemory,
 }
 
 impl NotUpdated {
@@ -250,6 +255,7 @@ impl NotUpdated {
             Self::Contended { .. } => "contended",
             Self::Late => "late",
             Self::Overloaded => "overloaded",
+            Self::OutOfMemory => "out_of_memory",
         }
     }
 }
@@ -260,9 +266,22 @@ impl NotUpdated {
 #[must_use]
 pub fn apply_all(
     updates: &[&Update],
+    found: (Option<Record>, Option<Version>),
+    versions: &[Version],
+    value_bytes_max: usize,
+) -> (Record, Vec<UpdateOutcome>) {
+    apply_admitted(updates, found, versions, value_bytes_max, |_, _| true)
+}
+
+/// Like [`apply_all`], but skips each change that `admit` rejects. `admit` gets the index of the update and its new
+/// record. The outcome of a skipped update is a placeholder, which the caller must replace with an error.
+#[must_use]
+pub fn apply_admitted(
+    updates: &[&Update],
     (mut current, mut newest): (Option<Record>, Option<Version>),
     versions: &[Version],
     value_bytes_max: usize,
+    mut admit: impl FnMut(usize, &Record) -> bool,
 ) -> (Record, Vec<UpdateOutcome>) {
     let last = versions.last().copied().unwrap_or_default();
     let mut now = current.as_ref().map_or(last, |current| current.version);
@@ -281,7 +300,7 @@ pub fn apply_all(
                 record: Some(record),
                 number,
                 reply,
-            }) => {
+            }) if admit(outcomes.len(), &record) => {
                 now = *version;
                 newest = Some(now);
                 changed = outcomes.len();

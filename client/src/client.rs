@@ -622,6 +622,9 @@ impl From<Failure> for ClientError {
         } = failure;
         let code = Code::from(failure.code);
         match code {
+            Code::ResourceExhausted if reason == crate::error::OUT_OF_MEMORY => {
+                Self::Rejected { code, message }
+            }
             Code::ResourceExhausted => Self::Shed {
                 message,
                 retry_after: Some(Duration::from_millis(failure.retry_after_ms.into())),

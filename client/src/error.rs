@@ -19,6 +19,8 @@ const UNPROCESSED: [&str; 3] = [
 ];
 /// Start of tonic's error message for a response above the size limit.
 const TOO_LARGE: &str = "Error, decoded message length too large";
+/// The reason that a node gives if the owners of a key have no room for a write.
+pub(crate) const OUT_OF_MEMORY: &str = "out_of_memory";
 
 /// Placeholder for the endpoint in an error, until [`ClientError::at`] sets the real endpoint.
 const UNNAMED: &str = "the node";
@@ -55,6 +57,9 @@ pub enum ClientError {
     },
     /// The request is invalid or not permitted, for example because the key is too long or the user lacks a permission.
     /// Not applied. A retry would fail again.
+    ///
+    /// With the code `ResourceExhausted`, the owners of the key have no room for the value and may not evict
+    /// (`server.cache.eviction`). A retry succeeds after entries have expired or were deleted.
     #[error("{message} ({code:?})")]
     Rejected {
         /// The gRPC status code.
@@ -232,6 +237,9 @@ impl ClientError {
             | Code::AlreadyExists
             | Code::PermissionDenied
             | Code::Unauthenticated => Self::Rejected { code, message },
+            Code::ResourceExhausted if reason(&status) == OUT_OF_MEMORY => {
+                Self::Rejected { code, message }
+            }
             Code::ResourceExhausted => Self::Shed {
                 message,
                 retry_after: pushback(&status),
@@ -281,7 +289,7 @@ impl ClientError {
     }
 }
 
-/// The reason that a node gives with the status `UNAVAILABLE`. Uses the error details if there are any, and otherwise
+/// The reason that a node gives with an error status. Uses the error details if there are any, and otherwise
 /// the part of the message before the colon. Empty if there is no reason.
 fn reason(status: &Status) -> String {
     let detail = status.get_details_error_info().map(|info| info.reason);

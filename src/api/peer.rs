@@ -435,7 +435,9 @@ impl PeerParts {
 
     fn execute(&self, operation: Operation, now: Now) -> OperationReply {
         match operation.kind {
-            Kind::Write { .. } | Kind::Read { .. } => self.replica.handle(&operation, now),
+            Kind::Write { .. } | Kind::Read { .. } => self
+                .coordinator
+                .compatible_reply(self.replica.handle(&operation, now)),
             Kind::Updates(_) | Kind::UpdateResults(_) => self.coordinator.receive(operation),
         }
     }

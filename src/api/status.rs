@@ -6,6 +6,7 @@
 //! | the user lacks the permission | `PERMISSION_DENIED` | 403 | no |
 //! | invalid request | `INVALID_ARGUMENT` | 400; 413 for a value over the limit | no |
 //! | load shedding | `RESOURCE_EXHAUSTED`, `grpc-retry-pushback-ms` | 429, `Retry-After` | no |
+//! | owners have no room and may not evict | `RESOURCE_EXHAUSTED` | 507 | no |
 //! | no owner was asked: `no_quorum`, `joining`, `draining`, `clock` | `UNAVAILABLE` | 503, `Retry-After` | no |
 //! | too few owners answered a read | `UNAVAILABLE` | 503, `Retry-After` | reads change nothing |
 //! | an update timed out in its queue, or lost to concurrent updates | `UNAVAILABLE` | 503, `Retry-After` | no |
@@ -132,6 +133,8 @@ impl ApiError {
                 (Code::PermissionDenied, StatusCode::FORBIDDEN, Label::PermissionDenied, "permission_denied"),
             Self::Overloaded(_) | Self::Request(RequestError::Unavailable(Unavailable::Overloaded)) =>
                 (Code::ResourceExhausted, StatusCode::TOO_MANY_REQUESTS, Label::ResourceExhausted, "overloaded"),
+            Self::Request(error @ RequestError::Unavailable(Unavailable::OutOfMemory)) =>
+                (Code::ResourceExhausted, StatusCode::INSUFFICIENT_STORAGE, Label::ResourceExhausted, error.reason()),
             Self::Request(error @ (RequestError::Unavailable(_) | RequestError::NoQuorum { .. })) =>
                 (Code::Unavailable, StatusCode::SERVICE_UNAVAILABLE, Label::Unavailable, error.reason()),
             Self::ResponseDropped | Self::Request(RequestError::Unknown { .. }) =>
@@ -148,11 +151,21 @@ impl ApiError {
         self.statuses().reason
     }
 
-    /// How long to wait before a retry. `None` if a retry is not known to be safe.
+    /// Whether a write was not applied because owners have no room and may not evict.
+    #[must_use]
+    pub const fn is_out_of_memory(&self) -> bool {
+        matches!(
+            self,
+            Self::Request(RequestError::Unavailable(Unavailable::OutOfMemory))
+        )
+    }
+
+    /// How long to wait before a retry. `None` if a retry is not known to be safe, or if waiting does not help.
     #[must_use]
     pub const fn retry_after(&self) -> Option<Duration> {
         match (self, self.statuses().code) {
             (Self::Overloaded(overloaded), _) => Some(overloaded.pushback()),
+            _ if self.is_out_of_memory() => None,
             (_, Code::ResourceExhausted | Code::Unavailable) => Some(RETRY_PUSHBACK),
             (_, _) => None,
         }
@@ -271,6 +284,7 @@ mod tests {
             (Overloaded::Concurrency { requests_max, pushback }.into(), Code::ResourceExhausted, 429, "overloaded"),
             (cpu.into(), Code::ResourceExhausted, 429, "overloaded"),
             (Unavailable::Overloaded.into(), Code::ResourceExhausted, 429, "overloaded"),
+            (Unavailable::OutOfMemory.into(), Code::ResourceExhausted, 507, "out_of_memory"),
             (no_quorum.into(), Code::Unavailable, 503, "no_quorum"),
             (Unavailable::Joining.into(), Code::Unavailable, 503, "joining"),
             (Unavailable::Draining.into(), Code::Unavailable, 503, "draining"),
@@ -331,8 +345,8 @@ mod tests {
 
     #[test]
     fn only_errors_without_effect_suggest_a_retry() {
-        for (error, code, ..) in all() {
-            let again = matches!(code, Code::ResourceExhausted | Code::Unavailable);
+        for (error, _, http, _) in all() {
+            let again = matches!(http, 429 | 503);
             let status = Status::from(error);
             assert_eq!(
                 status.metadata().contains_key("grpc-retry-pushback-ms"),

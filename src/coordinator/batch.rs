@@ -19,7 +19,7 @@ use crate::{
         preference::Preference,
         quorum::{OnNewer, OwnerSet, QuorumRequirement, WriteOutcome, WriteTally},
         recorder::Recorder,
-        request::{CommandResult, RequestError, RequestOptions, Ttl},
+        request::{CommandResult, RequestError, RequestOptions, Ttl, Unavailable},
         write::{AttemptResult, unacknowledged},
     },
     key::Key,
@@ -74,6 +74,9 @@ impl FirstAttempt {
             Some(WriteOutcome::Acknowledged) => Self::Ended(Ok(result.done(write.record.version))),
             Some(WriteOutcome::Superseded { by }) => retry(Some(by)),
             Some(WriteOutcome::Reconfigured) => retry(None),
+            Some(WriteOutcome::Hopeless) if result.is_rejected() => {
+                Self::Ended(Err(Unavailable::OutOfMemory.into()))
+            }
             Some(WriteOutcome::Hopeless) => {
                 let may_be_applied = result.may_be_applied;
                 Self::Ended(Err(unacknowledged(

@@ -217,7 +217,8 @@ impl Leases<'_> {
         };
         let done = |outcome| coordinator.done(outcome);
         let result = outcomes
-            .map(|mut outcomes| outcomes.pop().map(done).unwrap_or_default())
+            .and_then(|mut results| results.pop().transpose())
+            .map(|outcome| outcome.map(done).unwrap_or_default())
             .map_err(RequestError::from);
         coordinator.count(Op::Update, &result, options);
         result

@@ -18,6 +18,7 @@
 //! - `batch`: several Sets that share one exchange.
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
 //! - `leases`: reserves the keys of a transaction, so that owners refuse other atomic updates of them.
+//! - `out_of_memory`: writes that owners reject because they may not evict.
 //! - `recorder`: receives the events of a request, for metrics, spans and explanations.
 //! - `explanation`: a report on how a request was executed, for clients that ask for one.
 //! - `hot_keys`: the most frequently requested keys.
@@ -29,6 +30,7 @@ mod hedge;
 mod hot_keys;
 mod in_flight;
 mod leases;
+mod out_of_memory;
 pub mod pending;
 mod preference;
 pub mod quorum;
@@ -558,6 +560,10 @@ impl Coordinator {
         let outcome = match result {
             Ok(true) => OperationOutcome::Degraded,
             Ok(false) => OperationOutcome::Ok,
+            Err(RequestError::Unavailable(Unavailable::OutOfMemory)) => {
+                self.metrics.writes_out_of_memory.inc();
+                OperationOutcome::Unavailable
+            }
             Err(RequestError::Unavailable(_) | RequestError::NoQuorum { .. }) => {
                 OperationOutcome::Unavailable
             }

@@ -90,7 +90,7 @@ impl From<Failure> for OwnerAnswer {
         match failure {
             Failure::WrongConfig => Self::WrongConfig,
             Failure::Drift | Failure::Ahead => Self::Drift,
-            Failure::Shed => Self::Shed,
+            Failure::Shed | Failure::OutOfMemory => Self::Shed,
             Failure::NotFull | Failure::Unsettled | Failure::Leased => Self::Unsettled,
             Failure::Expired => Self::Expired,
             // `NoBase` means that the owner cannot apply a patch. The link then sends the whole value instead of

@@ -243,6 +243,9 @@ pub enum Unavailable {
         "old_member: a member of the cluster runs a release that does not support scans and flushes"
     )]
     OldMember,
+    /// An owner has no room for the value and may not evict, and no owner has stored the value.
+    #[error("{}", NotUpdated::OutOfMemory)]
+    OutOfMemory,
     /// An atomic update was not applied.
     #[error(transparent)]
     Update(#[from] NotUpdated),
@@ -259,6 +262,7 @@ impl Unavailable {
             Self::Draining => "draining",
             Self::Clock(_) => "clock",
             Self::OldMember => "old_member",
+            Self::OutOfMemory => NotUpdated::OutOfMemory.reason(),
             Self::Update(not_updated) => not_updated.reason(),
         }
     }

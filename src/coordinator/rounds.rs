@@ -61,9 +61,14 @@ pub(super) enum Tries {
     UntilDeadline,
 }
 
+/// The result of each update that took part in a pair of rounds.
+pub(super) type UpdateResults = Vec<Result<UpdateOutcome, UpdateError>>;
+
 /// The result of both rounds.
-enum RoundsOutcome {
-    Done(Vec<UpdateOutcome>),
+pub(super) enum RoundsOutcome {
+    Done(UpdateResults),
+    /// Nothing was stored. An owner has no room for the new record.
+    OutOfMemory,
     /// Nothing was stored. An owner holds or has promised a higher version, the slot's configuration has changed, or
     /// the newest record could not be fetched or the new one written.
     NotStored,
@@ -92,7 +97,7 @@ impl Coordinator {
         key: &Key,
         queued: &[QueuedUpdate],
         limit: Tries,
-    ) -> Result<Vec<UpdateOutcome>, UpdateError> {
+    ) -> Result<UpdateResults, UpdateError> {
         let now = self.clock.monotonic();
         let deadlines = queued.iter().map(|queued| queued.deadline);
         let needs_all = queued.iter().any(|queued| queued.needs_all);
@@ -106,7 +111,7 @@ impl Coordinator {
         };
         let updates: Vec<&Update> = queued.iter().map(|queued| &queued.update).collect();
         if let Some(outcomes) = self.reject_by_reading(key, &updates, options).await {
-            return Ok(outcomes);
+            return Ok(outcomes.into_iter().map(Ok).collect());
         }
         self.repeat_rounds(key, &updates, options, (limit, None))
             .await
@@ -120,11 +125,14 @@ impl Coordinator {
         updates: &[&Update],
         options: RequestOptions,
         (limit, lease): (Tries, Option<&Lease>),
-    ) -> Result<Vec<UpdateOutcome>, UpdateError> {
+    ) -> Result<UpdateResults, UpdateError> {
         let (mut tries, mut preempted) = (0u32, 0);
         loop {
             let pause = match self.try_rounds(key, updates, options, lease).await? {
                 RoundsOutcome::Done(outcomes) => return Ok(outcomes),
+                RoundsOutcome::OutOfMemory => {
+                    return Err(UpdateError::NotApplied(NotUpdated::OutOfMemory));
+                }
                 RoundsOutcome::Leased => Some(LEASE_PAUSE),
                 outcome @ (RoundsOutcome::NotStored | RoundsOutcome::Preempted) => {
                     preempted += u32::from(matches!(outcome, RoundsOutcome::Preempted));
@@ -270,7 +278,12 @@ impl Coordinator {
         let is_large = |record: &&Record| record.payload_bytes() > self.updates.large_value_bytes;
         let base = current.as_ref().filter(is_large).cloned();
         let found = (current, newest);
-        let applied = update::apply_all(updates, found, &versions, self.updates.value_bytes_max);
+        let applied = update::apply_all(
+            updates,
+            found.clone(),
+            &versions,
+            self.updates.value_bytes_max,
+        );
         let patch = base.and_then(|base| self.patch(&placement, &base, &applied.0));
         let attempt = Attempt {
             patch: patch.as_ref(),
@@ -278,14 +291,23 @@ impl Coordinator {
         };
         // The accept round runs even if no condition is met and the value stays as it is. The newest record may be on
         // one owner only. It must reach a quorum, so that later reads return the value that this client has seen.
-        let outcomes = self.accept_round(attempt, applied).await;
+        let mut outcomes = self.accept_round(attempt, applied).await;
+        if matches!(outcomes, Ok(RoundsOutcome::OutOfMemory)) {
+            let accepted = self.accept_without_growth(attempt, updates, found, &versions);
+            outcomes = Ok(Box::pin(accepted).await);
+        }
         drop(fetched.permit);
         outcomes
     }
 
     /// Returns a patch from which the other owners can compute `new` from `base`. Returns `None` if there are no other
     /// owners, if a member does not support patches, or if the patch would be too large.
-    fn patch(&self, placement: &Placement, base: &Record, new: &Record) -> Option<Arc<Patch>> {
+    pub(super) fn patch(
+        &self,
+        placement: &Placement,
+        base: &Record,
+        new: &Record,
+    ) -> Option<Arc<Patch>> {
         let has_peers = placement.configuration.sole_owner() != Some(self.own);
         let patch = (has_peers && self.supports_functions()).then(|| Patch::between(base, new));
         patch.flatten().map(Arc::new)
@@ -363,10 +385,10 @@ impl Coordinator {
 
     /// Stores the new record with the ballot as its version. If that fails, the update is retried only if no owner can
     /// have stored the record. Otherwise its outcome is unknown, because a retry could apply the change twice.
-    async fn accept_round(
+    pub(super) async fn accept_round(
         &self,
         attempt: Attempt<'_>,
-        (record, mut outcomes): (Record, Vec<UpdateOutcome>),
+        (record, outcomes): (Record, Vec<UpdateOutcome>),
     ) -> Result<RoundsOutcome, UpdateError> {
         let requirement =
             self.requirement(attempt.placement, attempt.options, self.policy.write_quorum);
@@ -388,14 +410,19 @@ impl Coordinator {
                     .raise_clock_above(by)
                     .map(|()| RoundsOutcome::Preempted);
             }
+            Some(WriteOutcome::Hopeless) if result.is_rejected() => {
+                return Ok(RoundsOutcome::OutOfMemory);
+            }
             Some(WriteOutcome::Reconfigured | WriteOutcome::Hopeless) if !result.may_be_applied => {
                 return Ok(RoundsOutcome::NotStored);
             }
             Some(WriteOutcome::Reconfigured | WriteOutcome::Hopeless | WriteOutcome::Open)
             | None => return Err(UpdateError::Unknown { stored, needed }),
         };
-        outcomes.iter_mut().for_each(|it| it.stored = stored);
-        Ok(RoundsOutcome::Done(outcomes))
+        let confirmed = |outcome| Ok(UpdateOutcome { stored, ..outcome });
+        Ok(RoundsOutcome::Done(
+            outcomes.into_iter().map(confirmed).collect(),
+        ))
     }
 
     /// Sends the record of an update to the owners again (a *write-back*), after too few of them have stored it.
@@ -480,6 +507,7 @@ fn not_applied(unavailable: Unavailable) -> UpdateError {
         },
         Unavailable::Update(not_updated) => UpdateError::NotApplied(not_updated),
         Unavailable::Overloaded => UpdateError::NotApplied(NotUpdated::Overloaded),
+        Unavailable::OutOfMemory => UpdateError::NotApplied(NotUpdated::OutOfMemory),
         Unavailable::Joining
         | Unavailable::Draining
         | Unavailable::Clock(_)
@@ -504,6 +532,7 @@ impl From<UpdateError> for RequestError {
                 owners,
                 needed,
             }),
+            UpdateError::NotApplied(NotUpdated::OutOfMemory) => Unavailable::OutOfMemory.into(),
             UpdateError::NotApplied(not_updated) => {
                 Self::Unavailable(Unavailable::Update(not_updated))
             }

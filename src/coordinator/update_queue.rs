@@ -595,12 +595,13 @@ impl Coordinator {
 
     /// Sends the results of updates to the node that waits for them. If the message is lost, that node reports the
     /// outcome as unknown.
-    fn report(&self, (node, token): (NodeId, u64), results: Vec<Result>) {
+    fn report(&self, (node, token): (NodeId, u64), mut results: Vec<Result>) {
         if node == self.own {
             self.in_flight
                 .complete(token, OperationReply::UpdateResults(results));
             return;
         }
+        self.make_compatible(&mut results);
         let results = Kind::UpdateResults(Box::new(UpdateResults { token, results }));
         let deadline = self.clock.monotonic() + REPORT_TIMEOUT;
         let operation = operation(Token::NONE.raw(), deadline, results);
@@ -612,11 +613,8 @@ impl Coordinator {
 }
 
 /// Returns one result for each of `count` updates that were executed together.
-fn per_update(outcome: Result<Vec<UpdateOutcome>>, count: usize) -> Vec<Result> {
-    match outcome {
-        Ok(outcomes) => outcomes.into_iter().map(Ok).collect(),
-        Err(error) => vec![Err(error); count],
-    }
+fn per_update(outcome: Result<Vec<Result>>, count: usize) -> Vec<Result> {
+    outcome.unwrap_or_else(|error| vec![Err(error); count])
 }
 
 fn millis(time: Monotonic) -> u64 {

@@ -43,6 +43,7 @@ pub(super) struct AttemptResult {
     replaced: bool,
     pub(super) may_be_applied: bool,
     is_degraded: bool,
+    is_out_of_memory: bool,
 }
 
 impl AttemptResult {
@@ -87,6 +88,11 @@ impl AttemptResult {
         }
     }
 
+    /// Whether an owner had no room for the record, and no owner can have stored it in this attempt.
+    pub(super) const fn is_rejected(&self) -> bool {
+        self.is_out_of_memory && !self.may_be_applied
+    }
+
     fn of(tally: &WriteTally, outcome: Option<WriteOutcome>) -> Self {
         Self {
             outcome,
@@ -94,6 +100,7 @@ impl AttemptResult {
             replaced: tally.replaced(),
             may_be_applied: tally.may_be_applied(),
             is_degraded: tally.is_degraded(),
+            is_out_of_memory: tally.is_out_of_memory(),
         }
     }
 }
@@ -156,6 +163,11 @@ impl Coordinator {
                                 return Ok(CommandResult { found, ..done });
                             }
                             Ok(None) => may_be_applied = true,
+                            Err(error @ RequestError::Unavailable(Unavailable::OutOfMemory))
+                                if !may_be_applied =>
+                            {
+                                return Err(error);
+                            }
                             Err(RequestError::Unavailable(_)) => {
                                 return Err(unacknowledged(may_be_applied, stored, requirement));
                             }
@@ -179,6 +191,9 @@ impl Coordinator {
                 Some(WriteOutcome::Open) | None => {
                     let needed = requirement.required;
                     return Err(RequestError::WriteTimeout { stored, needed });
+                }
+                Some(WriteOutcome::Hopeless) if result.is_rejected() && !may_be_applied => {
+                    return Err(Unavailable::OutOfMemory.into());
                 }
                 Some(WriteOutcome::Reconfigured | WriteOutcome::Hopeless) => {
                     return Err(unacknowledged(may_be_applied, stored, requirement));

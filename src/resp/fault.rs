@@ -34,6 +34,8 @@ pub(super) enum Fault {
          budget for them)"
     )]
     NoMemory,
+    #[error("OOM command not allowed when used memory > 'maxmemory'. See server.cache.eviction.")]
+    OutOfMemory,
     #[error("ERR decrement would overflow")]
     DecrementOverflow,
     #[error("ERR syntax error")]

@@ -187,7 +187,8 @@ fn merge(outcomes: Vec<Outcome>) -> Result<Vec<CommandResult>, Reply> {
 
 /// Whether the request has failed and a retry is not known to be safe.
 fn is_unknown(outcome: &Outcome) -> bool {
-    let may_be_applied = |refusal: &ApiError| refusal.retry_after().is_none();
+    let may_be_applied =
+        |refusal: &ApiError| refusal.retry_after().is_none() && !refusal.is_out_of_memory();
     outcome.as_ref().is_err_and(may_be_applied)
 }
 

@@ -414,6 +414,9 @@ pub(super) fn refused(refusal: &ApiError) -> Reply {
         ApiError::Request(RequestError::Unavailable(
             Unavailable::Joining | Unavailable::Draining | Unavailable::Clock(_),
         )) => format!("LOADING shard-cache: {reason}, not applied"),
+        ApiError::Request(RequestError::Unavailable(Unavailable::OutOfMemory)) => {
+            Fault::OutOfMemory.to_string()
+        }
         ApiError::Denied(denied) => Fault::from(*denied).to_string(),
         ApiError::ResponseDropped
         | ApiError::Request(RequestError::Unknown { .. } | RequestError::WriteTimeout { .. }) => {

@@ -263,6 +263,10 @@ impl Requests {
             let Reply::Array(next) = next.await else {
                 return Reply::Array(replies);
             };
+            if next.len() > 1 && Fault::OutOfMemory.is_in(&next[0]) {
+                replies.extend(Box::pin(self.change_each(&key, &function)).await);
+                return Reply::Array(replies);
+            }
             let is_executed = |reply: &&Reply| !Fault::LargeReplies.is_in(reply);
             let executed = next.iter().take_while(is_executed).count();
             replies.extend(next.into_iter().take(executed));
@@ -275,6 +279,16 @@ impl Requests {
             });
             self = self.next_turn();
         }
+    }
+
+    /// Executes each command as an update of its own, so that owners without room reject only those that need more.
+    async fn change_each(&self, key: &Key, function: &KeyFunction) -> Vec<Reply> {
+        let mut replies = Vec::with_capacity(function.calls.len());
+        for call in &function.calls {
+            let single = Arc::new(KeyFunction::single(call.clone(), function.caller));
+            replies.push(self.next_turn().change(key.clone(), single, None).await);
+        }
+        replies
     }
 
     /// Repeats a read whose result was dropped for lack of memory. `bytes` is the last known size of the value.

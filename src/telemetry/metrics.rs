@@ -154,6 +154,9 @@ metrics! {
     update_retries: Counter,
     /// Atomic updates that this node rejected, because too many updates of the same key were waiting.
     updates_refused: Counter,
+    /// Client writes and atomic updates that this node coordinated and that were not applied, because owners had no
+    /// room and could not evict (server.cache.eviction).
+    writes_out_of_memory: Counter,
     /// Client reads that found an unfinished atomic update of their key. Before this node responded, it completed or
     /// cancelled the update.
     reads_settled: Counter,

@@ -649,7 +649,7 @@ pub(super) const fn outcome_of(reply: &OperationReply) -> ReplicaOutcome {
         | OperationReply::Failed(failure) => match failure {
             Failure::WrongConfig => ReplicaOutcome::WrongConfig,
             Failure::Drift | Failure::Ahead => ReplicaOutcome::Drift,
-            Failure::Shed => ReplicaOutcome::Shed,
+            Failure::Shed | Failure::OutOfMemory => ReplicaOutcome::Shed,
             Failure::NoBase => ReplicaOutcome::NoBase,
             Failure::Leased => ReplicaOutcome::Leased,
             Failure::Expired => ReplicaOutcome::Expired,

@@ -141,6 +141,7 @@ pub(crate) fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             // clock.
             Failure::Drift | Failure::Ahead => Outcome::Drift,
             Failure::Shed => Outcome::Shed,
+            Failure::OutOfMemory => Outcome::OutOfMemory,
             Failure::Expired => Outcome::Expired,
             Failure::NotFull => Outcome::NotFull,
             Failure::NoBase => Outcome::NoBase,
@@ -203,7 +204,8 @@ pub(crate) fn decode_reply(reply: peer::Reply) -> Result<(u64, OperationReply), 
         }),
         Outcome::WrongConfig => OperationReply::Failed(Failure::WrongConfig),
         Outcome::Drift => OperationReply::Failed(Failure::Drift),
-        Outcome::Shed | Outcome::OutOfMemory => OperationReply::Failed(Failure::Shed),
+        Outcome::Shed => OperationReply::Failed(Failure::Shed),
+        Outcome::OutOfMemory => OperationReply::Failed(Failure::OutOfMemory),
         Outcome::Expired => OperationReply::Failed(Failure::Expired),
         // The peer could not decode the operation, or its reply has an outcome that this release does not know. In both
         // cases, it is unknown whether the operation was applied.

@@ -188,6 +188,28 @@ proptest! {
 }
 
 #[test]
+fn the_last_answer_decides_whether_a_write_to_owners_without_room_may_be_applied() {
+    let no_room = WriteReply::Failed(Failure::OutOfMemory);
+    for on_newer in [OnNewer::Restamp, OnNewer::Final] {
+        for (last, may_be_applied) in [
+            (no_room, false),
+            (WriteReply::Failed(Failure::NotSent), false),
+            (WriteReply::Failed(Failure::Broken), true),
+            (stored(FULL), true),
+        ] {
+            let mut tally = WriteTally::new(TWO_OF_THREE, on_newer);
+            tally.record_reply(0, no_room);
+            tally.record_reply(1, no_room);
+            assert_eq!(tally.outcome(), WriteOutcome::Open);
+            tally.record_reply(2, last);
+            assert_eq!(tally.outcome(), WriteOutcome::Hopeless);
+            assert_eq!(tally.may_be_applied(), may_be_applied, "{last:?}");
+            assert!(tally.is_out_of_memory());
+        }
+    }
+}
+
+#[test]
 fn a_write_back_accepts_newer_versions() {
     let (version, vote) = (version(9), FULL);
     let replies = [(0, WriteReply::Newer { version, vote }), (1, stored(FULL))];

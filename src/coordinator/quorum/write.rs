@@ -178,6 +178,10 @@ impl WriteTally {
         if open > 0 && self.may_degrade() {
             return WriteOutcome::Open;
         }
+        // The remaining answers decide whether the write was certainly not applied.
+        if open > 0 && stored == 0 && self.is_out_of_memory() {
+            return WriteOutcome::Open;
+        }
         WriteOutcome::Hopeless
     }
 
@@ -226,11 +230,20 @@ impl WriteTally {
                     | Failure::Expired
                     | Failure::NotSent
                     | Failure::NoBase
+                    | Failure::OutOfMemory
                     | Failure::Leased
                     | Failure::NotFull
                     | Failure::Unsettled,
                 ) => false,
             })
+    }
+
+    /// Whether an owner has rejected the record because it has no room and may not evict.
+    #[must_use]
+    pub fn is_out_of_memory(&self) -> bool {
+        let rejected = Some(WriteReply::Failed(Failure::OutOfMemory));
+        let others = self.other_replies.as_ref();
+        others.is_some_and(|others| others.contains(&rejected))
     }
 
     /// Whether the write replaced a live value on an owner.

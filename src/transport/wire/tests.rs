@@ -153,6 +153,7 @@ fn any_reply() -> impl Strategy<Value = OperationReply> {
             Failure::WrongConfig,
             Failure::Drift,
             Failure::Shed,
+            Failure::OutOfMemory,
             Failure::Expired,
             Failure::NotFull,
             Failure::Unsettled,

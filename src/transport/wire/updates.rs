@@ -182,6 +182,7 @@ fn encode_result(result: Result<UpdateOutcome, UpdateError>) -> WireResult {
             }
             NotUpdated::Late => Outcome::Late,
             NotUpdated::Overloaded => Outcome::Overloaded,
+            NotUpdated::OutOfMemory => Outcome::OutOfMemory,
         },
     };
     encoded.outcome = outcome.into();
@@ -212,7 +213,8 @@ fn decode_result(result: WireResult) -> Result<Result<UpdateOutcome, UpdateError
                 needed,
             }));
         }
-        Outcome::Overloaded | Outcome::OutOfMemory => return undone(NotUpdated::Overloaded),
+        Outcome::Overloaded => return undone(NotUpdated::Overloaded),
+        Outcome::OutOfMemory => return undone(NotUpdated::OutOfMemory),
         Outcome::Late => return undone(NotUpdated::Late),
         Outcome::OldMember => return undone(NotUpdated::OldMember),
         Outcome::QueueFull => return undone(NotUpdated::QueueFull { max: limit }),
@@ -352,6 +354,7 @@ mod tests {
             undone(NotUpdated::Contended { tries: 8 }),
             undone(NotUpdated::Late),
             undone(NotUpdated::Overloaded),
+            undone(NotUpdated::OutOfMemory),
         ];
         let updated = UpdateResults { token: 3, results };
         let kind = Kind::UpdateResults(Box::new(updated));
