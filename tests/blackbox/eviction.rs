@@ -1,5 +1,7 @@
 //! A node that has reached its limit on entries or memory evicts the least recently used entries, and never exceeds its
-//! capacity.
+//! capacity. `policies` tests nodes that may evict only some entries, or none.
+
+mod policies;
 
 use shard_cache_client::{CallOptions, Client, Ttl, Value};
 

@@ -13,16 +13,16 @@ use tokio::{
 
 use crate::harness::{Cluster, LaunchOptions, NodeProcess, Options, PATIENCE, http, met, until};
 
-struct Connection(TcpStream);
+pub(crate) struct Connection(TcpStream);
 
 impl Connection {
-    async fn to(node: &NodeProcess) -> Self {
+    pub(crate) async fn to(node: &NodeProcess) -> Self {
         let stream = TcpStream::connect(node.addresses().grpc).await;
         Self(stream.expect("the port accepts connections"))
     }
 
     /// Sends these bytes, and checks the response.
-    async fn expect(&mut self, sent: impl AsRef<[u8]>, expected: impl AsRef<[u8]>) {
+    pub(crate) async fn expect(&mut self, sent: impl AsRef<[u8]>, expected: impl AsRef<[u8]>) {
         let expected = expected.as_ref();
         self.0.write_all(sent.as_ref()).await.expect("it is sent");
         let mut response = vec![0; expected.len()];
@@ -34,7 +34,7 @@ impl Connection {
     }
 
     /// Sends a command whose reply has one line, and returns this line without its end.
-    async fn line(&mut self, command: &str) -> String {
+    pub(crate) async fn line(&mut self, command: &str) -> String {
         let sent = format!("{command}\r\n");
         self.0.write_all(sent.as_bytes()).await.expect("it is sent");
         let mut line = Vec::new();
