@@ -99,7 +99,7 @@ const fn command(name: &'static str, over: &'static str, under: &'static str, le
     }
 }
 
-const RATIOS: [Ratio; 45] = [
+const RATIOS: [Ratio; 47] = [
     Ratio {
         name: "CPU per quorum Set: etcd put / ours",
         shape: MULTIPLEXED,
@@ -265,6 +265,22 @@ const RATIOS: [Ratio; 45] = [
         shape: "3 x redis-benchmark -c 10 -r 1000, one for each node, random fields and values",
         goal: Goal::AtLeast(20_000.0),
         source: Source::Throughput("cluster resp hset 30x30 one key"),
+    },
+    Ratio {
+        name: "single PUBLISH as redis / redis PUBLISH, 50 subscribers",
+        shape: "redis-benchmark -c 6 -P 16, 100 B, until the last message arrives",
+        goal: Goal::AtLeast(0.8),
+        source: rows("single resp publish 6x96", "redis publish 6x96", THROUGHPUT),
+    },
+    Ratio {
+        name: "cluster PUBLISH as redis / redis PUBLISH, 50 subscribers",
+        shape: "the load of the row above, with publishers and subscribers spread over three nodes",
+        goal: Goal::AtLeast(0.5),
+        source: rows(
+            "cluster resp publish 6x96",
+            "redis publish 6x96",
+            THROUGHPUT,
+        ),
     },
     Ratio {
         name: "p50: quorum SET as redis / redis SET+WAIT 1, one at a time",

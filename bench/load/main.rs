@@ -23,6 +23,7 @@ mod redis_benchmark;
 mod render;
 mod results;
 mod rows;
+mod subscribers;
 mod systems;
 
 use std::{
@@ -81,8 +82,9 @@ struct Measure {
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
     /// Measure only rows whose names contain one of these strings, such as `cluster set`. `commands` selects the rows
-    /// with Redis commands other than GET and SET. The other measurements are `memory`, `disturbed` (one slow or lost
-    /// node), `lookup` (finding a key's owners), `observed` (cost of traces and scrapes) and `wrk` (HTTP).
+    /// with Redis commands other than GET and SET, and `publish` those with PUBLISH. The other measurements are
+    /// `memory`, `disturbed` (one slow or lost node), `lookup` (finding a key's owners), `observed` (cost of traces and
+    /// scrapes) and `wrk` (HTTP).
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Short test run: two short repetitions with fewer keys.
@@ -435,6 +437,9 @@ async fn measure_once(row: &Row, system: &System, effort: RunSize) -> Result<Sam
     }
     if let Some(RedisCommand::RedisBenchmark(words)) = row.command {
         return redis_benchmark::measure(row, words, system, effort.duration).await;
+    }
+    if row.command == Some(RedisCommand::Publish) {
+        return redis_benchmark::measure_publish(row, system, effort.duration).await;
     }
     let plan = plan_of(row, system, effort);
     let report = shard_cache_bench::run(&plan, &mut |_| {}, std::future::pending).await?;

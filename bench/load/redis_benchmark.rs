@@ -1,12 +1,20 @@
 //! Measures commands with `redis-benchmark`. Needs Redis 7.0 or later, whose `redis-benchmark` exits at the first error
 //! response, so that errors cannot count as throughput.
 
-use std::{process::Stdio, time::Duration};
+use std::{
+    process::Stdio,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result, bail};
 use tokio::process::Command;
 
-use crate::{results::Sample, rows::Row, systems::System};
+use crate::{
+    results::Sample,
+    rows::Row,
+    subscribers::{Subscribers, publish_command},
+    systems::System,
+};
 
 /// Number of requests to each node in a trial run, which estimates the throughput.
 const ESTIMATE_REQUESTS: f64 = 20_000.0;
@@ -19,21 +27,69 @@ pub(crate) async fn measure(
     system: &System,
     duration: Duration,
 ) -> Result<Sample> {
-    let nodes = system.endpoints.len();
-    let connections = (row.connections / nodes).to_string();
-    let pipeline = (row.in_flight / row.connections).to_string();
+    let trial = vec![ESTIMATE_REQUESTS; system.endpoints.len()];
+    let estimates = send(row, words, system, &trial).await?;
+    let requests = requests_for(duration, &estimates, pipeline(row));
+    let samples = send(row, words, system, &requests).await?;
+    combine(&samples, &requests).context("no endpoint")
+}
+
+/// Measures PUBLISH for about `duration`. The throughput counts the time until the last message has arrived. Fails
+/// unless every subscriber receives every message.
+pub(crate) async fn measure_publish(
+    row: &Row,
+    system: &System,
+    duration: Duration,
+) -> Result<Sample> {
+    let trial = vec![whole_pipelines(ESTIMATE_REQUESTS, pipeline(row)); system.endpoints.len()];
+    let (estimates, _) = publish(row, system, &trial).await?;
+    let requests = requests_for(duration, &estimates, pipeline(row));
+    let (samples, elapsed) = publish(row, system, &requests).await?;
+    Ok(Sample {
+        throughput: requests.iter().sum::<f64>() / elapsed.as_secs_f64(),
+        ..combine(&samples, &requests).context("no endpoint")?
+    })
+}
+
+/// Publishes messages to new subscribers. Returns a sample for each endpoint, and the time from the start of the
+/// publishers to the arrival of the last message.
+async fn publish(row: &Row, system: &System, requests: &[f64]) -> Result<(Vec<Sample>, Duration)> {
+    let published = requests.iter().sum::<f64>() as u64;
+    let subscribers = Subscribers::start(&system.endpoints, published).await?;
+    let began = Instant::now();
+    let samples = send(row, &publish_command(), system, requests).await?;
+    let ended = subscribers.last_arrival().await?;
+    Ok((samples, ended.duration_since(began)))
+}
+
+/// Number of outstanding requests on each connection.
+const fn pipeline(row: &Row) -> usize {
+    row.in_flight / row.connections
+}
+
+/// The number of requests for each endpoint. It is proportional to the endpoint's speed, so that all connections are
+/// active for about `duration`.
+fn requests_for(duration: Duration, estimates: &[Sample], pipeline: usize) -> Vec<f64> {
+    estimates
+        .iter()
+        .map(|it| whole_pipelines(it.throughput * duration.as_secs_f64(), pipeline))
+        .collect()
+}
+
+/// The number of requests that `redis-benchmark` sends if it is asked for `requests`. It sends only full pipelines.
+fn whole_pipelines(requests: f64, pipeline: usize) -> f64 {
+    let pipeline = pipeline as f64;
+    (requests / pipeline).ceil().max(1.0) * pipeline
+}
+
+/// Sends a command with the connections and the pipeline of `row`. `requests` has one element for each endpoint.
+async fn send(row: &Row, words: &[&str], system: &System, requests: &[f64]) -> Result<Vec<Sample>> {
+    let connections = (row.connections / system.endpoints.len()).to_string();
+    let pipeline = pipeline(row).to_string();
     let numbers = row.random_numbers().to_string();
     let mut arguments = vec!["-c", &connections, "-P", &pipeline, "-r", &numbers];
     arguments.extend(words);
-    let trial = vec![ESTIMATE_REQUESTS; nodes];
-    let estimates = run(&system.endpoints, &trial, &arguments).await?;
-    // Each node gets requests in proportion to its speed, so that all connections are active until about the same time.
-    let requests = estimates
-        .iter()
-        .map(|it| it.throughput * duration.as_secs_f64());
-    let requests: Vec<f64> = requests.collect();
-    let samples = run(&system.endpoints, &requests, &arguments).await?;
-    combine(&samples, &requests).context("no endpoint")
+    run(&system.endpoints, requests, &arguments).await
 }
 
 /// Returns the latencies of the slowest endpoint. The throughput is the number of all requests, divided by the time of
@@ -130,6 +186,16 @@ mod tests {
         };
         let combined = combine(&[sample(300.0, 1.0), sample(100.0, 3.0)], &[600.0, 400.0]).unwrap();
         assert_eq!((combined.throughput, combined.p50_us), (250.0, 3.0));
+    }
+
+    #[test]
+    fn each_endpoint_gets_whole_pipelines_in_proportion_to_its_speed() {
+        let estimates = [0.0, 16.0, 16.1, 800.0].map(|throughput| Sample {
+            throughput,
+            ..Sample::default()
+        });
+        let requests = requests_for(Duration::from_secs(2), &estimates, 16);
+        assert_eq!(requests, [16.0, 32.0, 48.0, 1600.0]);
     }
 
     #[test]

@@ -115,6 +115,10 @@ impl Document<'_> {
                   throughput is all their requests, divided by the time until the last one ends. The\nload generator measures `hset 64x64`, because \
                   `redis-benchmark` cannot send `WAIT` after each write. Its connections are\nspread over the nodes. All \
                   keys are deleted before each of these measurements.\n\n\
+                  In the `publish` rows, `redis-benchmark` sends messages of 100 bytes to one channel with 50 \
+                  subscribers. Publishers and\nsubscribers are spread over the nodes. The throughput is the published \
+                  messages, divided by the time until every\nsubscriber has all of them. The latencies are those of \
+                  the replies to `PUBLISH`.\n\n\
                   | row | req/s | range | p50 µs | p95 | p99 | p99.9 | max | server CPU | client CPU | errors | machine |\n\
                   |---|---|---|---|---|---|---|---|---|---|---|---|\n";
         let shown = |value: Option<f64>| {

@@ -50,6 +50,8 @@ pub(crate) enum RedisCommand {
     RedisBenchmark(&'static [&'static str]),
     /// HSET, sent by the load generator, because `redis-benchmark` cannot send WAIT after each write.
     HashSet,
+    /// PUBLISH to a channel with 50 subscribers, sent by `redis-benchmark`.
+    Publish,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -150,6 +152,13 @@ const fn hash_set(system: Name) -> Row {
     }
 }
 
+const fn publish(system: Name) -> Row {
+    Row {
+        command: Some(RedisCommand::Publish),
+        ..row(system, false, SIXTEEN_EACH)
+    }
+}
+
 /// A row with an open loop at `rate` requests per second. Its limit of 1024 outstanding requests per connection is
 /// high, so that it does not delay requests.
 const fn open(system: Name, connections: usize, rate: f64) -> Row {
@@ -161,7 +170,7 @@ const fn open(system: Name, connections: usize, rate: f64) -> Row {
 
 /// All rows, in the order of their measurement. Rows that `goals.rs` compares with each other are close together, so
 /// that they are measured under similar conditions.
-pub(crate) const ROWS: [Row; 57] = [
+pub(crate) const ROWS: [Row; 60] = [
     row(Name::Echo, false, MANY),
     row(Name::Cluster, false, MANY),
     row(Name::Etcd, false, MANY),
@@ -220,6 +229,9 @@ pub(crate) const ROWS: [Row; 57] = [
     as_redis(hash_set(Name::Cluster)),
     hash_set(Name::RedisReplicated),
     as_redis(command(Name::Cluster, (30, 30), HSET_ONE_KEY)),
+    as_redis(publish(Name::Single)),
+    publish(Name::Redis),
+    as_redis(publish(Name::Cluster)),
     open(Name::Single, 2, 10_000.0),
     open(Name::Cluster, 6, 30_000.0),
 ];
@@ -250,6 +262,7 @@ impl Row {
             Some(RedisCommand::RedisBenchmark(words)) if words.contains(&KEY) => (words[0], ""),
             Some(RedisCommand::RedisBenchmark(words)) => (words[0], " one key"),
             Some(RedisCommand::HashSet) => ("hset", ""),
+            Some(RedisCommand::Publish) => ("publish", ""),
             None if self.reads => ("get", ""),
             None => ("set", ""),
         };
