@@ -22,7 +22,11 @@ sys.dont_write_bytecode = True
 import run  # noqa: E402
 
 # The released commits. Their nodes must be compatible with the current version in one cluster.
-RELEASED = ["93cfa4fc8c07b7d19c180589cafc191a20b1ae99", "2a8bb4c25156958b30f74715764b49ccb407e011"]
+RELEASED = [
+    "93cfa4fc8c07b7d19c180589cafc191a20b1ae99",
+    "2a8bb4c25156958b30f74715764b49ccb407e011",
+    "956c9686b5254a45dffad9d9025b484fb5818c73",
+]
 SCENARIOS = ["upgrade", "upgrade-kills"]
 # A low load and long timeouts, because the nodes are unoptimised and the machine may be busy.
 LOAD = ["--rate=100", "--writers=8", "--min-acked=2000", "--min-during=0.1", "--timeout=5s", "--settle=5m"]

@@ -1,8 +1,11 @@
 //! The Redis protocol, which every node serves on its client port.
 
+mod blocking;
 mod large_values;
 mod pipelines;
+mod pubsub;
 mod several_keys;
+mod tracking;
 
 use serde_json::json;
 use shard_cache_client::{CallOptions, Ttl, Value};
@@ -51,6 +54,21 @@ impl Connection {
         ended.expect("it ends").expect("in order");
         assert!(rest.is_empty(), "{}", String::from_utf8_lossy(&rest));
     }
+}
+
+/// An array of strings, or with `>` a push, in the Redis protocol.
+fn encoded(kind: char, parts: &[&str]) -> String {
+    let strings = parts.iter().map(|it| format!("${}\r\n{it}\r\n", it.len()));
+    format!("{kind}{}\r\n{}", parts.len(), strings.collect::<String>())
+}
+
+/// Waits until a metric without labels has this value at a node.
+async fn until_metric(node: &NodeProcess, name: &str, expected: u64) {
+    let is_reached = async || {
+        let value = node.metric(&format!("shardcache_{name}"), &[]).await?;
+        met(value == expected, value)
+    };
+    until(name, PATIENCE, is_reached).await;
 }
 
 #[tokio::test]
