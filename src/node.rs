@@ -10,6 +10,8 @@ mod drain;
 mod duplicate_node;
 mod memory;
 mod push_pull;
+mod redis_directory;
+mod redis_ports;
 mod ring_controller;
 mod safety;
 mod seed_failures;
@@ -243,7 +245,8 @@ impl Node {
             core_dependencies,
             membership,
         )?;
-        node.serve(sockets.listeners, io_threads, registry).await;
+        node.serve(sockets.listeners, &advertised, io_threads, registry)
+            .await;
         node.run(tasks);
         node.watch_seeds();
         let bound = addresses.peer.ip();
@@ -432,7 +435,13 @@ impl Node {
         })
     }
 
-    async fn serve(&self, listeners: Listeners, io_threads: IoThreads, registry: TaskRegistry) {
+    async fn serve(
+        &self,
+        listeners: Listeners,
+        advertised: &Advertised,
+        io_threads: IoThreads,
+        registry: TaskRegistry,
+    ) {
         let NodeContext { clock, workers, .. } = &self.context;
         let Listeners {
             grpc,
@@ -449,6 +458,7 @@ impl Node {
         let admin = Arc::clone(&self.status) as Arc<dyn api::AdminActions>;
         let (router, readiness) = api::router(Arc::clone(&guard), admin, reflection);
         let commands = resp::Port::new(Arc::clone(&guard), self.addresses.grpc.port());
+        self.serve_redis(resp, (&guard, &commands), advertised, &io_threads);
         for listener in grpc {
             let stop = self.stop_clients.clone().cancelled_owned();
             let other = Arc::new(Arc::clone(&commands));
@@ -460,12 +470,6 @@ impl Node {
                 stop,
             );
             workers.spawn("client port", Box::pin(served));
-        }
-        for listener in resp {
-            let stop = self.stop_clients.clone().cancelled_owned();
-            let (port, kind) = (Arc::clone(&commands), resp::PortKind::Standalone);
-            let served = resp::serve(listener, port, kind, io_threads.clone(), stop);
-            workers.spawn("Redis port", Box::pin(served));
         }
         let debugging = http::Debugging::new(self.status.config.debug, Arc::clone(clock), registry);
         let port = Arc::new(http::Port::new(

@@ -99,6 +99,8 @@ pub fn start(
         grpc: SocketAddr::new(peer.ip(), 8080),
         http: SocketAddr::new(peer.ip(), 8081),
         resp: None,
+        resp_cluster: None,
+        sentinel: None,
         peer,
     };
     let advertised = Advertised {

@@ -265,8 +265,13 @@ async fn serve(
     };
     let addresses = node.addresses();
     logs::name_node(node.name());
-    let resp = addresses.resp.map(|resp| resp.to_string());
-    tracing::info!(grpc = %addresses.grpc, http = %addresses.http, resp, peer = %addresses.peer, "started");
+    let Addresses {
+        grpc, http, peer, ..
+    } = addresses;
+    let [resp, resp_cluster, sentinel] =
+        [addresses.resp, addresses.resp_cluster, addresses.sentinel]
+            .map(|address| address.map(|address| address.to_string()));
+    tracing::info!(%grpc, %http, resp, resp_cluster, sentinel, %peer, "started");
     if print_addresses {
         output::write_line(&addresses_line(addresses))?;
     }
@@ -315,8 +320,14 @@ async fn serve(
 fn addresses_line(addresses: Addresses) -> String {
     let Addresses { grpc, http, .. } = addresses;
     let mut line = json!({ "grpc": grpc, "http": http, "peer": addresses.peer });
-    if let Some(resp) = addresses.resp {
-        line["resp"] = json!(resp);
+    for (name, address) in [
+        ("resp", addresses.resp),
+        ("resp_cluster", addresses.resp_cluster),
+        ("sentinel", addresses.sentinel),
+    ] {
+        if let Some(address) = address {
+            line[name] = json!(address);
+        }
     }
     line.to_string()
 }

@@ -178,6 +178,15 @@ fn ports(config: &Config, violations: &mut Violations) {
         ("server.grpc.port", server.grpc.port),
         ("server.http.port", server.http.port),
         ("server.gossip.port", server.gossip.port),
+        ("server.resp.port", server.resp.port.unwrap_or(0)),
+        (
+            "server.resp.sentinel_port",
+            server.resp.sentinel_port.unwrap_or(0),
+        ),
+        (
+            "server.resp.cluster_port",
+            server.resp.cluster_port.unwrap_or(0),
+        ),
     ];
     for (index, (path, port)) in ports.iter().enumerate() {
         let same = ports[..index]
@@ -320,7 +329,24 @@ mod tests {
     #[test]
     fn each_broken_rule_is_reported_for_its_field() {
         type Change = fn(&mut Config);
-        let cases: [(&str, Change); 12] = [
+        let cases: [(&str, Change); 18] = [
+            ("server.resp.port", |c| c.server.resp.port = Some(8080)),
+            ("server.resp.sentinel_port", |c| {
+                c.server.resp.sentinel_port = Some(7946)
+            }),
+            ("server.resp.cluster_port", |c| {
+                c.server.resp.sentinel_port = Some(26379);
+                c.server.resp.cluster_port = Some(26379);
+            }),
+            ("server.resp.sentinel_name", |c| {
+                c.server.resp.sentinel_name.clear()
+            }),
+            ("server.resp.sentinel_name", |c| {
+                c.server.resp.sentinel_name = "my master".to_owned()
+            }),
+            ("server.resp.sentinel_name", |c| {
+                c.server.resp.sentinel_name = "a,b".to_owned()
+            }),
             ("tombstones.life", |c| c.tombstones.life = c.hints.window),
             ("server.http.port", |c| c.server.http.port = 8080),
             ("server.gossip.port", |c| c.server.gossip.port = 8081),

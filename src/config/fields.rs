@@ -116,14 +116,17 @@ sections! {
         /// serves no keys. 0 selects a free port, and null disables the port.
         #[serde(deserialize_with = "forms::optional_integer::<_, _, 0, 65535>")]
         pub sentinel_port: Option<u16> = None,
-        /// Name of the master that the Sentinel port reports. Configure Sentinel clients with the same name.
+        /// Name of the master that the Sentinel port reports, 1 to 64 bytes without whitespace, commas or equals signs.
+        /// Configure all nodes and Sentinel clients with the same name.
+        #[check(rules::sentinel_name)]
         pub sentinel_name: String = "mymaster".to_owned(),
         /// Additional TCP port for Redis cluster clients that need CLUSTER NODES, 0 to 65535. 0 selects a free port,
         /// and null disables the port.
         #[serde(deserialize_with = "forms::optional_integer::<_, _, 0, 65535>")]
         pub cluster_port: Option<u16> = None,
-        /// Address at which Sentinel and cluster clients are told to reach this node: host or host:port. Set it if
-        /// clients connect through a port mapping. Not set: the host of server.advertise, and the client port.
+        /// Address that Sentinel and cluster clients get for this node: host or host:port. Set it if clients connect
+        /// through a port mapping. On cluster_port, only the host applies. Not set: an address of this node, as for
+        /// server.advertise, and the client port.
         #[sample = "cache-1.example.com:6379"]
         #[check(rules::advertised_address)]
         pub announce: Option<Advertise> = None,

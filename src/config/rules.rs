@@ -8,6 +8,8 @@ use super::{advertise::Advertise, durations::format_duration, units::format_size
 
 /// Longest cluster id, in bytes.
 const CLUSTER_ID_BYTES_MAX: usize = 64;
+/// Longest name of the master on the Sentinel port, in bytes.
+const SENTINEL_NAME_BYTES_MAX: usize = 64;
 /// Largest number of seeds.
 const SEEDS_MAX: usize = 128;
 /// Shortest `node.drain_timeout`: the default `node.drain_notice` of 1 s, plus 4 s that the rest of a graceful shutdown
@@ -88,6 +90,14 @@ pub(super) fn cluster_id(id: &str) -> Option<String> {
 
 pub(super) fn node_name(name: &Option<String>) -> Option<String> {
     identifier(name.as_ref()?, 1, NAME_BYTES_MAX)
+}
+
+/// Spaces separate the fields of `+switch-master`. Commas and `=` separate those of INFO.
+pub(super) fn sentinel_name(name: &str) -> Option<String> {
+    identifier(name, 1, SENTINEL_NAME_BYTES_MAX).or_else(|| {
+        name.contains([',', '='])
+            .then(|| format!("`{name}` must contain neither `,` nor `=`"))
+    })
 }
 
 pub(super) fn zone(zone: &str) -> Option<String> {

@@ -26,6 +26,10 @@ pub struct Addresses {
     pub http: SocketAddr,
     /// Additional port for the Redis protocol only, if configured.
     pub resp: Option<SocketAddr>,
+    /// Additional port for Redis cluster clients, if configured.
+    pub resp_cluster: Option<SocketAddr>,
+    /// Port for Redis Sentinel clients, if configured.
+    pub sentinel: Option<SocketAddr>,
     /// Peer links over TCP, and gossip over UDP.
     pub peer: SocketAddr,
 }
@@ -42,9 +46,15 @@ pub(super) struct Listeners {
     pub(super) grpc: Vec<TcpListener>,
     /// One for each bind address, all on one port.
     pub(super) http: Vec<TcpListener>,
-    /// One for each bind address, all on the additional Redis port. Empty if none is configured.
-    pub(super) resp: Vec<TcpListener>,
+    pub(super) resp: RedisListeners,
     pub(super) peer: TcpListener,
+}
+
+/// The optional ports of `server.resp`. Each has one listener per bind address, or none if it is not configured.
+pub(super) struct RedisListeners {
+    pub(super) standalone: Vec<TcpListener>,
+    pub(super) cluster: Vec<TcpListener>,
+    pub(super) sentinel: Vec<TcpListener>,
 }
 
 /// Why the node cannot listen, or has no address to advertise. Nothing was started.
@@ -71,10 +81,12 @@ impl Sockets {
         let ips = supported(&server.bind, has_ipv6());
         let grpc = bind_all("gRPC", &ips, server.grpc.port).await?;
         let http = bind_all("HTTP", &ips, server.http.port).await?;
-        let resp = match server.resp.port {
-            Some(port) => bind_all("the Redis protocol", &ips, port).await?,
-            None => Vec::new(),
-        };
+        let (standalone, resp) =
+            bind_optional("the Redis protocol", &ips, server.resp.port).await?;
+        let (cluster, resp_cluster) =
+            bind_optional("Redis cluster clients", &ips, server.resp.cluster_port).await?;
+        let (sentinel, sentinel_address) =
+            bind_optional("Redis Sentinel clients", &ips, server.resp.sentinel_port).await?;
         let first = ips
             .first()
             .copied()
@@ -83,17 +95,20 @@ impl Sockets {
         let addresses = Addresses {
             grpc: local_address("gRPC", &grpc)?,
             http: local_address("HTTP", &http)?,
-            resp: match resp.first() {
-                Some(_) => Some(local_address("the Redis protocol", &resp)?),
-                None => None,
-            },
+            resp,
+            resp_cluster,
+            sentinel: sentinel_address,
             peer: local_address("peer links", std::slice::from_ref(&peer))?,
         };
         Ok(Self {
             listeners: Listeners {
                 grpc,
                 http,
-                resp,
+                resp: RedisListeners {
+                    standalone,
+                    cluster,
+                    sentinel,
+                },
                 peer,
             },
             gossip,
@@ -140,6 +155,20 @@ async fn bind_all(
         listeners.push(listener);
     }
     Ok(listeners)
+}
+
+/// Binds a port if it is configured. Also returns its first address.
+async fn bind_optional(
+    protocol: &'static str,
+    ips: &[IpAddr],
+    port: Option<u16>,
+) -> Result<(Vec<TcpListener>, Option<SocketAddr>), AddressError> {
+    let Some(port) = port else {
+        return Ok((Vec::new(), None));
+    };
+    let listeners = bind_all(protocol, ips, port).await?;
+    let address = local_address(protocol, &listeners)?;
+    Ok((listeners, Some(address)))
 }
 
 /// Binds the same port for UDP and TCP.

@@ -35,10 +35,12 @@ use crate::{
     hints::PendingHints,
     key::{Key, Slot},
     node::{
-        departure::Departure, ring_controller::RingControllerHandle, seed_failures::SeedFailures,
+        departure::Departure, redis_directory::address_text, ring_controller::RingControllerHandle,
+        seed_failures::SeedFailures,
     },
     overload::Admission,
     repair::Agreements,
+    resp::discovery::RedisNode,
     ring::{Ring, RingMember},
     security::Security,
     slot_copy::slots::Slots,
@@ -59,6 +61,8 @@ pub(super) struct NodeStatus {
     /// The settings with which the node started. A reload does not change them.
     pub(super) config: Config,
     pub(super) memory_limit_bytes: u64,
+    /// The addresses that the node announces to Redis clients.
+    pub(super) redis_node: RedisNode,
     /// Configured seeds at which no node of the cluster answers.
     pub(super) seed_failures: SeedFailures,
     pub(super) membership: Handle,
@@ -197,8 +201,8 @@ impl ClusterQueries for NodeStatus {
         let slots = self.slots.counts();
         let (mode, secrets) = self.security.peers.mode_and_secrets();
         pb::NodeReport {
-            redis_address: String::new(),
-            redis_cluster_address: String::new(),
+            redis_address: address_text(Some(&self.redis_node.address)),
+            redis_cluster_address: address_text(self.redis_node.cluster_address.as_ref()),
             status: health.condition.as_str().to_owned(),
             reason: health.reason.clone(),
             version: health.version.to_owned(),

@@ -1,6 +1,7 @@
 //! The Redis protocol, which every node serves on its client port.
 
 mod blocking;
+mod discovery;
 mod large_values;
 mod pipelines;
 mod pubsub;

@@ -79,10 +79,13 @@ async fn answered_by(
 async fn every_client_port_uses_tls_and_a_new_certificate_needs_no_restart() {
     let [certificate, key] = ["tls.crt", "tls.key"].map(scratch_file);
     let first = certify(&certificate, &key);
+    let sentinel = shard_cache_launcher::free_port().expect("a free port");
+    let sentinel = std::net::SocketAddr::from(([127, 0, 0, 1], sentinel));
     let node = LaunchOptions::new("n1", 1)
         .setting("cluster.bootstrap_wait", "100ms")
         .setting("security.certificate_file", certificate.display())
         .setting("security.key_file", key.display())
+        .setting("server.resp.sentinel_port", sentinel.port())
         .start()
         .await;
     until("the node serves over TLS", PATIENCE, async || {
@@ -93,6 +96,8 @@ async fn every_client_port_uses_tls_and_a_new_certificate_needs_no_restart() {
     for version in [&TLS12, &TLS13] {
         let pong = answered_by(version, addresses.grpc, &first, "PING\r\n").await;
         assert_eq!(pong, "+PONG\r\n");
+        let role = answered_by(version, sentinel, &first, "ROLE\r\n").await;
+        assert!(role.contains("sentinel"), "{role}");
         let request = "GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n";
         let live = answered_by(version, addresses.http, &first, request).await;
         assert!(live.starts_with("HTTP/1.1 200"), "{live}");

@@ -1,0 +1,52 @@
+//! Serves the optional ports for Redis clients, and starts the tasks by which these clients find the nodes.
+
+use std::sync::Arc;
+
+use super::{Advertised, Node, addresses::RedisListeners, redis_directory::RedisDirectory};
+use crate::{
+    api::RequestGuard,
+    resp::{self, PortKind, discovery::Sentinel},
+    workers::IoThreads,
+};
+
+impl Node {
+    /// Call this before the client port accepts connections.
+    pub(super) fn serve_redis(
+        &self,
+        listeners: RedisListeners,
+        (guard, commands): (&Arc<RequestGuard>, &Arc<resp::Port>),
+        advertised: &Advertised,
+        io_threads: &IoThreads,
+    ) {
+        let workers = &self.context.workers;
+        let directory = RedisDirectory::new(Arc::clone(&self.status), self.addresses, advertised);
+        commands.discovery.start(Arc::clone(&directory) as _);
+        let following = Arc::clone(&directory).follow_peers();
+        workers.spawn("Redis addresses", Box::pin(following));
+        for (kind, listeners) in [
+            (PortKind::Standalone, listeners.standalone),
+            (PortKind::Cluster, listeners.cluster),
+        ] {
+            for listener in listeners {
+                let stop = self.stop_clients.clone().cancelled_owned();
+                let port = Arc::clone(commands);
+                let served = resp::serve(listener, port, kind, io_threads.clone(), stop);
+                workers.spawn("Redis port", Box::pin(served));
+            }
+        }
+        if listeners.sentinel.is_empty() {
+            return;
+        }
+        let name = self.status.config.server.resp.sentinel_name.clone();
+        let sentinel = Sentinel::new(name, directory);
+        let watching = Arc::clone(&sentinel).watch_nodes(Arc::clone(&self.context.clock));
+        workers.spawn("Sentinel failovers", Box::pin(watching));
+        for listener in listeners.sentinel {
+            // The port stops with the peer port, so that it names a peer during the whole graceful shutdown.
+            let stop = self.stop_peers.clone().cancelled_owned();
+            let guard = Arc::clone(guard);
+            let served = Arc::clone(&sentinel).serve(listener, guard, io_threads.clone(), stop);
+            workers.spawn("Sentinel port", Box::pin(served));
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Replies of the Sentinel port that describe the master: SENTINEL, INFO and ROLE.
+
+use crate::resp::{
+    about::REDIS_VERSION,
+    discovery::{
+        map,
+        nodes::{ListedNode, Listing},
+    },
+    fault::Fault,
+    parser::Arguments,
+    reply::Reply,
+    subcommand::{Subcommand, lower},
+};
+
+const NO_SUCH_MASTER: Fault = Fault::Other("ERR No such master with that name");
+/// The reply to MASTERS and MASTER while no node is usable. redis-rs asks its next Sentinel only after an error, and
+/// older releases of redis-py only after this error code.
+const NO_MASTER: Fault = Fault::Other("LOADING This node knows no node that can serve requests");
+const NO_QUORUM: Fault = Fault::Other("NOQUORUM This node knows no node that can serve requests");
+
+/// The master as one client gets it.
+pub(super) struct Master<'a> {
+    pub(super) name: &'a str,
+    pub(super) listing: Listing,
+}
+
+impl Master<'_> {
+    /// The reply to SENTINEL.
+    pub(super) fn sentinel(&self, command: &Arguments) -> Result<Reply, Fault> {
+        let part = Subcommand::of("sentinel", command);
+        let check_name = || {
+            part.check(3)?;
+            let is_known = command.get(2) == self.name.as_bytes();
+            is_known.then_some(()).ok_or(NO_SUCH_MASTER)
+        };
+        let master = self.listing.master();
+        let description = || master.map(|it| self.describe(it)).ok_or(NO_MASTER);
+        match part.name.as_str() {
+            "get-master-addr-by-name" => {
+                part.check(3)?;
+                // After a null reply, clients ask their next Sentinel.
+                let master = master.filter(|_| check_name().is_ok());
+                Ok(
+                    master.map_or(Reply::NullArray, |ListedNode { address, .. }| {
+                        let port = address.port.to_string();
+                        Reply::Array(vec![Reply::text(&address.host), Reply::text(port)])
+                    }),
+                )
+            }
+            "masters" => {
+                part.check(2)?;
+                Ok(Reply::Array(vec![description()?]))
+            }
+            "master" => check_name().and_then(|()| description()),
+            // Every node has the role `master`, so clients would reject it as a replica. Nodes do not know the Sentinel
+            // ports of their peers.
+            "replicas" | "slaves" | "sentinels" => check_name().map(|()| Reply::Array(Vec::new())),
+            "ckquorum" => {
+                check_name()?;
+                master.ok_or(NO_QUORUM)?;
+                Ok(Reply::Status(
+                    "OK 1 usable Sentinels. Quorum and failover authorization can be reached",
+                ))
+            }
+            "myid" => {
+                part.check(2)?;
+                Ok(Reply::text(self.listing.own.redis_id()))
+            }
+            _ => Err(part.unknown()),
+        }
+    }
+
+    /// The state of the master, with the fields of Redis that clients read. All values are strings.
+    fn describe(&self, master: &ListedNode) -> Reply {
+        let (port, id) = (master.address.port.to_string(), master.redis_id());
+        let fields = [
+            ("name", self.name),
+            ("ip", &master.address.host),
+            ("port", &port),
+            ("runid", &id),
+            ("flags", "master"),
+            ("role-reported", "master"),
+            ("config-epoch", "0"),
+            ("num-slaves", "0"),
+            ("num-other-sentinels", "0"),
+            ("quorum", "1"),
+        ];
+        map(fields.map(|(name, value)| (name, Reply::text(value))))
+    }
+
+    /// The reply to ROLE.
+    pub(super) fn role(&self) -> Reply {
+        let masters = Reply::Array(vec![Reply::text(self.name)]);
+        Reply::Array(vec![Reply::text("sentinel"), masters])
+    }
+
+    /// The reply to INFO. `port` is the number of the Sentinel port.
+    pub(super) fn info(&self, command: &Arguments, port: u16) -> Reply {
+        let requested: Vec<_> = command.from(1).map(lower).collect();
+        let is_requested = |section| {
+            let names = [section, "all", "default", "everything"];
+            requested.is_empty() || requested.iter().any(|it| names.contains(&it.as_str()))
+        };
+        let mut sections = Vec::new();
+        if is_requested("server") {
+            sections.push(format!(
+                "# Server\r\nredis_version:{REDIS_VERSION}\r\nserver_name:shard-cache\r\nredis_mode:sentinel\r\n\
+                 run_id:{}\r\ntcp_port:{port}\r\n",
+                self.listing.own.redis_id()
+            ));
+        }
+        if is_requested("sentinel") {
+            let (status, ListedNode { address, .. }) = match self.listing.master() {
+                Some(master) => ("ok", master),
+                None => ("odown", &self.listing.own),
+            };
+            sections.push(format!(
+                "# Sentinel\r\nsentinel_masters:1\r\nsentinel_tilt:0\r\n\
+                 master0:name={},status={status},address={}:{},slaves=0,sentinels=1\r\n",
+                self.name, address.host, address.port
+            ));
+        }
+        Reply::Text(sections.join("\r\n").into())
+    }
+}
