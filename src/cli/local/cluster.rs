@@ -17,7 +17,10 @@ use shard_cache_client::{Client, ClientError, ClientOptions};
 use shard_cache_launcher::{Ports, health::Health, process::log_end};
 use tonic::Code;
 
-use super::process::{self, ProcessId, ProcessState};
+use super::{
+    process::{self, ProcessId, ProcessState},
+    redis_ports::RedisPorts,
+};
 use crate::cli::exit::{Exit, Failure};
 
 const CLUSTER_FILE: &str = "cluster.json";
@@ -31,6 +34,9 @@ const LOG_TAIL_BYTES_MAX: u64 = 1024 * 1024;
 pub(super) struct LocalNode {
     pub(super) name: String,
     pub(super) ports: Ports,
+    /// The files of older releases lack these ports.
+    #[serde(default)]
+    pub(super) redis_ports: RedisPorts,
     /// Arguments of its process.
     pub(super) arguments: Vec<String>,
 }
@@ -234,6 +240,7 @@ mod tests {
         vec![LocalNode {
             name: "node1".to_owned(),
             ports,
+            redis_ports: RedisPorts::default(),
             arguments: Vec::new(),
         }]
     }

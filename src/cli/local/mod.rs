@@ -7,6 +7,7 @@ mod down;
 mod nodes;
 mod ports;
 pub(super) mod process;
+mod redis_ports;
 mod status;
 mod up;
 

@@ -8,6 +8,7 @@ use shard_cache_client::{ClientError, HealthResponse};
 use super::{
     cluster::{LocalCluster, LocalNode, requires_token},
     process::{ProcessId, ProcessState},
+    redis_ports::RedisPorts,
 };
 use crate::cli::{
     connection::block_on,
@@ -84,11 +85,21 @@ impl LocalNodeState<'_> {
 
 fn render(states: &[LocalNodeState<'_>]) -> String {
     let columns = [
-        "NODE", ">PID", "PROCESS", "HEALTH", "ALIVE", ">GRPC", ">HTTP", ">GOSSIP",
+        "NODE",
+        ">PID",
+        "PROCESS",
+        "HEALTH",
+        "ALIVE",
+        ">GRPC",
+        ">HTTP",
+        ">GOSSIP",
+        ">SENTINEL",
+        ">CLUSTER",
     ];
     let rows = states.iter().map(|state| {
         let dash = || "-".to_owned();
         let members = state.members();
+        let RedisPorts { sentinel, cluster } = state.node.redis_ports;
         vec![
             state.node.name.clone(),
             state
@@ -100,6 +111,8 @@ fn render(states: &[LocalNodeState<'_>]) -> String {
             state.node.ports.grpc.to_string(),
             state.node.ports.http.to_string(),
             state.node.ports.gossip.to_string(),
+            sentinel.map_or_else(dash, |port| port.to_string()),
+            cluster.map_or_else(dash, |port| port.to_string()),
         ]
     });
     output::table(&columns, rows)
@@ -116,5 +129,7 @@ fn document(state: &LocalNodeState<'_>) -> Value {
         "grpc_port": state.node.ports.grpc,
         "http_port": state.node.ports.http,
         "gossip_port": state.node.ports.gossip,
+        "sentinel_port": state.node.redis_ports.sentinel,
+        "cluster_port": state.node.redis_ports.cluster,
     })
 }

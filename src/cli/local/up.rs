@@ -9,6 +9,7 @@ use super::{
     DirectoryArguments, TimeoutArguments, agreement,
     cluster::{LocalCluster, LocalNode, already_running},
     down, ports,
+    redis_ports::{self, PortRange, RedisPorts},
 };
 use crate::{
     cli::{
@@ -25,6 +26,9 @@ use crate::{
 const NO_CPU_SHEDDING: &str = "--set=server.limits.cpu_threshold=1";
 
 const MAX_MEMORY: &str = "--set=server.cache.max_memory=";
+
+/// Default of `--base-port`.
+const BASE_PORT: u16 = 8080;
 
 /// Number of lines to show from each log if the cluster does not start.
 const LOG_LINES_ON_FAILURE: usize = 20;
@@ -44,11 +48,19 @@ pub(in crate::cli) struct UpArguments {
     )]
     nodes: u8,
     /// gRPC port of the first node. Its HTTP port is the next one, and the other nodes use the following pairs.
-    #[arg(long, value_name = "PORT", default_value_t = 8080)]
+    #[arg(long, value_name = "PORT", default_value_t = BASE_PORT)]
     base_port: u16,
     /// Gossip port of the first node. The other nodes use the following ones.
     #[arg(long, value_name = "PORT", default_value_t = 7946)]
     gossip_base_port: u16,
+    /// Redis Sentinel port of the first node. The other nodes use the following ones. Default: 26379, or any free
+    /// ports if these are in use or the gRPC ports are not the default ones.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    sentinel_base_port: Option<u16>,
+    /// Port of the first node for Redis cluster clients that need CLUSTER NODES. The other nodes use the following
+    /// ones. Default: 7001, or any free ports as for --sentinel-base-port.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    cluster_base_port: Option<u16>,
     /// How to choose the ports.
     #[arg(long, value_enum, default_value_t)]
     ports: PortChoice,
@@ -104,7 +116,18 @@ pub(super) fn run(arguments: &UpArguments) -> Result<Exit, Failure> {
             .iter()
             .map(|file| format!("--secret-file={}", file.display())),
     );
-    let nodes = nodes(&ports, &flags, &environment::variables());
+    let variables = environment::variables();
+    let range = |field, base: Option<u16>, usual| match base {
+        Some(base) => PortRange::From(base),
+        None if is_set_by_user(field, &flags, &variables) => PortRange::Unset,
+        // Another local cluster may start with the usual ports at the same time.
+        None if ports[0].grpc != BASE_PORT => PortRange::Free,
+        None => PortRange::Preferred(usual),
+    };
+    let sentinel = range("sentinel_port", arguments.sentinel_base_port, 26379);
+    let cluster = range("cluster_port", arguments.cluster_base_port, 7001);
+    let redis_ports = redis_ports::choose(&ports, sentinel, cluster)?;
+    let nodes = nodes(&ports, &redis_ports, &flags, &variables);
     let cluster = LocalCluster::create(directory, nodes)?;
     if let Some(file) = secret {
         let written = Secret::generate().and_then(|secret| secret.write(&file));
@@ -130,6 +153,7 @@ pub(super) fn run(arguments: &UpArguments) -> Result<Exit, Failure> {
 /// ignores this seed.
 fn nodes(
     ports: &[Ports],
+    redis_ports: &[RedisPorts],
     flags: &[String],
     variables: &BTreeMap<String, String>,
 ) -> Vec<LocalNode> {
@@ -147,12 +171,14 @@ fn nodes(
         let name = format!("node{}", index + 1);
         let mut arguments = launcher::arguments(&name, *ports, &seeds, min_members);
         arguments.push("--set=server.threads=1".to_owned());
+        arguments.extend(redis_ports[index].arguments());
         arguments.extend(threshold.clone());
         arguments.extend(memory.clone());
         arguments.extend_from_slice(flags);
         LocalNode {
             name,
             ports: *ports,
+            redis_ports: redis_ports[index],
             arguments,
         }
     };
@@ -194,13 +220,23 @@ fn show_logs(cluster: &LocalCluster) {
 }
 
 fn render(cluster: &LocalCluster) -> String {
-    let columns = ["NODE", "GRPC", "HTTP", "GOSSIP AND PEERS"];
+    let columns = [
+        "NODE",
+        "GRPC",
+        "HTTP",
+        "GOSSIP AND PEERS",
+        "SENTINEL",
+        "REDIS CLUSTER",
+    ];
+    let address = |port: Option<u16>| port.map_or("-".to_owned(), |it| format!("localhost:{it}"));
     let rows = cluster.nodes.iter().map(|node| {
         vec![
             node.name.clone(),
             node.endpoint(),
             format!("http://localhost:{}", node.ports.http),
             format!("127.0.0.1:{}", node.ports.gossip),
+            address(node.redis_ports.sentinel),
+            address(node.redis_ports.cluster),
         ]
     });
     let headline = match cluster.nodes.len() {
@@ -220,7 +256,8 @@ mod tests {
         let flags: Vec<_> = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let variables = variables.iter();
         let variables = variables.map(|name| ((*name).to_owned(), "0.5".to_owned()));
-        let nodes = nodes(&ports, &flags, &variables.collect());
+        let redis_ports = vec![RedisPorts::default(); count];
+        let nodes = nodes(&ports, &redis_ports, &flags, &variables.collect());
         nodes.into_iter().map(|node| node.arguments).collect()
     }
 
