@@ -1,7 +1,10 @@
 # A cluster of three nodes on this machine. Build the image first, so that no image is pulled:
 #   make docker && docker-compose up -d
 # Works with docker-compose and `docker compose`. The ports are published on 127.0.0.1. To change them, set the
-# variables SHARD_CACHE_NODE1_GRPC_PORT and so on.
+# variables SHARD_CACHE_NODE1_GRPC_PORT, _HTTP_PORT, _SENTINEL_PORT, _CLUSTER_PORT and so on.
+#
+# The nodes announce their published ports to Redis Sentinel and cluster clients (docs/redis-failover.md). If these
+# clients run in the Compose network, remove SHARD_CACHE__SERVER__RESP__ANNOUNCE.
 #
 # The profile observability adds tracing, metrics and dashboards. It pulls images, and the tests do not cover it:
 #   docker-compose --profile observability up -d
@@ -36,6 +39,7 @@ x-environment: &environment
   SHARD_CACHE__SERVER__CACHE__MAX_MEMORY: 512MiB
   # Disables load shedding by CPU utilisation, because the nodes share the machine with other programs. Default: 0.9.
   SHARD_CACHE__SERVER__LIMITS__CPU_THRESHOLD: "1"
+  SHARD_CACHE__SERVER__RESP__SENTINEL_PORT: "26379"
   # Allows profiling for all clients. The ports are published only on 127.0.0.1, but requests do not come from the
   # container's loopback address.
   SHARD_CACHE__DEBUG__PPROF: all
@@ -51,9 +55,14 @@ services:
       <<: *environment
       SHARD_CACHE_NODE_NAME: shardcache-node1
       SHARD_CACHE_ADVERTISE: shardcache-node1
+      SHARD_CACHE__SERVER__RESP__ANNOUNCE: 127.0.0.1:${SHARD_CACHE_NODE1_GRPC_PORT:-8080}
+      # A node announces the number of this port, so the published port must have the same number.
+      SHARD_CACHE__SERVER__RESP__CLUSTER_PORT: ${SHARD_CACHE_NODE1_CLUSTER_PORT:-7001}
     ports:
       - "127.0.0.1:${SHARD_CACHE_NODE1_GRPC_PORT:-8080}:8080"
       - "127.0.0.1:${SHARD_CACHE_NODE1_HTTP_PORT:-8081}:8081"
+      - "127.0.0.1:${SHARD_CACHE_NODE1_SENTINEL_PORT:-26379}:26379"
+      - "127.0.0.1:${SHARD_CACHE_NODE1_CLUSTER_PORT:-7001}:${SHARD_CACHE_NODE1_CLUSTER_PORT:-7001}"
 
   shardcache-node2:
     <<: *node
@@ -61,9 +70,13 @@ services:
       <<: *environment
       SHARD_CACHE_NODE_NAME: shardcache-node2
       SHARD_CACHE_ADVERTISE: shardcache-node2
+      SHARD_CACHE__SERVER__RESP__ANNOUNCE: 127.0.0.1:${SHARD_CACHE_NODE2_GRPC_PORT:-8082}
+      SHARD_CACHE__SERVER__RESP__CLUSTER_PORT: ${SHARD_CACHE_NODE2_CLUSTER_PORT:-7002}
     ports:
       - "127.0.0.1:${SHARD_CACHE_NODE2_GRPC_PORT:-8082}:8080"
       - "127.0.0.1:${SHARD_CACHE_NODE2_HTTP_PORT:-8083}:8081"
+      - "127.0.0.1:${SHARD_CACHE_NODE2_SENTINEL_PORT:-26380}:26379"
+      - "127.0.0.1:${SHARD_CACHE_NODE2_CLUSTER_PORT:-7002}:${SHARD_CACHE_NODE2_CLUSTER_PORT:-7002}"
 
   shardcache-node3:
     <<: *node
@@ -71,9 +84,13 @@ services:
       <<: *environment
       SHARD_CACHE_NODE_NAME: shardcache-node3
       SHARD_CACHE_ADVERTISE: shardcache-node3
+      SHARD_CACHE__SERVER__RESP__ANNOUNCE: 127.0.0.1:${SHARD_CACHE_NODE3_GRPC_PORT:-8084}
+      SHARD_CACHE__SERVER__RESP__CLUSTER_PORT: ${SHARD_CACHE_NODE3_CLUSTER_PORT:-7003}
     ports:
       - "127.0.0.1:${SHARD_CACHE_NODE3_GRPC_PORT:-8084}:8080"
       - "127.0.0.1:${SHARD_CACHE_NODE3_HTTP_PORT:-8085}:8081"
+      - "127.0.0.1:${SHARD_CACHE_NODE3_SENTINEL_PORT:-26381}:26379"
+      - "127.0.0.1:${SHARD_CACHE_NODE3_CLUSTER_PORT:-7003}:${SHARD_CACHE_NODE3_CLUSTER_PORT:-7003}"
 
   # Two additional nodes. To start them, run `docker-compose --profile scale up -d` or `chaos/scale.sh 5`.
   shardcache-node4:
@@ -83,9 +100,13 @@ services:
       <<: *environment
       SHARD_CACHE_NODE_NAME: shardcache-node4
       SHARD_CACHE_ADVERTISE: shardcache-node4
+      SHARD_CACHE__SERVER__RESP__ANNOUNCE: 127.0.0.1:${SHARD_CACHE_NODE4_GRPC_PORT:-8086}
+      SHARD_CACHE__SERVER__RESP__CLUSTER_PORT: ${SHARD_CACHE_NODE4_CLUSTER_PORT:-7004}
     ports:
       - "127.0.0.1:${SHARD_CACHE_NODE4_GRPC_PORT:-8086}:8080"
       - "127.0.0.1:${SHARD_CACHE_NODE4_HTTP_PORT:-8087}:8081"
+      - "127.0.0.1:${SHARD_CACHE_NODE4_SENTINEL_PORT:-26382}:26379"
+      - "127.0.0.1:${SHARD_CACHE_NODE4_CLUSTER_PORT:-7004}:${SHARD_CACHE_NODE4_CLUSTER_PORT:-7004}"
 
   shardcache-node5:
     <<: *node
@@ -94,9 +115,13 @@ services:
       <<: *environment
       SHARD_CACHE_NODE_NAME: shardcache-node5
       SHARD_CACHE_ADVERTISE: shardcache-node5
+      SHARD_CACHE__SERVER__RESP__ANNOUNCE: 127.0.0.1:${SHARD_CACHE_NODE5_GRPC_PORT:-8088}
+      SHARD_CACHE__SERVER__RESP__CLUSTER_PORT: ${SHARD_CACHE_NODE5_CLUSTER_PORT:-7005}
     ports:
       - "127.0.0.1:${SHARD_CACHE_NODE5_GRPC_PORT:-8088}:8080"
       - "127.0.0.1:${SHARD_CACHE_NODE5_HTTP_PORT:-8089}:8081"
+      - "127.0.0.1:${SHARD_CACHE_NODE5_SENTINEL_PORT:-26383}:26379"
+      - "127.0.0.1:${SHARD_CACHE_NODE5_CLUSTER_PORT:-7005}:${SHARD_CACHE_NODE5_CLUSTER_PORT:-7005}"
 
   otel-collector:
     profiles: [observability]

@@ -16,11 +16,12 @@ need_cluster() {
 
 # Chooses free ports below the ephemeral port range, so that a restarted node can bind its ports again.
 choose_ports() {
-    local port
+    local number port
     ports=()
-    while [ ${#ports[@]} -lt 10 ]; do
+    while [ ${#ports[@]} -lt 20 ]; do
         port=$((20000 + RANDOM % 10000))
-        case " ${ports[*]} " in *" $port "*) continue ;; esac
+        # The Sentinel port inside the containers is 26379.
+        case " 26379 ${ports[*]} " in *" $port "*) continue ;; esac
         if ! (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; then
             ports+=("$port")
         fi
@@ -30,6 +31,10 @@ choose_ports() {
     export SHARD_CACHE_NODE3_GRPC_PORT=${ports[4]} SHARD_CACHE_NODE3_HTTP_PORT=${ports[5]}
     export SHARD_CACHE_NODE4_GRPC_PORT=${ports[6]} SHARD_CACHE_NODE4_HTTP_PORT=${ports[7]}
     export SHARD_CACHE_NODE5_GRPC_PORT=${ports[8]} SHARD_CACHE_NODE5_HTTP_PORT=${ports[9]}
+    for number in 1 2 3 4 5; do
+        export "SHARD_CACHE_NODE${number}_SENTINEL_PORT=${ports[9 + number]}"
+        export "SHARD_CACHE_NODE${number}_CLUSTER_PORT=${ports[14 + number]}"
+    done
 }
 
 # Starts the given number of nodes, 3 by default. Retries with other ports if a port has been taken in the meantime.

@@ -99,8 +99,13 @@ def problems_of(objects: list[Object]) -> list[str]:
     is_tls = "SHARD_CACHE__SECURITY__CERTIFICATE_FILE" in variables
     protocols = {it["name"]: it["appProtocol"] for it in find(objects, "Service")["spec"]["ports"]}
     expected = {"grpc": "https", "http": "https"} if is_tls else {"grpc": "kubernetes.io/h2c", "http": "http"}
+    expected |= {"sentinel": "tcp", "redis-cluster": "tcp"}
     if protocols != expected:
         problems.append(f"the appProtocol of the service's ports is {protocols}, but the nodes use {expected}")
+    ports = {it["name"]: str(it["containerPort"]) for it in node["ports"]}
+    for port, setting in (("sentinel", "SENTINEL_PORT"), ("redis-cluster", "CLUSTER_PORT")):
+        if variables[f"SHARD_CACHE__SERVER__RESP__{setting}"] != ports[port]:
+            problems.append(f"SHARD_CACHE__SERVER__RESP__{setting} differs from the port {port}, which is {ports[port]}")
     release = re.search(r'^version = "(.*)"$', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)
     if release is None or not node["image"].endswith(f"shard-cache:{release[1]}"):
         problems.append(f"the image is {node['image']}, which does not match the version in Cargo.toml")

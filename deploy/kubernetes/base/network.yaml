@@ -12,6 +12,8 @@ spec:
     - ports:
         - port: grpc
         - port: http
+        - port: sentinel
+        - port: redis-cluster
     - from:
         - podSelector:
             matchLabels:

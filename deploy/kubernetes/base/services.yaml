@@ -13,6 +13,15 @@ spec:
       port: 8081
       targetPort: http
       appProtocol: http
+    # Redis Sentinel and cluster clients ask here for the addresses of pods, and then connect to the pods.
+    - name: sentinel
+      port: 26379
+      targetPort: sentinel
+      appProtocol: tcp
+    - name: redis-cluster
+      port: 7001
+      targetPort: redis-cluster
+      appProtocol: tcp
 ---
 # The headless Service that nodes use as their seed. It must include pods that are not ready, so that a new cluster can
 # form.
@@ -32,6 +41,12 @@ spec:
     - name: http
       port: 8081
       targetPort: http
+    - name: sentinel
+      port: 26379
+      targetPort: sentinel
+    - name: redis-cluster
+      port: 7001
+      targetPort: redis-cluster
     - name: peer
       port: 7946
       targetPort: peer

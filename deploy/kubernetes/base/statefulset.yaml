@@ -43,6 +43,15 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
+            # The address that Redis Sentinel and cluster clients get (docs/redis-failover.md).
+            - name: SHARD_CACHE__SERVER__RESP__ANNOUNCE
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            - name: SHARD_CACHE__SERVER__RESP__SENTINEL_PORT
+              value: "26379"
+            - name: SHARD_CACHE__SERVER__RESP__CLUSTER_PORT
+              value: "7001"
             # Kubernetes 1.35 and later copy the zone label from the machine to its pods. In earlier releases the value
             # is empty, and every node counts as a separate zone.
             - name: SHARD_CACHE__NODE__ZONE
@@ -57,6 +66,10 @@ spec:
               containerPort: 8080
             - name: http
               containerPort: 8081
+            - name: sentinel
+              containerPort: 26379
+            - name: redis-cluster
+              containerPort: 7001
             - name: peer
               containerPort: 7946
             - name: gossip

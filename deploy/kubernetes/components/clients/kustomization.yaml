@@ -2,6 +2,7 @@
 #   kubectl create secret generic shard-cache-clients --from-file tls.crt --from-file tls.key --from-file users.yaml
 # The kubelet's probes also use TLS, because they do not come from the pod's loopback address. The kubelet does not
 # verify the certificate. Prometheus needs the token of a user.
+# For Redis Sentinel and cluster clients, the certificate must also name *.shard-cache-nodes.NAMESPACE.svc.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
@@ -28,6 +29,18 @@ patches:
             containers:
               - name: node
                 env:
+                  - name: POD_NAME
+                    valueFrom:
+                      fieldRef:
+                        fieldPath: metadata.name
+                  - name: POD_NAMESPACE
+                    valueFrom:
+                      fieldRef:
+                        fieldPath: metadata.namespace
+                  # A certificate cannot name the changing IP address of a pod.
+                  - name: SHARD_CACHE__SERVER__RESP__ANNOUNCE
+                    value: $(POD_NAME).shard-cache-nodes.$(POD_NAMESPACE).svc
+                    valueFrom: null
                   - name: SHARD_CACHE__SECURITY__CERTIFICATE_FILE
                     value: /run/secrets/shard-cache-clients/tls.crt
                   - name: SHARD_CACHE__SECURITY__KEY_FILE
