@@ -62,7 +62,7 @@ http: api clock collections config coordinator documents key keyspace profiles s
 resp: api clock collections coordinator key keyspace notifications pattern security store sync telemetry update version workers
 node: api background clock clock_skew cluster_map config context coordinator hints http key
     keyspace notifications operation overload protocol repair replica resp ring security slot_copy store telemetry transport
-    pacer version
+    pacer sync version
     workers
 documents:
 profiles: workers
