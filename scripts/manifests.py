@@ -105,7 +105,7 @@ def problems_of(objects: list[Object]) -> list[str]:
     ports = {it["name"]: str(it["containerPort"]) for it in node["ports"]}
     for port, setting in (("sentinel", "SENTINEL_PORT"), ("redis-cluster", "CLUSTER_PORT")):
         if variables[f"SHARD_CACHE__SERVER__RESP__{setting}"] != ports[port]:
-            problems.append(f"SHARD_CACHE__SERVER__RESP__{setting} differs from the port {port}, which is {ports[port]}")
+            problems.append(f"SHARD_CACHE__SERVER__RESP__{setting} is not {ports[port]}, the port {port}")
     release = re.search(r'^version = "(.*)"$', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)
     if release is None or not node["image"].endswith(f"shard-cache:{release[1]}"):
         problems.append(f"the image is {node['image']}, which does not match the version in Cargo.toml")

@@ -43,7 +43,7 @@ pub(super) const GROUPS: &[Group] = &[Group {
 /// The reply to CLUSTER NODES on the client port. It begins like the error of a Redis server without cluster mode,
 /// which clients compare.
 const NOT_THE_CLUSTER_PORT: Fault = Fault::Other(
-    "ERR This instance has cluster support disabled for CLUSTER NODES on this port: connect to server.resp.cluster_port",
+    "ERR This instance has cluster support disabled for CLUSTER NODES on this port: use server.resp.cluster_port",
 );
 
 /// The source of the nodes that cluster clients may use. Empty in a node without ports, such as a simulated one.

@@ -13,8 +13,8 @@ use crate::resp::{
 };
 
 const NO_SUCH_MASTER: Fault = Fault::Other("ERR No such master with that name");
-/// The reply to MASTERS and MASTER while no node is usable. redis-rs asks its next Sentinel only after an error, and
-/// older releases of redis-py only after this error code.
+/// The reply to MASTERS and MASTER while no node is usable. redis-py treats this error code as a connection error, and
+/// asks its next Sentinel.
 const NO_MASTER: Fault = Fault::Other("LOADING This node knows no node that can serve requests");
 const NO_QUORUM: Fault = Fault::Other("NOQUORUM This node knows no node that can serve requests");
 

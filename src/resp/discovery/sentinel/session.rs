@@ -147,7 +147,8 @@ impl Session {
                 Reply::Array(vec![Reply::text("pong"), Reply::text(command.get(1))])
             }
             _ if is_restricted => Reply::error(format!(
-                "ERR Can't execute '{name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT are allowed in this context"
+                "ERR Can't execute '{name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT are allowed \
+                 in this context"
             )),
             "ping" if command.len() == 1 => Reply::Status("PONG"),
             "ping" | "echo" => Reply::text(command.get(1)),
