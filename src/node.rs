@@ -10,6 +10,7 @@ mod drain;
 mod duplicate_node;
 mod memory;
 mod push_pull;
+mod redis_addresses;
 mod redis_directory;
 mod redis_ports;
 mod ring_controller;

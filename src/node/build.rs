@@ -23,7 +23,7 @@ use super::{
     Addresses, Advertised, CoreDependencies, Membership, Node, claim, clocks,
     departure::Departure,
     duplicate_node::DuplicateWatch,
-    millis, owners, parameters, redis_directory,
+    millis, owners, parameters, redis_addresses,
     ring_controller::{RingController, RingControllerParts},
     seed_failures::SeedFailures,
     status::{
@@ -235,7 +235,7 @@ impl Node {
             name,
             config: config.clone(),
             memory_limit_bytes,
-            redis_node: redis_directory::own_node(config, own.node_id, addresses, advertised),
+            redis_node: redis_addresses::own_node(config, own.node_id, addresses, advertised),
             seed_failures: SeedFailures::default(),
             membership,
             ring_controller: controller,

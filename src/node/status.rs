@@ -35,7 +35,7 @@ use crate::{
     hints::PendingHints,
     key::{Key, Slot},
     node::{
-        departure::Departure, redis_directory::address_text, ring_controller::RingControllerHandle,
+        departure::Departure, redis_addresses::address_text, ring_controller::RingControllerHandle,
         seed_failures::SeedFailures,
     },
     overload::Admission,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     call::Call,
-    discovery::DiscoveryCommand,
+    discovery::parsed::DiscoveryCommand,
     entry::Life,
     fault::Fault,
     parser::Arguments,

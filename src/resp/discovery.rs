@@ -1,17 +1,18 @@
 //! Tells Sentinel and cluster clients which node to use. Any node serves any key, so clients need no redirections.
 //!
 //! - `nodes`: the nodes that can serve a client, and their order.
-//! - `cluster`: replies to CLUSTER. `key_slot`: the hash slots of Redis.
+//! - `parsed`: the commands. `cluster`: replies to CLUSTER. `key_slot`: the hash slots of Redis.
 //! - `sentinel`: the Sentinel port.
 
 mod cluster;
 mod key_slot;
 mod nodes;
+pub(super) mod parsed;
 mod sentinel;
 
 use std::sync::{Arc, OnceLock};
 
-use self::{cluster::Layout, key_slot::key_slot};
+use self::{cluster::Layout, key_slot::key_slot, parsed::DiscoveryCommand};
 pub use self::{
     nodes::{Directory, Endpoint, Nodes, RedisNode},
     sentinel::Sentinel,
@@ -55,17 +56,6 @@ impl Discovery {
     pub(crate) fn start(&self, directory: Arc<dyn Directory>) {
         self.0.get_or_init(|| directory);
     }
-}
-
-/// A command by which a client finds the nodes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum DiscoveryCommand {
-    Role,
-    Info,
-    MyId,
-    Nodes,
-    Shards,
-    Slots,
 }
 
 impl DiscoveryCommand {
