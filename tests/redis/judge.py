@@ -175,7 +175,7 @@ ALLOWED = [
     Allowed("CLIENT ID", "the connection id differs", positive),
     Allowed("MEMORY USAGE", "the memory layout differs", positive),
     Allowed("INCRBYFLOAT", "floats have 64 bits, not 80", nearly),
-    Allowed("Z(ADD|INCRBY|M?SCORE|POPMIN|POPMAX|MPOP|SCAN|(REV)?RANGE(BYSCORE)?|UNION|INTER|DIFF)",
+    Allowed("B?Z(POPMIN|POPMAX|MPOP)|Z(ADD|INCRBY|M?SCORE|SCAN|(REV)?RANGE(BYSCORE)?|UNION|INTER|DIFF)",
             "Redis 7.0 writes scores with 17 digits, a node with as many as needed", nearly),
     Allowed("SETRANGE|SETBIT|BITFIELD", "the maximum size differs", too_large),
     Allowed("NOSUCH", "errors are text, so invalid UTF-8 is replaced", as_text),

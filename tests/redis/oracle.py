@@ -394,8 +394,8 @@ def plain(case: Case) -> list[list[bytes]]:
     return [wire.words(line) for line in case.lines]
 
 
-def cases() -> Iterator[Case]:
-    for path in sorted(CASES.glob("*.txt")):
+def cases(folder: pathlib.Path = CASES) -> Iterator[Case]:
+    for path in sorted(folder.glob("*.txt")):
         case = None
         for line in path.read_text().splitlines():
             if line.startswith("== "):

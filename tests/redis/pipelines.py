@@ -89,6 +89,8 @@ NOT_IN_SCRIPTS = {"FLUSHDB", "FLUSHALL"}
 # Redis, they abort the transaction.
 CHANGES = {"APPEND", "DECR", "DEL", "GETDEL", "INCR", "LPOP", "LPUSH", "MSET", "RENAME", "RPUSH", "SET", "SETEX", "SETNX",
            "UNLINK"}
+# Commands that wait for an element. Their arguments are never modified, because another timeout could block forever.
+BLOCKING = {b"BLPOP", b"BRPOP", b"BLMOVE", b"BRPOPLPUSH", b"BLMPOP", b"BZPOPMIN", b"BZPOPMAX", b"BZMPOP"}
 # Commands that store a first value for keys of each type.
 FIRST = {"SET", "HSET", "RPUSH", "SADD", "ZADD"}
 # Commands that add many members to a key. # stands for the number of a member. Nodes store large collections in another
@@ -173,6 +175,9 @@ class Arguments:
 
     def weights(self) -> Words:
         return self.random.choices(WEIGHTS[:-1] if self.random.random() < 0.9 else WEIGHTS, k=self.key_count)
+
+    def timeout(self) -> Words:
+        return [self.random.choice([b"-1", b"x"]) if self.random.random() < UNUSUAL_CHANCE else b"0.01"]
 
     def value(self) -> Words:
         return [self.random.choice(VALUES)]
@@ -301,6 +306,8 @@ class Pipeline:
         return [self.changed(words, change) for words in drawn]
 
     def changed(self, words: Words, change: float) -> Words:
+        if words[0] in BLOCKING:
+            return words
         if change < 0.01:
             return words[:-1] or [b"GET"]
         if change < 0.02:

@@ -112,14 +112,14 @@ def fetch(folder: pathlib.Path, names: Sequence[str], wanted: str) -> None:
 
 
 @contextlib.contextmanager
-def node(binary: pathlib.Path) -> Iterator[list[Address]]:
+def node(binary: pathlib.Path, *settings: str) -> Iterator[list[Address]]:
     """Starts one node and waits until it is ready."""
     with tempfile.TemporaryDirectory(prefix="shard-cache-redis-") as folder:
         log = pathlib.Path(folder) / "log"
         with log.open("w") as written:
             process = subprocess.Popen(
                 [binary, "serve", "--grpc-port", "0", "--http-port", "0", "--gossip-port", "0", "--print-addresses",
-                 "--set=cluster.bootstrap_wait=0s", *PATIENT],
+                 "--set=cluster.bootstrap_wait=0s", *PATIENT, *settings],
                 cwd=folder, env=without_settings(), stdout=subprocess.PIPE, stderr=written, text=True)
         try:
             line = process.stdout.readline() if process.stdout else ""
@@ -154,6 +154,18 @@ def cluster(binary: pathlib.Path, nodes: int) -> Iterator[list[Address]]:
             yield [("127.0.0.1", found["grpc_port"]) for found in json.loads(local("status", "-o", "json"))]
         finally:
             local("down")
+
+
+@contextlib.contextmanager
+def chosen(options: argparse.Namespace) -> Iterator[list[Address]]:
+    """Starts the servers that the result of `arguments` selects: Redis, one node or a cluster."""
+    if options.itself:
+        with Redis().running() as address:
+            yield [address]
+        return
+    binary = options.binary.resolve()
+    with node(binary) if options.nodes == 1 else cluster(binary, options.nodes) as nodes:
+        yield nodes
 
 
 def without_settings() -> dict[str, str]:

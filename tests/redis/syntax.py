@@ -105,6 +105,11 @@ SYNTAX = """
 1 LMOVE list list (LEFT|RIGHT) (LEFT|RIGHT)
 1 RPOPLPUSH list list
 1 LMPOP lists (LEFT|RIGHT) [COUNT count]
+1 BLPOP list... timeout
+1 BRPOP list... timeout
+1 BLMOVE list list (LEFT|RIGHT) (LEFT|RIGHT) timeout
+1 BRPOPLPUSH list list timeout
+1 BLMPOP timeout lists (LEFT|RIGHT) [COUNT count]
 
 8 SADD set member...
 2 SREM set member...
@@ -137,6 +142,9 @@ SYNTAX = """
 1 ZPOPMIN (sorted|equal) [count]
 1 ZPOPMAX (sorted|equal) [count]
 1 ZMPOP sorted_sets (MIN|MAX) [COUNT count]
+1 BZPOPMIN (sorted|equal)... timeout
+1 BZPOPMAX (sorted|equal)... timeout
+1 BZMPOP timeout sorted_sets (MIN|MAX) [COUNT count]
 1 ZRANDMEMBER sorted [count [WITHSCORES]]
 1 ZSCAN sorted 0 COUNT all [MATCH members]
 3 ZRANGE sorted 0 -1 WITHSCORES
@@ -173,6 +181,10 @@ SYNTAX = """
 1 OBJECT HELP
 1 MEMORY USAGE key [SAMPLES count]
 
+1 PUBLISH word value
+1 SPUBLISH word value
+1 PUBSUB (CHANNELS [names]|NUMSUB word...|NUMPAT|SHARDCHANNELS [names]|SHARDNUMSUB word...)
+
 1 SELECT database
 1 AUTH [user] word
 1 HELLO [(2|3) [AUTH user word] [SETNAME word]]
@@ -183,9 +195,6 @@ SYNTAX = """
 1 TIME
 1 COMMAND (COUNT|INFO command)
 1 CONFIG GET setting...
-1 CLUSTER INFO
-1 READONLY
-1 READWRITE
 1 NOSUCH key
 
 0 MULTI
@@ -203,8 +212,28 @@ SYNTAX = """
 0 RESET
 0 QUIT
 0 CLIENT (SETINFO|NO-TOUCH)
+
+0 SUBSCRIBE word...
+0 PSUBSCRIBE names...
+0 SSUBSCRIBE word...
+0 UNSUBSCRIBE [word...]
+0 PUNSUBSCRIBE [names...]
+0 SUNSUBSCRIBE [word...]
+0 CLIENT TRACKING (ON|OFF) [REDIRECT integer] [BCAST] [PREFIX word] [OPTIN|OPTOUT] [NOLOOP]
+0 CLIENT (CACHING (YES|NO)|TRACKINGINFO|GETREDIR|UNBLOCK integer [TIMEOUT|ERROR])
+
+0 CLUSTER (INFO|SLOTS|SHARDS|NODES|MYID|KEYSLOT key)
+0 READONLY
+0 READWRITE
+0 ROLE
+0 CLIENT (LIST|INFO|KILL)
+0 SLOWLOG (GET [count]|LEN|RESET)
+0 LATENCY (LATEST|HISTORY word|HISTOGRAM|RESET|DOCTOR)
+0 MEMORY STATS
+0 MONITOR
 """
-# Redis 7.0 lacks the subcommands in the last line.
+# Pipelines never contain CLIENT SETINFO and NO-TOUCH, which Redis 7.0 lacks, or the last two groups. pushes.py tests
+# the first of these groups. The replies of the second one describe the server.
 
 SOURCES = pathlib.Path(__file__).resolve().parents[2] / "src" / "resp"
 # Maximum number of repetitions.
