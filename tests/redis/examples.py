@@ -490,7 +490,7 @@ def with_langchain() -> None:
 # Queues.
 
 def with_huey() -> None:
-    """Tasks that run at once and later. The consumer polls, because there are no blocking commands yet."""
+    """Tasks that run at once and later. The consumer polls. messaging.py has one that blocks."""
     from huey import RedisHuey
     queue = RedisHuey("test", url=url(), blocking=False)
 
