@@ -216,10 +216,12 @@ cover: ## Measure test coverage; needs cargo-llvm-cov and the llvm-tools compone
 fmt: ## Format the code
 	$(CARGO) fmt --all
 	$(CARGO) fmt --manifest-path fuzz/Cargo.toml
+	$(CARGO) fmt --manifest-path tests/redis/redis-rs/Cargo.toml
 
 fmt-check:
 	$(CARGO) fmt --all --check
 	$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
+	$(CARGO) fmt --manifest-path tests/redis/redis-rs/Cargo.toml --check
 
 lint: ## Run Clippy and rustdoc, and check the licences and sources of dependencies
 	$(CARGO) clippy --workspace --all-targets --locked --no-default-features -- -D warnings
@@ -240,10 +242,11 @@ readme: ## Run the commands of the README and the manual, and compare their outp
 profiles: build ## Take profiles of a node under load with go tool pprof; skipped without Go
 	@$(PYTHON) tests/profiles.py $(OR_SKIPPED)
 
-redis: build ## Compare the responses of a node and a cluster with those of Redis 7.0, and test Redis clients and programs
-	@for run in oracle.py clients.py programs.py "oracle.py --nodes 3" "clients.py --nodes 3" "programs.py --nodes 3"; do \
-		echo "tests/redis/$$run"; $(PYTHON) tests/redis/$$run $(OR_SKIPPED) || exit 1; \
-	done
+redis: build ## Compare the responses of a node and a cluster with those of Redis 7.0, and test Redis clients, programs and failover
+	@for nodes in 1 3; do for run in oracle.py pushes.py clients.py programs.py monitoring.py; do \
+		echo "tests/redis/$$run --nodes $$nodes"; $(PYTHON) tests/redis/$$run --nodes $$nodes $(OR_SKIPPED) || exit 1; \
+	done; done
+	@echo tests/redis/failover.py; CARGO="$(CARGO)" $(PYTHON) tests/redis/failover.py $(OR_SKIPPED)
 
 prometheus: build ## Test metrics, alerts and dashboards with Prometheus and three nodes
 	$(PYTHON) tests/prometheus.py

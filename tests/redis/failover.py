@@ -1,0 +1,231 @@
+#!/usr/bin/env python3
+"""Kills the node that a Sentinel client or a cluster client uses, under load, and measures what the client notices.
+
+    failover.py [--binary PATH] [--only PATTERN]
+
+Each check starts three nodes. It fails if a connection has more than one failed request, if a connection gets no reply
+for more than a second, or if an acknowledged write is lost. The measurement needs an idle machine. Builds the redis-rs
+client with cargo. Exits with code 77 if a client is not available. The last line is "N passed, M failed".
+
+Each connection is a process with the arguments `cluster|sentinel PREFIX HOST:PORT...`. It sets the key PREFIX:N to N
+and reads it back, for N = 0, 1, 2 and so on. For each request it prints `UNIX_TIME set|get|failed N TEXT`, where TEXT
+is the reply or the error. It does not repeat a failed request.
+"""
+
+import argparse
+import contextlib
+import dataclasses
+import functools
+import itertools
+import json
+import os
+import pathlib
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+
+sys.dont_write_bytecode = True
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+
+import programs  # noqa: E402
+import run  # noqa: E402
+import servers  # noqa: E402
+import wire  # noqa: E402
+from tally import equal, run_checks  # noqa: E402
+
+HERE = pathlib.Path(__file__).resolve().parent
+NODES = 3
+CONNECTIONS = 4
+FAILURES_MAX = 1
+GAP_SECONDS_MAX = 1.0
+# The number of successful requests of each connection before the node is killed.
+WARM_UP_REQUESTS = 100
+WARM_UP_SECONDS_MAX = 60
+# The duration of the load after the node is killed.
+LOAD_SECONDS = 8
+READ_AT_ONCE = 100
+# Timeouts keep their defaults, because they influence the result.
+SETTINGS = ["--set=cluster.slots=512", "--set=server.limits.cpu_threshold=1"]
+
+
+@dataclasses.dataclass(frozen=True)
+class Node:
+    """A running node."""
+
+    process: "subprocess.Popen[str]"
+    client: servers.Address
+    sentinel: servers.Address
+
+    def commands_processed(self) -> int:
+        with contextlib.closing(wire.Connection(self.client)) as connection:
+            found = re.search(rb"total_commands_processed:(\d+)", connection.call(b"INFO", b"stats").data)
+        assert found, "INFO has no total_commands_processed"
+        return int(found[1])
+
+
+@dataclasses.dataclass(frozen=True)
+class Event:
+    """A line of the output of a connection."""
+
+    time: float
+    kind: str
+    number: str
+    text: str
+
+
+@dataclasses.dataclass(frozen=True)
+class Load:
+    """The process of one connection, the prefix of its keys, and the file with its output."""
+
+    process: "subprocess.Popen[bytes]"
+    prefix: str
+    output: pathlib.Path
+
+    def events(self) -> list[Event]:
+        # The last line may be incomplete.
+        lines = [line.split(" ", 3) for line in self.output.read_text().split("\n")[:-1]]
+        return [Event(float(at), kind, number, text) for at, kind, number, text in lines]
+
+
+def start_nodes(stack: contextlib.ExitStack, binary: pathlib.Path, folder: pathlib.Path) -> list[Node]:
+    started = []
+    seed: list[str] = []
+    for number in range(NODES):
+        sentinel = ("127.0.0.1", servers.free_port())
+        log = folder / f"node-{number}"
+        with log.open("w") as written:
+            process = subprocess.Popen(
+                [binary, "serve", "--grpc-port", "0", "--http-port", "0", "--gossip-port", "0", "--print-addresses",
+                 "--min-members", str(NODES), f"--set=server.resp.sentinel_port={sentinel[1]}", *SETTINGS, *seed],
+                cwd=folder, env=servers.without_settings(), stdout=subprocess.PIPE, stderr=written, text=True)
+        stack.callback(kill, process)
+        line = process.stdout.readline() if process.stdout else ""
+        assert line, f"a node did not start:\n{log.read_text()}"
+        addresses = json.loads(line)
+        seed = seed or ["--seed", addresses["gossip"]]
+        host, _, port = addresses["grpc"].rpartition(":")
+        started.append((Node(process, (host, int(port)), sentinel), addresses["http"]))
+    for node, http in started:
+        servers.await_ready(node.process, http)
+    return [node for node, _ in started]
+
+
+def kill(process: "subprocess.Popen[bytes] | subprocess.Popen[str]") -> None:
+    process.kill()
+    process.wait()
+
+
+def warm_up(loads: list[Load]) -> None:
+    """Waits until each connection has had enough requests, none of which may fail."""
+    deadline = time.monotonic() + WARM_UP_SECONDS_MAX
+    for load in loads:
+        while True:
+            events = load.events()
+            failed = [event.text for event in events if event.kind == "failed"]
+            assert not failed, f"a request failed while all nodes were running: {failed[0]}"
+            if len(events) >= WARM_UP_REQUESTS:
+                break
+            assert load.process.poll() is None, f"the client exited with code {load.process.returncode}"
+            assert time.monotonic() < deadline, f"only {len(events)} requests in {WARM_UP_SECONDS_MAX} s"
+            time.sleep(0.1)
+
+
+def check_writes(load: Load, events: list[Event], survivors: list[Node]) -> None:
+    """Checks that the client, and then each surviving node, has read every acknowledged write."""
+    wrong = [event for event in events if event.kind == "get" and event.text != event.number]
+    assert not wrong, f"{len(wrong)} reads missed an acknowledged write, first {wrong[0]}"
+    written = [event.number.encode() for event in events if event.kind == "set"]
+    for node in survivors:
+        with contextlib.closing(wire.Connection(node.client)) as connection:
+            for first in range(0, len(written), READ_AT_ONCE):
+                numbers = written[first:first + READ_AT_ONCE]
+                reply = connection.call(b"MGET", *(b"%s:%s" % (load.prefix.encode(), number) for number in numbers))
+                assert [item.data for item in reply.items] == numbers, f"acknowledged writes are lost: {reply}"
+
+
+def longest_gap(events: list[Event], killed: float, ended: float) -> float:
+    """The longest time without a successful request that ends after the node was killed, in seconds."""
+    times = [*(event.time for event in events if event.kind != "failed"), ended]
+    return max(later - earlier for earlier, later in itertools.pairwise(times) if later > killed)
+
+
+def fail_over(binary: pathlib.Path, client: programs.Program, kind: str, first: int) -> None:
+    """Runs one client through the loss of its node. The client's list of addresses starts with node `first`."""
+    with contextlib.ExitStack() as stack:
+        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shard-cache-redis-")))
+        nodes = start_nodes(stack, binary, folder)
+        entries = [node.sentinel if kind == "sentinel" else node.client for node in nodes[first:] + nodes[:first]]
+        addresses = [f"{host}:{port}" for host, port in entries]
+        loads = []
+        for prefix in (f"load{number}" for number in range(CONNECTIONS)):
+            with (folder / prefix).open("w") as written:
+                process = subprocess.Popen([*client.command, kind, prefix, *addresses], stdout=written,
+                                           env=os.environ | client.variables)
+            stack.callback(kill, process)
+            loads.append(Load(process, prefix, folder / prefix))
+        warm_up(loads)
+        victim = max(nodes, key=Node.commands_processed)
+        if kind == "sentinel":
+            equal(nodes.index(victim), first)
+        killed = time.time()
+        kill(victim.process)
+        time.sleep(LOAD_SECONDS)
+        ended = time.time()
+        for load in loads:
+            kill(load.process)
+        histories = [load.events() for load in loads]
+        failures = [[event.text for event in events if event.kind == "failed"] for events in histories]
+        gap = max(longest_gap(events, killed, ended) for events in histories)
+        print(f"        killed node {nodes.index(victim) + 1}: {sum(map(len, histories))} requests, "
+              f"failed per connection {[len(texts) for texts in failures]}, longest gap {gap * 1000:.0f} ms", flush=True)
+        for load, events in zip(loads, histories, strict=True):
+            check_writes(load, events, [node for node in nodes if node is not victim])
+        worst = max(failures, key=len)
+        assert len(worst) <= FAILURES_MAX, f"{len(worst)} failures on one connection: {[*dict.fromkeys(worst)][:5]}"
+        assert gap <= GAP_SECONDS_MAX, f"no service for {gap:.2f} s, the limit is {GAP_SECONDS_MAX} s"
+
+
+def redis_rs() -> programs.Program:
+    """Builds the redis-rs client."""
+    target = servers.TOOLS.parent / "redis-rs"
+    subprocess.run([run.CARGO, "build", "--quiet", "--locked", "--manifest-path", HERE / "redis-rs" / "Cargo.toml",
+                    "--target-dir", target], check=True)
+    return programs.Program([str(target / "debug" / "failover-redis-rs")], {})
+
+
+def checks(binary: pathlib.Path) -> Iterator[tuple[str, Callable[[], object]]]:
+    python = run.virtual_environment(servers.TOOLS / "redis-messaging", HERE / "requirements-messaging.txt")
+    redis_py = programs.Program([str(python), str(HERE / "load.py")], {})
+    php, ruby = programs.php_and_ruby("load")
+    rust = redis_rs()
+    check = functools.partial(functools.partial, fail_over, binary)
+    for first in range(NODES):
+        yield f"redis-py, Sentinel, node {first + 1}", check(redis_py, "sentinel", first)
+    yield "redis-py, RedisCluster", check(redis_py, "cluster", 0)
+    yield "redis-rs, Sentinel", check(rust, "sentinel", 0)
+    yield "redis-rs, cluster", check(rust, "cluster", 0)
+    yield "phpredis, RedisSentinel", check(php, "sentinel", 0)
+    yield "phpredis, RedisCluster", check(php, "cluster", 0)
+    yield "Ruby's redis, Sentinel", check(ruby, "sentinel", 0)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary", type=pathlib.Path, default=servers.ROOT / "shard-cache",
+                        help="the shard-cache binary")
+    parser.add_argument("--only", metavar="PATTERN", default="", help="run only the checks whose names match")
+    arguments = parser.parse_args()
+    servers.stop_on_signals()
+    try:
+        chosen = list(checks(arguments.binary.resolve()))
+    except servers.AbsentError as error:
+        print(f"skipped: {error}", file=sys.stderr)
+        return servers.SKIPPED
+    return run_checks(chosen, arguments.only, lambda: None)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
