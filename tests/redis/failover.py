@@ -105,7 +105,7 @@ def start_nodes(stack: contextlib.ExitStack, binary: pathlib.Path, folder: pathl
         line = process.stdout.readline() if process.stdout else ""
         assert line, f"a node did not start:\n{log.read_text()}"
         addresses = json.loads(line)
-        seed = seed or ["--seed", addresses["gossip"]]
+        seed = seed or ["--seed", addresses["peer"]]
         host, _, port = addresses["grpc"].rpartition(":")
         started.append((Node(process, (host, int(port)), sentinel), addresses["http"]))
     for node, http in started:
