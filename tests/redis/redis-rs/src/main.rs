@@ -24,24 +24,24 @@ fn main() -> Result<(), Box<dyn Error>> {
     let urls: Vec<String> = addresses.iter().map(|at| format!("redis://{at}")).collect();
     if kind == "cluster" {
         let client = ClusterClient::new(urls)?;
-        return load(prefix, false, || client.get_connection());
+        return load(prefix, || client.get_connection());
     }
     let name = "mymaster".to_owned();
     let mut client = SentinelClient::build(urls, name, None, SentinelServerType::Master)?;
-    load(prefix, true, || client.get_connection())
+    load(prefix, || client.get_connection())
 }
 
-/// Writes and reads keys until stdout is closed. If `reconnects` is set, a failed request discards the connection.
+/// Writes and reads keys until stdout is closed. After a failed request, the next one uses a new connection. A
+/// synchronous cluster connection does not reload the slots when its node refuses connections.
 fn load<C: ConnectionLike>(
     prefix: &str,
-    reconnects: bool,
     mut connect: impl FnMut() -> RedisResult<C>,
 ) -> Result<(), Box<dyn Error>> {
     let mut kept = None;
     let mut request = |command: &redis::Cmd| -> RedisResult<Option<String>> {
         let mut connection = kept.take().map_or_else(&mut connect, Ok)?;
         let reply = command.query(&mut connection);
-        kept = (reply.is_ok() || !reconnects).then_some(connection);
+        kept = reply.is_ok().then_some(connection);
         reply
     };
     for number in 0_u64.. {
