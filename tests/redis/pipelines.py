@@ -83,8 +83,9 @@ SEVERAL = (b"local r, i = {}, 1 while ARGV[i] do local last = i + ARGV[i] "
 SCRIPTS = [ONE, b"redis.setresp(3) " + ONE, SEVERAL, b"redis.setresp(3) " + SEVERAL]
 DIGESTS = {hashlib.sha1(text).hexdigest().encode(): text for text in SCRIPTS}
 COMMANDS_IN_SCRIPT = 5
-# Commands that scripts do not contain. Unlike in Redis, scripts cannot delete all keys.
-NOT_IN_SCRIPTS = {"FLUSHDB", "FLUSHALL"}
+# Commands that scripts do not contain. Unlike in Redis, scripts cannot delete all keys. Unlike in Redis 7.0, they
+# can call all blocking commands.
+NOT_IN_SCRIPTS = {"FLUSHDB", "FLUSHALL", "BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX"}
 # Commands that change their keys even if the value stays the same. Others may be executed after WATCH only if they read: in
 # Redis, they abort the transaction.
 CHANGES = {"APPEND", "DECR", "DEL", "GETDEL", "INCR", "LPOP", "LPUSH", "MSET", "RENAME", "RPUSH", "SET", "SETEX", "SETNX",
