@@ -19,15 +19,16 @@ use tokio::sync::{Mutex as FairMutex, Notify, oneshot};
 
 use super::{
     Port,
-    call::{Call, KeyFunction},
+    call::KeyFunction,
     clients::Client,
+    command::Source,
     entry::Caller,
+    fault::Fault,
     reply::Reply,
-    requests::{Requests, refused},
+    requests::Requests,
     transactions::{Item, Transaction},
 };
 use crate::{
-    coordinator::Command,
     key::Key,
     notifications::{Change, ClientId, Listener},
     sync::{Mutex, lock},
@@ -47,8 +48,8 @@ pub(super) struct Waiters {
 
 /// A blocking command that is ready to be executed.
 pub(super) struct Blocked {
-    /// For each key to wait for, the command that takes an element from it, and all keys of that command.
-    pub(super) attempts: Vec<(Vec<Key>, Call)>,
+    /// The keys to wait for. Each has all keys of its command `take`, itself first.
+    pub(super) attempts: Vec<(Vec<Key>, Source)>,
     pub(super) timeout: Option<Duration>,
     pub(super) caller: Caller,
     pub(super) port: Arc<Port>,
@@ -71,7 +72,11 @@ impl Blocked {
         // Held while an element is taken. The command must not end during that time, or the element would be lost.
         let taking = FairMutex::new(());
         for attempt in &self.attempts {
-            if let Some(reply) = self.try_take(requests, attempt, &taking).await {
+            let reply = match self.check(requests, attempt).await {
+                Ok(true) => self.take(requests, attempt, &taking).await,
+                checked => checked.err(),
+            };
+            if let Some(reply) = reply {
                 return reply;
             }
         }
@@ -100,7 +105,7 @@ impl Blocked {
     async fn wait(
         &self,
         requests: &Requests,
-        attempt: &(Vec<Key>, Call),
+        attempt: &(Vec<Key>, Source),
         taking: &FairMutex<()>,
     ) -> Reply {
         let (guard, key) = (&self.port.guard, &attempt.0[0]);
@@ -110,8 +115,16 @@ impl Blocked {
         let listener = Arc::clone(&alarm) as Arc<dyn Listener>;
         loop {
             guard.notifications.watch(key, place.id, &listener).await;
-            if let Some(reply) = self.try_take(requests, attempt, taking).await {
-                return reply;
+            match self.check(requests, attempt).await {
+                // As in Redis, a value of another type does not end the wait.
+                Err(error) if Fault::WrongType.is_in(&error) => {}
+                Err(error) => return error,
+                Ok(false) => {}
+                Ok(true) => {
+                    if let Some(reply) = self.take(requests, attempt, taking).await {
+                        return reply;
+                    }
+                }
             }
             alarm.rung.notified().await;
             if !alarm.is_write.load(Relaxed) {
@@ -120,31 +133,37 @@ impl Blocked {
         }
     }
 
-    /// Takes an element if the key has one. Returns the reply, which may be an error.
-    async fn try_take(
+    /// Whether the key has an element. This is a read, because an update would give the key a new version even if it
+    /// took nothing, and so wake the waiting clients of all nodes.
+    async fn check(
         &self,
         requests: &Requests,
-        (keys, call): &(Vec<Key>, Call),
+        (keys, source): &(Vec<Key>, Source),
+    ) -> Result<bool, Reply> {
+        let length = KeyFunction::single(source.length.clone(), self.caller);
+        match requests.next_turn().read(keys[0].clone(), length).await {
+            Reply::Integer(length) => Ok(length > 0),
+            // An owner has executed the command, which it does only for large values.
+            Reply::Encoded(length) if length.starts_with(b":") => Ok(true),
+            error => Err(error),
+        }
+    }
+
+    /// Takes an element. Returns the reply, which may be an error, or `None` if another client was faster.
+    async fn take(
+        &self,
+        requests: &Requests,
+        (keys, source): &(Vec<Key>, Source),
         taking: &FairMutex<()>,
     ) -> Option<Reply> {
-        // An update of a key without a value would store a tombstone, which wakes the waiting clients of all nodes.
-        match requests
-            .next_turn()
-            .ask(keys[0].clone(), Command::Exists)
-            .await
-        {
-            Ok(done) if done.found => {}
-            Ok(_) => return None,
-            Err(refusal) => return Some(refused(&refusal)),
-        }
         let _taking = taking.lock().await;
         let requests = requests.next_turn();
         let reply = if let [key] = &keys[..] {
-            let function = KeyFunction::single(call.clone(), self.caller);
+            let function = KeyFunction::single(source.take.clone(), self.caller);
             requests.change(key.clone(), Arc::new(function), None).await
         } else {
             let transaction = Transaction {
-                items: vec![Item::Call(keys.clone(), call.clone())],
+                items: vec![Item::Call(keys.clone(), source.take.clone())],
                 watched: Vec::new(),
                 is_exec: false,
                 caller: self.caller,

@@ -139,10 +139,18 @@ pub(super) enum ChannelCommand {
 pub(super) struct BlockingCall {
     /// The command on all its keys, which returns null instead of waiting.
     pub(super) call: Call,
-    /// If the command waits for several keys, the same command on each single one of them. Otherwise empty.
-    pub(super) sources: Vec<Call>,
+    pub(super) sources: Vec<Source>,
     /// `None` means no limit.
     pub(super) timeout: Option<Duration>,
+}
+
+/// A key for which a blocking command waits.
+#[derive(Clone, Debug)]
+pub(super) struct Source {
+    /// Returns the number of the key's elements.
+    pub(super) length: Call,
+    /// The blocking command on this key alone, which returns null instead of waiting.
+    pub(super) take: Call,
 }
 
 #[derive(Clone, PartialEq, Debug)]

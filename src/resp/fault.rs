@@ -17,6 +17,10 @@ pub(super) enum Fault {
     Unknown { name: String, arguments: String },
     #[error("ERR unknown subcommand '{name}'. Try {command} HELP.")]
     UnknownSubcommand { command: String, name: String },
+    #[error(
+        "ERR unknown subcommand or wrong number of arguments for '{name}'. Try {command} HELP."
+    )]
+    LongSubcommand { command: String, name: String },
     #[error("ERR wrong number of arguments for '{0}' command")]
     Count(String),
     /// Wrong number of arguments that passes the arity check, but that the command's own parser rejects. As in Redis,

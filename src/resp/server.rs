@@ -121,7 +121,7 @@ fn client(command: &Arguments) -> ParseResult {
         }
         "unblock" => {
             part.check(-3)?;
-            (-3, unblock(command)?)
+            (-3, unblock(&part, command)?)
         }
         _ => return Err(part.unknown()),
     };
@@ -135,7 +135,7 @@ fn client(command: &Arguments) -> ParseResult {
 }
 
 /// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
-fn unblock(command: &Arguments) -> Result<SessionCommand, Fault> {
+fn unblock(part: &Subcommand<'_>, command: &Arguments) -> Result<SessionCommand, Fault> {
     let reply = match (command.len(), lower(command.get(3)).as_str()) {
         (3, _) | (4, "timeout") => Reply::NullArray,
         (4, "error") => Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
@@ -144,7 +144,7 @@ fn unblock(command: &Arguments) -> Result<SessionCommand, Fault> {
                 "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR",
             ));
         }
-        _ => return Err(Fault::Syntax),
+        _ => return Err(part.too_long()),
     };
     Ok(SessionCommand::Unblock(integer(command.get(2))?, reply))
 }

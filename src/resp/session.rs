@@ -271,11 +271,8 @@ impl Session {
         if let Err(refusal) = self.port.guard.notifications.check_supported() {
             return Ok(Step::Answer(Fault::from(refusal).into()));
         }
-        let calls = match blocking.sources {
-            sources if sources.is_empty() => vec![blocking.call],
-            sources => sources,
-        };
-        let attempts = calls.into_iter().map(|call| Ok((self.keys(&call)?, call)));
+        let sources = blocking.sources.into_iter();
+        let attempts = sources.map(|source| Ok((self.keys(&source.take)?, source)));
         Ok(Step::Block(Box::new(Blocked {
             attempts: attempts.collect::<Result<_, ApiError>>()?,
             timeout: blocking.timeout,

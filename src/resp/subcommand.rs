@@ -1,6 +1,9 @@
 //! Commands with subcommands, such as `CLIENT SETNAME`.
 
-use super::{fault::Fault, parser::Arguments};
+use super::{
+    fault::{Fault, lossy_text},
+    parser::Arguments,
+};
 
 /// Whether the number of arguments matches `arity`. A negative arity is the minimum.
 pub(super) fn has_count(command: &Arguments, arity: i8) -> bool {
@@ -36,6 +39,14 @@ impl<'a> Subcommand<'a> {
             Ok(())
         } else {
             Err(Fault::Count(format!("{}|{}", self.of, self.name)))
+        }
+    }
+
+    /// The error for too many arguments, if the subcommand has optional ones.
+    pub(super) fn too_long(&self) -> Fault {
+        Fault::LongSubcommand {
+            command: self.of.to_uppercase(),
+            name: lossy_text(self.command.get(1)),
         }
     }
 

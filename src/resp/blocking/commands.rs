@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::resp::{
     call::Call,
-    command::{BlockingCall, ParsedCommand},
+    command::{BlockingCall, ParsedCommand, Source},
     fault::Fault,
     lists,
     numbers::float,
@@ -47,7 +47,12 @@ fn pop(command: &Arguments, name: &'static str, end: &'static str) -> ParseResul
         let arguments = [&[keys.len().to_string().into()], keys, &[end.into()]].concat();
         call_of(&Arguments::of_parts(&given), name, &arguments, flatten)
     };
-    blocking(&command.bytes_from(1)[..last - 1], command.get(last), on)
+    blocking(
+        name,
+        &command.bytes_from(1)[..last - 1],
+        command.get(last),
+        on,
+    )
 }
 
 /// `BLMPOP timeout numkeys key [key...] end [COUNT count]`, and BZMPOP.
@@ -61,7 +66,7 @@ fn pop_many(command: &Arguments, name: &'static str) -> ParseResult {
             reply
         })
     };
-    blocking(all.keys(), command.get(1), on)
+    blocking(name, all.keys(), command.get(1), on)
 }
 
 /// `BLMOVE source destination from to timeout`, and BRPOPLPUSH.
@@ -72,11 +77,12 @@ fn transfer(command: &Arguments, name: &'static str) -> ParseResult {
             reply
         })
     };
-    blocking(&[command.bytes(1)], command.get(last), on)
+    blocking(name, &[command.bytes(1)], command.get(last), on)
 }
 
-/// A command that waits for these keys. `on` returns the command for some of them.
+/// The blocking form of the command `name`, which waits for these keys. `on` returns the command for some of them.
 fn blocking(
+    name: &str,
     keys: &[Bytes],
     timeout: &[u8],
     on: impl Fn(&[Bytes]) -> Result<Call, Fault>,
@@ -87,12 +93,16 @@ fn blocking(
             max: KEYS_MAX,
         });
     }
-    let sources = keys.iter().filter(|_| keys.len() > 1);
+    let length = if name == "zmpop" { "zcard" } else { "llen" };
+    let sources = keys.iter().map(|key| {
+        Ok(Source {
+            length: parse_call(length, slice::from_ref(key))?,
+            take: on(slice::from_ref(key))?,
+        })
+    });
     Ok(ParsedCommand::Block(Box::new(BlockingCall {
         call: on(keys)?,
-        sources: sources
-            .map(|key| on(slice::from_ref(key)))
-            .collect::<Result<_, _>>()?,
+        sources: sources.collect::<Result<_, Fault>>()?,
         timeout: parse_timeout(timeout)?,
     })))
 }
@@ -118,21 +128,27 @@ fn call_of(
     arguments: &[Bytes],
     convert: fn(Reply) -> Reply,
 ) -> Result<Call, Fault> {
+    let inner = parse_call(name, arguments)?;
+    let keys = inner.keys().to_vec();
+    let mut call = Call::on_keys(command, keys, move |entries| {
+        Ok(convert(inner.apply(entries)))
+    });
+    call.is_write = true;
+    Ok(call)
+}
+
+/// Parses a command on lists or sorted sets.
+fn parse_call(name: &'static str, arguments: &[Bytes]) -> Result<Call, Fault> {
     let mut rows = lists::GROUPS
         .iter()
         .chain(sorted_sets::GROUPS)
         .flat_map(|it| it.commands);
     let row = rows.find(|row| row.name == name).ok_or(Fault::Syntax)?;
     let parts = [&[name.into()], arguments].concat();
-    let ParsedCommand::Call(mut inner) = (row.parse)(&Arguments::of_parts(&parts))? else {
+    let ParsedCommand::Call(mut call) = (row.parse)(&Arguments::of_parts(&parts))? else {
         return Err(Fault::Syntax);
     };
-    inner.is_write = true;
-    let keys = inner.keys().to_vec();
-    let mut call = Call::on_keys(command, keys, move |entries| {
-        Ok(convert(inner.apply(entries)))
-    });
-    call.is_write = true;
+    call.is_write = row.is_write;
     Ok(call)
 }
 

@@ -76,8 +76,8 @@ fn pubsub(command: &Arguments) -> ParseResult {
         "channels" | "shardchannels" if command.len() == 2 => {
             ChannelCommand::List(kind, Pattern("*".into()))
         }
+        "channels" | "shardchannels" if command.len() > 3 => return Err(part.too_long()),
         "channels" | "shardchannels" => {
-            part.check(3)?;
             ChannelCommand::List(kind, Pattern::parse(command.bytes(2))?)
         }
         "numsub" | "shardnumsub" => ChannelCommand::Subscribers(topics(command, 2, kind)),

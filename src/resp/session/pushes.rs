@@ -157,6 +157,7 @@ fn reply_while_subscribed(parsed: &ParsedCommand, command: &Arguments) -> Option
     match parsed {
         ParsedCommand::Session(Subscribe(_) | Unsubscribe(..) | Quit | Reset) => None,
         ParsedCommand::Fault(fault) if fault.aborts_transaction() => None,
+        ParsedCommand::Fault(Fault::LateCount("ping")) => None,
         ParsedCommand::Node(About::Ping(text)) => Some(Reply::list(
             ["pong".into(), text.clone().unwrap_or_default()].into_iter(),
         )),

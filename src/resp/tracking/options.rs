@@ -110,7 +110,7 @@ impl TrackingOptions {
         } else if self.is_broadcast && (self.is_opt_in || self.is_opt_out) {
             "ERR OPTIN and OPTOUT are not compatible with BCAST"
         } else if self.is_opt_in && self.is_opt_out {
-            "ERR You can't use both OPTIN and OPTOUT"
+            "ERR You can't specify both OPTIN mode and OPTOUT mode"
         } else if switches(|new, old| {
             (new.is_opt_in && old.is_opt_out) || (new.is_opt_out && old.is_opt_in)
         }) {
