@@ -58,6 +58,11 @@ impl Disturbance {
     }
 
     pub(crate) fn is_over(self, now: Nanos) -> bool {
-        self.faults == 0 && !self.has_lost && now >= self.changed + nanos(RECOVERY_TIME)
+        self.is_over_for(RECOVERY_TIME, now)
+    }
+
+    /// Whether the cluster has been undisturbed for at least `time`.
+    pub(crate) fn is_over_for(self, time: Duration, now: Nanos) -> bool {
+        self.faults == 0 && !self.has_lost && now >= self.changed + nanos(time)
     }
 }

@@ -449,7 +449,7 @@ fn number_of(name: &Bytes) -> Option<u32> {
 
 /// Whether the limits are so high that no owner evicts a value or forgets a ghost (the version of an evicted or expired
 /// value).
-fn is_ample(topology: &Topology) -> bool {
+pub(crate) fn is_ample(topology: &Topology) -> bool {
     let ample = Topology::default();
     topology.capacity_entries >= ample.capacity_entries
         && topology.memory_bytes >= ample.memory_bytes

@@ -9,8 +9,8 @@
 //! - [`world`]: time, tasks, hosts and the network between them
 //! - [`node`]: a node of production code on a host; `port`: its client port; [`peers`]: its peer port
 //! - [`cluster`]: the nodes of a run; [`recorder`]: records their history
-//! - [`workload`], `updates`, `redis`, `keyspace`: clients; [`client_request`]: their requests; [`faults`]: fault
-//!   injection
+//! - [`workload`], `updates`, `redis`, `keyspace`, `notifications`: clients; [`client_request`]: their requests;
+//!   [`faults`]: fault injection
 //! - [`plant`]: known bugs that test the checker
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
 //! - [`logs`]: the nodes' logs; [`repeats`]: messages that nodes send repeatedly
@@ -39,6 +39,7 @@ mod invariants;
 mod keyspace;
 pub mod logs;
 pub mod node;
+mod notifications;
 pub mod options;
 pub mod paths;
 pub mod peers;

@@ -275,6 +275,10 @@ pub struct Load {
     /// Requests per second on a separate database, which clients also scan and flush. With 0, there are no scans and
     /// flushes.
     pub flushed: u32,
+    /// Number of Redis clients that keep local copies with CLIENT TRACKING, on a separate database. Four clients cover
+    /// the default mode and BCAST, each with and without NOLOOP. With 0, there are also no subscribers and no blocking
+    /// pops.
+    pub tracking_clients: u16,
 }
 
 impl Default for Load {
@@ -297,6 +301,7 @@ impl Default for Load {
             redis: 0,
             updated_keys: UPDATED_AT_ONCE,
             flushed: 0,
+            tracking_clients: 0,
         }
     }
 }

@@ -270,9 +270,9 @@ impl KeyChange {
     }
 }
 
-/// A reply in RESP2.
+/// A reply or a push, in RESP2 or RESP3. Pushes and maps are represented as arrays.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Reply {
+pub(crate) enum Reply {
     /// A success without a result.
     Status,
     Error(String),
@@ -284,7 +284,7 @@ enum Reply {
 
 impl Reply {
     /// Decodes the next reply. `None` if it is malformed.
-    fn decode(encoded: &mut Bytes) -> Option<Self> {
+    pub(crate) fn decode(encoded: &mut Bytes) -> Option<Self> {
         let mut places = encoded.windows(LINE_END.len());
         let end = places.position(|bytes| bytes == LINE_END)?;
         let line = encoded.split_to(end);
@@ -296,6 +296,7 @@ impl Reply {
             b'-' => Self::Error(text.into_owned()),
             b':' => Self::Integer(text.parse().ok()?),
             b'$' | b'*' if text == "-1" => Self::Null,
+            b'_' => Self::Null,
             b'$' => {
                 let length: usize = text.parse().ok()?;
                 encoded.get(..length + LINE_END.len())?;
@@ -303,8 +304,9 @@ impl Reply {
                 encoded.advance(LINE_END.len());
                 Self::Bytes(bytes)
             }
-            b'*' => {
+            b'*' | b'>' | b'%' => {
                 let count: usize = text.parse().ok()?;
+                let count = if *kind == b'%' { count * 2 } else { count };
                 let items = (0..count).map(|_| Self::decode(encoded));
                 Self::Array(items.collect::<Option<_>>()?)
             }

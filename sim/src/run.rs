@@ -14,7 +14,7 @@ use crate::{
     faults,
     history::{self, Clocks, Consistency, Event, Floors, Header, History, Invariant, Promises},
     invariants::InvariantChecks,
-    keyspace, node,
+    keyspace, node, notifications,
     options::Options,
     recorder::Recorder,
     turnover, updates,
@@ -116,10 +116,17 @@ async fn phases(cluster: &Cluster) {
     let (world, outside) = (cluster.world(), cluster.outside());
     world.spawn(outside, invariants.clone().run());
     world.spawn(outside, availability::watch(cluster.clone()));
+    let (healed, on_healed) = oneshot::channel();
+    let notified = (cluster.options().load.tracking_clients > 0)
+        .then(|| begin(cluster, notifications::run(cluster.clone(), on_healed)));
     disturb(cluster).await;
+    drop(healed);
     let nodes = cluster.running().into_iter().map(u32::from).collect();
     cluster.recorder().mark(Event::Healed { nodes });
     converge(cluster).await;
+    if let Some(notified) = notified {
+        drop(notified.await);
+    }
     invariants.sample();
     cluster.count_path("full owner compared", invariants.compared());
 }
@@ -262,7 +269,7 @@ async fn read_back(cluster: &Cluster) {
 }
 
 /// Starts a task. The receiver completes when the task ends.
-fn begin(
+pub(crate) fn begin(
     cluster: &Cluster,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> oneshot::Receiver<()> {

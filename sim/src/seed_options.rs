@@ -65,6 +65,7 @@ impl Options {
         topology.ghosts = ghosts(seed, topology.ghosts);
         load.flushed = flushed(seed);
         load.redis = redis(seed);
+        load.tracking_clients = tracking_clients(seed);
         load.updated_keys = updates::keys_for(duration);
         let succession = succession(seed, &topology, &faults);
         if succession.is_some() {
@@ -234,6 +235,12 @@ fn flushed(seed: u64) -> u32 {
 fn redis(seed: u64) -> u32 {
     let mut rng = option_rng(seed, *b"redis_cl");
     if rng.random_bool(0.3) { 50 } else { 0 }
+}
+
+/// Draws the number of clients that keep local copies. It is 0 in most runs.
+fn tracking_clients(seed: u64) -> u16 {
+    let mut rng = option_rng(seed, *b"tracking");
+    if rng.random_bool(0.4) { 4 } else { 0 }
 }
 
 /// Interval at which new nodes replace old ones. `None` in most runs. Always `None` unless `faults` includes joins and

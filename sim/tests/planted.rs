@@ -28,6 +28,8 @@ struct Case {
     /// Percentage of the atomic updates that are sent as Redis commands. 0 for most bugs, because these commands would
     /// change the rest of the run, which might then no longer reveal the bug.
     redis: u32,
+    /// Number of clients that keep local copies. 0 for most bugs, for the same reason.
+    tracking_clients: u16,
 }
 
 const fn case(plant: PlantedBug, seed: u64, seconds: u64) -> Case {
@@ -38,6 +40,7 @@ const fn case(plant: PlantedBug, seed: u64, seconds: u64) -> Case {
         faults: &[],
         flushed: 0,
         redis: 0,
+        tracking_clients: 0,
     }
 }
 
@@ -105,6 +108,7 @@ impl Case {
         let mut options = Options::of_seed(seed, Duration::from_secs(self.seconds));
         options.load.flushed = self.flushed;
         options.load.redis = self.redis;
+        options.load.tracking_clients = self.tracking_clients;
         if !self.faults.is_empty() {
             options.faults = self.faults.iter().copied().collect();
         }

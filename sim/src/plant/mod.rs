@@ -99,6 +99,12 @@ pub enum PlantedBug {
     FlushForgotten,
     /// Owners omit some keys from scans.
     KeysLeftOut,
+    /// A node ignores the reports of peers that a key has changed, so its clients keep stale local copies.
+    ChangesDropped,
+    /// A node ignores the reports of peers that a database was flushed.
+    FlushUnreported,
+    /// A node does not notice that a peer has begun a new session, and has thus forgotten the node's watches.
+    SessionFrozen,
 }
 
 impl PlantedBug {
@@ -117,7 +123,11 @@ impl PlantedBug {
             Self::NewerIgnored => Invariant::WriteOrder,
             Self::DigestSkipped => Invariant::Convergence,
             Self::ExpiryRestarted | Self::HintBeyondExpiry | Self::DriftMerged => Invariant::Expiry,
-            Self::NoWriteBack | Self::GhostIgnored => Invariant::ReadYourWrites,
+            Self::NoWriteBack
+            | Self::GhostIgnored
+            | Self::ChangesDropped
+            | Self::FlushUnreported
+            | Self::SessionFrozen => Invariant::ReadYourWrites,
             Self::SilentDegrade => Invariant::NoSilentDegrade,
             Self::FailedWriteSent => Invariant::FailedMeansFailed,
             Self::PromiseForgotten

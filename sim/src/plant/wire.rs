@@ -249,8 +249,6 @@ impl Tamper for peer::ExchangeSlotsRequest {}
 impl Tamper for peer::ExchangeSlotsResponse {}
 impl Tamper for peer::DeliverResponse {}
 impl Tamper for peer::Introduction {}
-impl Tamper for peer::NotifyRequest {}
-impl Tamper for peer::NotifyResponse {}
 impl Tamper for peer::PullSlotsRequest {}
 impl Tamper for peer::PushPullRequest {}
 impl Tamper for peer::PushPullResponse {}
@@ -321,6 +319,34 @@ impl Tamper for peer::SurveyResponse {
         if plant == PlantedBug::KeysLeftOut {
             self.keys.retain(|key| key.last() != Some(&b'7'));
         }
+    }
+}
+
+impl Tamper for peer::NotifyRequest {
+    fn tamper(&mut self, plant: PlantedBug) {
+        use peer::notice::Kind::{Changed, Flushed};
+        freeze(plant, &mut self.session);
+        for notice in &mut self.notices {
+            // The empty notice stays in the request, because the sender expects a receipt for it.
+            notice.kind.take_if(|kind| match kind {
+                Changed(_) => plant == PlantedBug::ChangesDropped,
+                Flushed(_) => plant == PlantedBug::FlushUnreported,
+                _ => false,
+            });
+        }
+    }
+}
+
+impl Tamper for peer::NotifyResponse {
+    fn tamper(&mut self, plant: PlantedBug) {
+        freeze(plant, &mut self.session);
+    }
+}
+
+/// With the bug `SessionFrozen`, gives all sessions the same number.
+fn freeze(plant: PlantedBug, session: &mut Option<peer::Session>) {
+    if let (PlantedBug::SessionFrozen, Some(session)) = (plant, session) {
+        session.number = 1;
     }
 }
 

@@ -99,6 +99,10 @@ impl World {
         state.events.push(until, Event::Resume { host });
     }
 
+    pub fn is_paused(&self, host: HostId) -> bool {
+        self.shared.state().host(host).paused_until.is_some()
+    }
+
     /// Number of times that a process was started on a host.
     pub fn life(&self, host: HostId) -> u32 {
         self.shared.state().host(host).life

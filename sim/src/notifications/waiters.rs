@@ -1,0 +1,109 @@
+//! Clients that wait for a published message, or for an element of a list.
+//!
+//! - A subscriber receives the messages of one publisher in order, and at most once.
+//! - While the cluster is calm, no message is lost, and a push wakes a client that waits in BLPOP.
+
+use std::time::Duration;
+
+use futures_util::future::join;
+use rand::rngs::SmallRng;
+
+use super::{
+    Workload,
+    connection::{Connection, any_node, number_of},
+    timeline::CALM_BOUND,
+};
+use crate::{keyspace::is_ample, plan::millis, redis::Reply, world::nanos};
+
+/// Number of messages on each channel.
+const MESSAGES: i64 = 8;
+/// Timeout of BLPOP. It is much longer than the delay of the push and [`CALM_BOUND`] together.
+const POP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Alternates between both checks as long as the workload writes. Each round uses a new channel and a new list.
+pub(super) async fn run(workload: Workload) {
+    let rng = &mut workload.rng(*b"waiters_", 0);
+    let mut round = 0_u64;
+    while workload.is_writing() {
+        round += 1;
+        publish(&workload, rng, &format!("channel:{round}")).await;
+        pop(&workload, rng, &format!("list:{round}")).await;
+        workload
+            .cluster
+            .world()
+            .sleep(millis(rng, 1_000, 4_000))
+            .await;
+    }
+}
+
+async fn connect(workload: &Workload, rng: &mut SmallRng) -> Option<(Connection, Connection)> {
+    let cluster = &workload.cluster;
+    let first = Connection::open(cluster, any_node(cluster, rng)).await?;
+    Some((
+        first,
+        Connection::open(cluster, any_node(cluster, rng)).await?,
+    ))
+}
+
+/// Publishes the numbers from 0 on a channel. Returns `None` if a command has failed.
+async fn publish(workload: &Workload, rng: &mut SmallRng, channel: &str) -> Option<()> {
+    let (cluster, world) = (&workload.cluster, workload.cluster.world());
+    let began = world.now();
+    let (mut subscriber, mut publisher) = connect(workload, rng).await?;
+    subscriber.ask(&format!("SUBSCRIBE {channel}")).await?;
+    for number in 0..MESSAGES {
+        publisher
+            .ask(&format!("PUBLISH {channel} {number}"))
+            .await?;
+        world.sleep(millis(rng, 1, 100)).await;
+    }
+    world.sleep(CALM_BOUND).await;
+    let messages = subscriber.take_pushes("message");
+    let received: Vec<_> = messages.iter().filter_map(number_of).collect();
+    let is_calm = workload.state().timeline.is_calm(began, world.now());
+    let is_lost = is_calm && !received.iter().copied().eq(0..MESSAGES);
+    if is_lost || !received.is_sorted_by(|first, second| first < second) {
+        cluster.fail(format!(
+            "a subscriber of {channel} at node-{} received {received:?} of {MESSAGES} messages from node-{}, from \
+             {began} ns on",
+            subscriber.node, publisher.node
+        ));
+    }
+    cluster.count_path("message judged", received.len() as u64);
+    Some(())
+}
+
+/// Pushes an element to a list for which another client waits, or is about to wait. Returns `None` if a command has
+/// failed.
+async fn pop(workload: &Workload, rng: &mut SmallRng, list: &str) -> Option<()> {
+    let (cluster, world) = (&workload.cluster, workload.cluster.world());
+    let (began, delay) = (world.now(), millis(rng, 1, 30));
+    let (mut waiter, mut pusher) = connect(workload, rng).await?;
+    let popping = async {
+        let command = format!("BLPOP {list} {}", POP_TIMEOUT.as_secs());
+        Some((waiter.ask(&command).await?, world.now()))
+    };
+    let pushing = async {
+        world.sleep(delay).await;
+        pusher.ask(&format!("RPUSH {list} 1")).await?;
+        Some(world.now())
+    };
+    let (popped, pushed_at) = join(popping, pushing).await;
+    let ((reply, popped_at), pushed_at) = popped.zip(pushed_at)?;
+    world.sleep(CALM_BOUND).await;
+    let state = workload.state();
+    let is_flushed = state.flushed_at >= began;
+    if is_ample(&cluster.options().topology)
+        && !is_flushed
+        && state.timeline.is_calm(began, world.now())
+    {
+        if reply == Reply::Null || popped_at > pushed_at + nanos(CALM_BOUND) {
+            cluster.fail(format!(
+                "BLPOP {list} at node-{} returned {reply:?} at {popped_at} ns, after a push at {pushed_at} ns",
+                waiter.node
+            ));
+        }
+        cluster.count_path("blocking pop judged", 1);
+    }
+    Some(())
+}
