@@ -100,6 +100,16 @@ const OTHERS: &[Case] = &[
         flushed: 12,
         ..case(PlantedBug::KeysLeftOut, 3, 8)
     },
+    Case {
+        flushed: 12,
+        tracking_clients: 4,
+        ..case(PlantedBug::ChangesDropped, 1, 30)
+    },
+    Case {
+        faults: &[Pause],
+        tracking_clients: 4,
+        ..case(PlantedBug::SessionFrozen, 12, 60)
+    },
 ];
 
 impl Case {

@@ -101,8 +101,6 @@ pub enum PlantedBug {
     KeysLeftOut,
     /// A node ignores the reports of peers that a key has changed, so its clients keep stale local copies.
     ChangesDropped,
-    /// A node ignores the reports of peers that a database was flushed.
-    FlushUnreported,
     /// A node does not notice that a peer has begun a new session, and has thus forgotten the node's watches.
     SessionFrozen,
 }
@@ -123,11 +121,9 @@ impl PlantedBug {
             Self::NewerIgnored => Invariant::WriteOrder,
             Self::DigestSkipped => Invariant::Convergence,
             Self::ExpiryRestarted | Self::HintBeyondExpiry | Self::DriftMerged => Invariant::Expiry,
-            Self::NoWriteBack
-            | Self::GhostIgnored
-            | Self::ChangesDropped
-            | Self::FlushUnreported
-            | Self::SessionFrozen => Invariant::ReadYourWrites,
+            Self::NoWriteBack | Self::GhostIgnored | Self::ChangesDropped | Self::SessionFrozen => {
+                Invariant::ReadYourWrites
+            }
             Self::SilentDegrade => Invariant::NoSilentDegrade,
             Self::FailedWriteSent => Invariant::FailedMeansFailed,
             Self::PromiseForgotten

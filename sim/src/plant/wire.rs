@@ -324,15 +324,13 @@ impl Tamper for peer::SurveyResponse {
 
 impl Tamper for peer::NotifyRequest {
     fn tamper(&mut self, plant: PlantedBug) {
-        use peer::notice::Kind::{Changed, Flushed};
         freeze(plant, &mut self.session);
-        for notice in &mut self.notices {
-            // The empty notice stays in the request, because the sender expects a receipt for it.
-            notice.kind.take_if(|kind| match kind {
-                Changed(_) => plant == PlantedBug::ChangesDropped,
-                Flushed(_) => plant == PlantedBug::FlushUnreported,
-                _ => false,
-            });
+        if plant == PlantedBug::ChangesDropped {
+            for notice in &mut self.notices {
+                // The empty notice stays in the request, because the sender expects a receipt for it.
+                let is_change = |kind: &mut _| matches!(kind, peer::notice::Kind::Changed(_));
+                notice.kind.take_if(is_change);
+            }
         }
     }
 }
