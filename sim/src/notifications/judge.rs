@@ -5,8 +5,8 @@
 //! - An acknowledged write with another result that began after the client had received the copy.
 //! - An acknowledged write that began after the write of the copied value was acknowledged. This covers writes that are
 //!   concurrent with the client's read.
-//! - A read with another result that began after the client had received the copy. This covers concurrent writes, writes
-//!   with an unknown outcome, expiry and lost slots.
+//! - A read with another result that began after the client had received the copy. This covers concurrent writes,
+//!   writes with an unknown outcome, expiry and lost slots.
 //!
 //! If nodes evict entries or drop ghosts, reads may alternate between results. Only the first rule applies then.
 

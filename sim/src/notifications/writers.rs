@@ -1,7 +1,7 @@
 //! Clients that change the copied keys through random nodes.
 //!
-//! Each key gets bursts of writes. The later writes of a burst race with the readers, which register the key again after
-//! the first invalidation. A quiet period follows, so that the next write does not hide a missed invalidation.
+//! Each key gets bursts of writes. The later writes of a burst race with the readers, which register the key again
+//! after the first invalidation. A quiet period follows, so that the next write does not hide a missed invalidation.
 
 use std::time::Duration;
 
