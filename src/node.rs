@@ -472,6 +472,8 @@ impl Node {
             );
             workers.spawn("client port", Box::pin(served));
         }
+        let sampling = commands.sample(Arc::clone(&self.context.store));
+        workers.spawn("Redis statistics", Box::pin(sampling));
         let debugging = http::Debugging::new(self.status.config.debug, Arc::clone(clock), registry);
         let port = Arc::new(http::Port::new(
             &guard,
@@ -528,6 +530,7 @@ fn limits(config: &Config) -> Limits {
         max_batch_items: limits.max_batch_items,
         max_batch_bytes: limits.max_batch_bytes,
         script_timeout: config.server.resp.script_timeout,
+        slowlog_threshold: config.server.resp.slowlog_threshold,
         degrade: if config.quorum.degrade {
             Degrade::Accept
         } else {

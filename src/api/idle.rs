@@ -28,7 +28,7 @@ use crate::{
 /// count as traffic, so their connections never time out.
 pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest time without traffic on a connection that has sent a request.
-pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long a connection may take to finish its requests when the node closes it because of a limit or an idle timeout.
 const EVICTION_GRACE: Duration = Duration::from_secs(2);
 /// Time between checks for idle connections, and the resolution of idle times.
@@ -169,7 +169,8 @@ impl OpenConnections {
     }
 }
 
-fn connections_max() -> usize {
+/// The current limit on open connections. `usize::MAX` if the process has no limit on open files.
+pub(crate) fn connections_max() -> usize {
     let files = getrlimit(Resource::Nofile).current;
     let files = files.and_then(|files| usize::try_from(files).ok());
     files.map_or(usize::MAX, connections_for)
@@ -261,7 +262,8 @@ impl OpenConnection {
         !self.is_waiting() && now.saturating_sub(self.active_millis.load(Relaxed)) > millis(timeout)
     }
 
-    fn is_ending(&self) -> bool {
+    /// Whether [`Self::end`] has been called.
+    pub(crate) fn is_ending(&self) -> bool {
         self.is_ending.load(Relaxed)
     }
 

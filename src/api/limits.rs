@@ -31,6 +31,8 @@ pub struct Limits {
     pub max_batch_bytes: usize,
     /// CPU time after which a Lua script is stopped.
     pub script_timeout: Duration,
+    /// Duration from which SLOWLOG lists a Redis command.
+    pub slowlog_threshold: Duration,
 }
 
 impl Limits {
@@ -52,6 +54,7 @@ impl Limits {
             max_request_timeout: Duration::from_secs(30),
             degrade: Degrade::Refuse,
             script_timeout: Duration::from_millis(100),
+            slowlog_threshold: Duration::from_millis(10),
             max_batch_items: 100,
             max_batch_bytes: 64 * 1024,
         }

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use super::{
     mailbox::Mailbox,
+    monitoring::profile::Profile,
     reply::{Protocol, Reply},
 };
 use crate::{
@@ -56,9 +57,24 @@ pub(super) struct Client {
     pub(super) is_subscribed: AtomicBool,
     /// Ends the blocking command that the client waits in, with the reply that is sent here.
     pub(super) unblock: Mutex<Option<oneshot::Sender<Reply>>>,
+    /// What CLIENT LIST shows of the client's session.
+    pub(super) profile: Profile,
 }
 
 impl Client {
+    pub(super) fn port_kind(&self) -> PortKind {
+        self.socket
+            .as_ref()
+            .map_or(PortKind::Standalone, |it| it.kind)
+    }
+
+    /// Whether the client waits in a blocking command.
+    pub(super) fn is_blocked(&self) -> bool {
+        lock(&self.unblock)
+            .as_ref()
+            .is_some_and(|it| !it.is_closed())
+    }
+
     /// The protocol in which pushes for this client are encoded.
     pub(super) fn protocol(&self) -> Protocol {
         if self.is_resp3.load(Relaxed) {
@@ -145,12 +161,24 @@ impl Clients {
             topics: Mutex::new(BTreeSet::new()),
             is_subscribed: AtomicBool::new(false),
             unblock: Mutex::new(None),
+            profile: Profile::new(guard.clock.monotonic()),
         });
         lock(&self.connected).insert(client.id, Arc::clone(&client));
         ConnectedClient {
             all: Arc::clone(self),
             client,
         }
+    }
+
+    /// The clients in the order of their ids, except those whose connections the node is closing.
+    pub(super) fn list(&self) -> Vec<Arc<Client>> {
+        let mut clients: Vec<_> = lock(&self.connected).values().cloned().collect();
+        clients.retain(|it| {
+            it.socket
+                .as_ref()
+                .is_none_or(|it| !it.connection.is_ending())
+        });
+        clients
     }
 
     pub(super) fn find(&self, id: i64) -> Option<Arc<Client>> {

@@ -9,6 +9,7 @@ use super::{
     discovery::parsed::DiscoveryCommand,
     entry::Life,
     fault::Fault,
+    monitoring::commands::MonitoringCommand,
     parser::Arguments,
     pattern::Pattern,
     reply::{Protocol, Reply},
@@ -158,7 +159,7 @@ pub(super) enum About {
     Ping(Option<Bytes>),
     Echo(Bytes),
     Time,
-    /// The requested sections in lower case. Empty for all.
+    /// The requested sections in lower case. Empty for the default sections.
     Info(Vec<String>),
     /// The settings that match one of these patterns.
     Config(Vec<Pattern>),
@@ -194,6 +195,8 @@ pub(super) enum SessionCommand {
     Tracking(TrackingCommand),
     /// Ends the blocking command of the client with this id, with this reply.
     Unblock(i64, Reply),
+    /// A command that inspects the node or its clients. Scripts cannot call it.
+    Monitoring(Box<MonitoringCommand>),
     Reset,
     Quit,
 }

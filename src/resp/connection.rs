@@ -10,6 +10,7 @@
 
 mod inline;
 mod pushes;
+mod timing;
 mod transfer;
 
 use std::{
@@ -31,6 +32,7 @@ use super::{
     call::{Call, KeyFunction, Replies},
     clients::{PortKind, Socket},
     entry::Caller,
+    monitoring::timer::CommandTimer,
     outbox::Outbox,
     parser::{Arguments, Bounds, Parsed, Parser, ProtocolError, Rejection},
     reply::{Protocol, Reply, RestOfValues},
@@ -90,6 +92,8 @@ pub(super) struct Connection {
     /// Commands that are parsed and have not started.
     pending: VecDeque<PendingCommand>,
     window: Window,
+    /// Counts and times the commands of `pending` and `window`.
+    timer: CommandTimer,
     out: Outbox,
     /// Whether no more input is read, because the client has closed its sending side or violated the protocol.
     is_ended: bool,
@@ -188,6 +192,7 @@ impl Connection {
             session,
             pending: VecDeque::new(),
             window: Window::default(),
+            timer: CommandTimer::default(),
             out: Outbox::default(),
             is_ended: false,
             port,
@@ -205,7 +210,11 @@ impl Connection {
                 is_closing = is_closing || closing.as_mut().poll(context).is_ready();
                 self.poll(is_closing, context)
             });
-            let handled = match event.await {
+            let event = event.await;
+            if !matches!(event, Ok(Event::Answered)) {
+                self.pause_timer();
+            }
+            let handled = match event {
                 Ok(Event::Deferred(protocol, key, bytes)) => {
                     self.send_deferred(protocol, key, bytes).await
                 }
@@ -251,6 +260,7 @@ impl Connection {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<Event>> {
         loop {
+            self.resume_timer();
             self.window.poll(context);
             while !self.out.is_full()
                 && let Some((protocol, reply)) = self.window.pop_reply()
@@ -259,9 +269,12 @@ impl Connection {
                     return Poll::Ready(Ok(event));
                 }
             }
+            self.note_finished();
             if let Some(event) = self.start_commands(context) {
                 return Poll::Ready(Ok(event));
             }
+            self.note_finished();
+            self.timer.is_paused |= self.out.is_full();
             if std::mem::take(&mut self.has_just_read) && !self.out.is_empty() {
                 return Poll::Ready(Ok(Event::Answered));
             }
@@ -332,11 +345,13 @@ impl Connection {
         let mut is_new_batch = !self.pending.is_empty();
         while !self.out.is_full() {
             if self.pending.is_empty() {
+                self.note_finished();
                 self.parse_pending();
                 is_new_batch = true;
             }
             if std::mem::take(&mut is_new_batch) && !self.pending.is_empty() {
                 self.restart_deadline();
+                self.note_batch();
             }
             if self.window.is_empty() && !self.pending.is_empty() {
                 if let Some(event) = self.execute_inline() {
@@ -360,6 +375,10 @@ impl Connection {
             if !self.window.admits(access) {
                 return None;
             }
+            let is_timed_alone = self.is_next_timed_alone(access);
+            if is_timed_alone {
+                self.note_finished();
+            }
             let PendingCommand {
                 step,
                 span,
@@ -377,6 +396,9 @@ impl Connection {
             };
             if let Some(event) = reply.and_then(|reply| self.push_reply(protocol, reply)) {
                 return Some(event);
+            }
+            if is_timed_alone {
+                self.note_finished();
             }
         }
         None
@@ -474,6 +496,7 @@ impl Connection {
     /// or the database must finish first, or after QUIT.
     fn next_step(&mut self) -> Option<Step> {
         if let Some(queued) = self.session.next_queued() {
+            self.timer.add_part_of_exec();
             return Some(queued);
         }
         if self.session.is_over || self.session.is_undecided() || self.session.ends_batch {
@@ -490,7 +513,10 @@ impl Connection {
             Ok(Parsed::Rejected(reason)) => self.session.refuse(reason.into()),
             Ok(Parsed::Command) => {
                 self.entry.connection.note_request();
-                self.session.take(&self.arguments)
+                let step = self.session.take(&self.arguments);
+                self.timer
+                    .add(self.session.last_command, self.arguments.take_encoded());
+                return Some(step);
             }
             Err(error) => {
                 self.is_ended = true;
@@ -501,9 +527,10 @@ impl Connection {
                     self.out.clear();
                     return None;
                 }
-                return Some(Step::Answer(Reply::error(format!("ERR {error}"))));
+                Step::Answer(Reply::error(format!("ERR {error}")))
             }
         };
+        self.timer.add_other();
         self.arguments.clear();
         Some(step)
     }
@@ -527,6 +554,7 @@ impl Connection {
             values.for_each(|value| self.out.push(protocol, value));
             return Some(Event::Rest(protocol, rest));
         }
+        self.port.monitoring.errors.note(&reply);
         self.failures = if is_unavailable(&reply) {
             self.failures + 1
         } else {

@@ -124,6 +124,18 @@ pub(super) enum Fault {
     HelloOption(String),
     #[error("ERR Client names cannot contain spaces, newlines or special characters.")]
     Name,
+    #[error("ERR Unknown client type '{0}'")]
+    ClientType(String),
+    #[error("ERR Unrecognized option '{0}'")]
+    ClientAttribute(String),
+    #[error("ERR {0} cannot contain spaces, newlines or special characters.")]
+    AttributeCharacters(String),
+    #[error("ERR shard-cache: {attribute} has {size} bytes: at most {max} are allowed")]
+    LongAttribute {
+        attribute: String,
+        size: usize,
+        max: usize,
+    },
     #[error("ERR invalid cursor")]
     Cursor,
     #[error("ERR MULTI calls can not be nested")]

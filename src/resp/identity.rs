@@ -178,6 +178,9 @@ impl Identity {
                 .iter()
                 .try_for_each(|it| authorize_topic(&self.access, it)),
             ParsedCommand::Session(SessionCommand::Unblock(..)) => self.access.all_keys(),
+            ParsedCommand::Session(SessionCommand::Monitoring(it)) if it.needs_admin() => {
+                self.access.all_keys()
+            }
             ParsedCommand::Plain(..)
             | ParsedCommand::Block(_)
             | ParsedCommand::Node(_)

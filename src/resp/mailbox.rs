@@ -20,10 +20,10 @@ use crate::{
 };
 
 /// Size in bytes of the waiting pushes at which a client is disconnected at once.
-const HARD_LIMIT_BYTES: usize = 32 << 20;
+pub(super) const HARD_LIMIT_BYTES: usize = 32 << 20;
 /// A client is also disconnected if its waiting pushes exceed this size in bytes for [`SOFT_LIMIT_TIME`].
-const SOFT_LIMIT_BYTES: usize = 8 << 20;
-const SOFT_LIMIT_TIME: Duration = Duration::from_secs(60);
+pub(super) const SOFT_LIMIT_BYTES: usize = 8 << 20;
+pub(super) const SOFT_LIMIT_TIME: Duration = Duration::from_secs(60);
 /// Memory that a waiting push needs in addition to its bytes.
 const PUSH_OVERHEAD_BYTES: usize = 64;
 /// The metric `push_backlog_bytes` counts each mailbox in steps of this size, so that short queues do not update it.

@@ -20,6 +20,7 @@
 //! - `clients`: the connected clients. `mailbox`: pushes that wait for a client. `pubsub`: published messages.
 //!   `tracking`: invalidations for client-side caches. `blocking`: BLPOP and its relatives.
 //! - `discovery`: tells Sentinel and cluster clients which node to use.
+//! - `monitoring`: statistics, the list of clients, the slow log and MONITOR.
 //! - `in_process`: a client without a network connection, for the simulator.
 
 mod about;
@@ -44,6 +45,7 @@ mod lua;
 mod mailbox;
 mod many;
 mod members;
+mod monitoring;
 mod numbers;
 mod objects;
 mod outbox;
@@ -113,6 +115,7 @@ pub struct Port {
     scripts: Arc<Scripts>,
     /// The clients that wait in blocking commands.
     waiters: blocking::Waiters,
+    monitoring: monitoring::Monitoring,
     /// `server.resp.script_timeout`, in milliseconds.
     script_timeout_millis: u32,
     /// The first seed for the next batch of commands. Commands that choose random members, such as SPOP, need a seed.
@@ -131,6 +134,7 @@ impl Port {
             script_timeout_millis: u32::try_from(script_timeout).unwrap_or(u32::MAX),
             unread: UnreadBudget::new(memory_bytes, guard.metrics.unread_bytes.clone()),
             clients: Clients::new(xxh3_64_with_seed(guard.node.as_bytes(), seed)),
+            monitoring: monitoring::Monitoring::new(&guard),
             guard,
             number,
             discovery: discovery::Discovery::default(),

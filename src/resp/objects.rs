@@ -1,12 +1,12 @@
-//! OBJECT and MEMORY USAGE, which describe values.
+//! OBJECT and MEMORY, which describe values and the memory that they use.
 
 use bytes::Bytes;
 
 use super::{
     call::Call,
-    command::{About, ParsedCommand},
     entry::Entry,
     fault::Fault,
+    monitoring::commands::{MonitoringCommand, help},
     numbers::integer,
     parser::Arguments,
     reply::Reply,
@@ -23,9 +23,11 @@ pub(super) const GROUPS: &[Group] = &[Group {
         read("object", -2, object)
             .keys(2, 2, 1)
             .options("ENCODING FREQ HELP IDLETIME REFCOUNT"),
-        read("memory", -2, memory).keys(2, 2, 1).options("USAGE"),
+        read("memory", -2, memory)
+            .keys(2, 2, 1)
+            .options("DOCTOR STATS USAGE"),
     ],
-    differences: "`OBJECT ENCODING` returns the encoding that Redis would choose for a new value with the same contents. `OBJECT REFCOUNT` always returns 1, and `OBJECT IDLETIME` always 0.",
+    differences: "`OBJECT ENCODING` returns the encoding that Redis would choose for a new value with the same contents. `OBJECT REFCOUNT` always returns 1, and `OBJECT IDLETIME` always 0. `MEMORY STATS` and `MEMORY DOCTOR` [describe the node that replies](redis-monitoring.md#memory).",
 }];
 
 // Limits of the compact encodings in Redis 7.0, with its default settings.
@@ -65,13 +67,7 @@ fn object(command: &Arguments) -> ParseResult {
                  between policies at runtime LRU and LFU data will take some time to adjust.",
             ))
         },
-        "help" => {
-            part.check(2)?;
-            let lines = HELP.map(Reply::Status);
-            return Ok(ParsedCommand::Node(About::Fixed(Reply::Array(
-                lines.to_vec(),
-            ))));
-        }
+        "help" => return help(&part, &HELP),
         _ => return Err(part.unknown()),
     };
     part.check(3)?;
@@ -122,10 +118,20 @@ fn encoding(entry: &Entry) -> Result<Option<&'static str>, Fault> {
 /// `MEMORY USAGE key [SAMPLES count]`. The size is exact, so the number of samples has no effect.
 fn memory(command: &Arguments) -> ParseResult {
     let part = Subcommand::of("memory", command);
-    if part.name != "usage" {
-        return Err(part.unknown());
+    match part.name.as_str() {
+        "usage" => part.check(-3)?,
+        "stats" => {
+            return part
+                .check(2)
+                .map(|()| MonitoringCommand::MemoryStats.into());
+        }
+        "doctor" => {
+            return part
+                .check(2)
+                .map(|()| MonitoringCommand::MemoryDoctor.into());
+        }
+        _ => return Err(part.unknown()),
     }
-    part.check(-3)?;
     for place in (3..command.len()).step_by(2) {
         let is_known = command.get(place).eq_ignore_ascii_case(b"samples");
         if !is_known || place + 1 == command.len() || integer(command.get(place + 1))? < 0 {

@@ -7,7 +7,11 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use smallvec::SmallVec;
 use thiserror::Error;
 
-use super::{short_bytes, words::split_words};
+use super::{
+    reply::{Protocol, Reply},
+    short_bytes,
+    words::split_words,
+};
 
 /// Maximum number of arguments of a command.
 const ARGUMENTS_MAX: i64 = 1 << 20;
@@ -47,6 +51,36 @@ impl Arguments {
     pub(super) fn clear(&mut self) {
         self.bytes = Bytes::new();
         self.ranges.clear();
+    }
+
+    /// Removes all arguments, and returns them as a RESP array. Copies only an inline command.
+    pub(super) fn take_encoded(&mut self) -> Bytes {
+        // In a RESP array, a header precedes the first argument.
+        if matches!(self.ranges.first(), Some((0, _))) {
+            self.bytes = self.encode();
+        }
+        self.ranges.clear();
+        std::mem::take(&mut self.bytes)
+    }
+
+    #[cold]
+    fn encode(&self) -> Bytes {
+        let mut encoded = BytesMut::new();
+        Reply::list(self.bytes_from(0).into_iter()).write(Protocol::Resp2, &mut encoded);
+        encoded.freeze()
+    }
+
+    /// The inverse of [`Self::take_encoded`].
+    pub(super) fn decode(encoded: &[u8]) -> Self {
+        let mut parser = Parser::new(Bounds {
+            argument_bytes_max: usize::MAX,
+            command_bytes_max: usize::MAX,
+        });
+        let mut command = Self::default();
+        match parser.next(&mut encoded.into(), &mut command) {
+            Ok(Parsed::Command) => command,
+            _ => Self::default(),
+        }
     }
 
     /// Size of the encoded command in bytes.

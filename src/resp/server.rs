@@ -3,6 +3,7 @@
 use super::{
     command::{About, Credentials, HelloOption, ParsedCommand, SessionCommand},
     fault::{Fault, lossy_text},
+    monitoring::{client_list, command_info},
     numbers::{database, integer},
     parser::Arguments,
     pattern::Pattern,
@@ -27,11 +28,11 @@ pub(super) const GROUPS: &[Group] = &[
             let sections = command.from(1).map(lower).collect();
             Ok(ParsedCommand::Node(About::Info(sections)))
         })],
-        differences: "`INFO` describes only the node that replies. `db0` counts all entries on this node, including those of other databases, and `expires` is always 0.",
+        differences: "`INFO` describes only the node that replies. `db0` counts all entries on this node, including those of other databases. See [monitoring](redis-monitoring.md#info) for the fields.",
     },
     Group {
         commands: &[
-            other("client", -2, client).options("CACHING GETNAME GETREDIR ID NO-EVICT NO-TOUCH SETINFO SETNAME TRACKING TRACKINGINFO UNBLOCK"),
+            other("client", -2, client).options("CACHING GETNAME GETREDIR ID INFO KILL LIST NO-EVICT NO-TOUCH SETINFO SETNAME TRACKING TRACKINGINFO UNBLOCK"),
             other("ping", -1, ping),
             other("echo", 2, |command| {
                 Ok(ParsedCommand::Node(About::Echo(command.bytes(1))))
@@ -43,10 +44,10 @@ pub(super) const GROUPS: &[Group] = &[
                 Ok(ParsedCommand::Session(SessionCommand::Reset))
             }),
             other("time", 1, |_| Ok(ParsedCommand::Node(About::Time))),
-            other("command", -1, commands).options("COUNT INFO"),
+            other("command", -1, commands).options("COUNT GETKEYS INFO"),
             other("config", -2, config).options("GET"),
         ],
-        differences: "Only the listed subcommands exist. Client ids are large numbers, and are valid only at the node that has issued them. See [client-side caching](redis-messages.md#client-side-caching) for `CLIENT TRACKING`.",
+        differences: "Only the listed subcommands exist. Client ids are large numbers, and are valid only at the node that has issued them. See [client-side caching](redis-messages.md#client-side-caching) for `CLIENT TRACKING`. `CLIENT LIST` and `CLIENT KILL` cover [the clients of the node that replies](redis-monitoring.md#clients). `COMMAND` describes commands in the format of Redis 6.",
     },
 ];
 
@@ -113,7 +114,7 @@ fn client(command: &Arguments) -> ParseResult {
         }
         "getname" => (2, SessionCommand::Name),
         "id" => (2, SessionCommand::Id),
-        "setinfo" => (4, SessionCommand::Ignored),
+        "info" | "kill" | "list" | "setinfo" => return client_list::parse(&part, command),
         "no-evict" | "no-touch" => (3, SessionCommand::Ignored),
         "tracking" | "caching" | "getredir" | "trackinginfo" => {
             let tracking = TrackingCommand::parse(&part, command)?;
@@ -172,6 +173,12 @@ fn config(command: &Arguments) -> ParseResult {
             let patterns = command.bytes_from(2).into_iter().map(Pattern);
             Ok(ParsedCommand::Node(About::Config(patterns.collect())))
         }
+        "set" | "rewrite" => Err(Fault::Other(
+            "ERR shard-cache: CONFIG cannot change settings: change the node's configuration instead",
+        )),
+        "resetstat" => Err(Fault::Other(
+            "ERR shard-cache: statistics cannot be reset: they count from the start of the node",
+        )),
         _ => Err(part.unknown()),
     }
 }
@@ -183,6 +190,11 @@ fn commands(command: &Arguments) -> ParseResult {
         "count" => {
             part.check(2)?;
             About::CommandCount
+        }
+        "getkeys" => {
+            part.check(-3)?;
+            let described = Arguments::of_parts(&command.bytes_from(2));
+            About::Fixed(Reply::list(command_info::keys(&described)?.into_iter()))
         }
         "info" => {
             let names: Vec<_> = command.from(2).map(lower).collect();

@@ -1,5 +1,6 @@
 //! The state of a connection: protocol, database, user, transaction. It determines what a command means.
 
+mod monitoring;
 mod pushes;
 
 use std::{
@@ -15,8 +16,8 @@ use super::{
     call::{Call, ReplyLimit},
     clients::{ConnectedClient, Socket},
     command::{
-        BlockingCall, ChannelCommand, HelloOption, ParsedCommand, Plain, Question, SessionCommand,
-        plain,
+        BlockingCall, ChannelCommand, Credentials, HelloOption, ParsedCommand, Plain, Question,
+        SessionCommand, plain,
     },
     entry::Caller,
     fault::Fault,
@@ -26,7 +27,7 @@ use super::{
     requests::{Form, key_of, refused, request_of},
     scripts::ScriptStep,
     step::{Step, answer},
-    table,
+    table::{self, CommandId},
     tracking::Tracking,
     transactions::{Item, Transaction, Watched},
 };
@@ -61,7 +62,10 @@ pub(super) struct Session {
     /// The protocol and database before a transaction that changes them. They apply again if the transaction is not
     /// executed. Until that is known, no further command is parsed.
     before: Option<(Protocol, Database)>,
-    name: String,
+    /// The command that was parsed last.
+    pub(super) last_command: CommandId,
+    /// Whether any client was in MONITOR mode when the current batch began.
+    is_monitored: bool,
     queue: Option<Queue>,
     /// The keys that the client watches, indexed by the stored key, which includes the database.
     watched: BTreeMap<Bytes, Watched>,
@@ -92,7 +96,8 @@ impl Session {
             protocol: Protocol::default(),
             database: Database::DEFAULT,
             before: None,
-            name: String::new(),
+            last_command: CommandId::NONE,
+            is_monitored: false,
             queue: None,
             watched: BTreeMap::new(),
             pipeline: VecDeque::new(),
@@ -108,6 +113,7 @@ impl Session {
     /// Begins a batch of commands that are parsed together.
     pub(super) fn begin_batch(&mut self) {
         self.caller = None;
+        self.is_monitored = self.port.monitoring.monitors.any();
         if std::mem::take(&mut self.ends_batch) {
             self.receives_pushes = self.tracking.is_some() || self.client.is_subscribed();
         }
@@ -122,9 +128,16 @@ impl Session {
     /// Parses a command that has arrived.
     pub(super) fn take(&mut self, command: &Arguments) -> Step {
         let parsed = match (&self.queue, plain(command)) {
-            (None, Some(parsed)) => parsed,
-            _ => table::parse(command).unwrap_or_else(ParsedCommand::Fault),
+            (None, Some(parsed)) => {
+                self.last_command = CommandId::of_plain(command.get(0));
+                parsed
+            }
+            _ => table::parse_with_id(command, &mut self.last_command)
+                .unwrap_or_else(ParsedCommand::Fault),
         };
+        if self.is_monitored {
+            self.show_to_monitors(command);
+        }
         if self.receives_pushes {
             return self.take_with_pushes(parsed, command);
         }
@@ -173,6 +186,11 @@ impl Session {
                     ) => ParsedCommand::Fault(Fault::Other(
                         "ERR shard-cache: a transaction cannot subscribe or unsubscribe",
                     )),
+                    ParsedCommand::Session(SessionCommand::Monitoring(it)) if it.is_monitor() => {
+                        ParsedCommand::Fault(Fault::Other(
+                            "ERR MONITOR isn't allowed for DENY BLOCKING client",
+                        ))
+                    }
                     ParsedCommand::Block(_) => {
                         match self.port.guard.notifications.check_supported() {
                             Ok(()) => parsed.without_blocking(),
@@ -206,7 +224,9 @@ impl Session {
             ParsedCommand::Block(blocking) => self.block(*blocking).unwrap_or_else(answer),
             ParsedCommand::Each(keys) => Step::Each(self.database, keys),
             ParsedCommand::Cluster(question) => Step::Ask(self.database, question),
-            ParsedCommand::Node(question) => Step::Answer(about::answer(&self.port, question)),
+            ParsedCommand::Node(question) => {
+                Step::Answer(about::answer(&self.port, self.client.port_kind(), question))
+            }
             ParsedCommand::Discovery(it) => Step::Answer(it.answer(&self.port, &self.client)),
             ParsedCommand::Session(command) => self.session_command(command),
             ParsedCommand::Script(call) => {
@@ -312,23 +332,23 @@ impl Session {
 
     fn session_command(&mut self, command: SessionCommand) -> Step {
         let reply = match command {
-            SessionCommand::Authenticate(credentials) => {
-                match self.identity.authenticate(&self.port.guard, credentials) {
-                    Ok(()) => OK,
-                    Err(fault) => fault.into(),
-                }
-            }
+            SessionCommand::Authenticate(credentials) => self
+                .authenticate(credentials)
+                .map_or_else(Into::into, |()| OK),
             SessionCommand::Hello { protocol, options } => self.greet(protocol, options),
             SessionCommand::Select(database) => {
                 self.database = database;
                 OK
             }
             SessionCommand::SetName(name) => {
-                self.name = name;
+                self.client.profile.labels().name = name;
                 OK
             }
-            SessionCommand::Name if self.name.is_empty() => Reply::Null,
-            SessionCommand::Name => Reply::text(&self.name),
+            SessionCommand::Name => match self.client.profile.labels().name.as_str() {
+                "" => Reply::Null,
+                name => Reply::text(name),
+            },
+            SessionCommand::Monitoring(command) => self.monitoring_command(*command),
             SessionCommand::Id => Reply::Integer(self.client.id),
             SessionCommand::Ignored => OK,
             SessionCommand::Multi if self.queue.is_some() => Fault::Nested.into(),
@@ -368,11 +388,18 @@ impl Session {
         Step::Answer(reply)
     }
 
+    fn authenticate(&mut self, credentials: Credentials) -> Result<(), Fault> {
+        self.identity.authenticate(&self.port.guard, credentials)?;
+        self.client.profile.labels().user = self.identity.access().user_name().map(str::to_owned);
+        Ok(())
+    }
+
     /// Executes RESET.
     fn reset(&mut self) -> Step {
         self.identity = Identity::new(&self.port.guard, self.identity.is_certified());
         (self.protocol, self.database) = Default::default();
-        (self.name, self.queue, self.watched) = Default::default();
+        (self.queue, self.watched) = Default::default();
+        self.client.profile.reset();
         self.end_pushes();
         self.client.set_protocol(self.protocol);
         Step::Answer(Reply::Status("RESET"))
@@ -386,11 +413,9 @@ impl Session {
     ) -> Reply {
         for option in options {
             let done = option.and_then(|option| match option {
-                HelloOption::Authenticate(credentials) => {
-                    self.identity.authenticate(&self.port.guard, credentials)
-                }
+                HelloOption::Authenticate(credentials) => self.authenticate(credentials),
                 HelloOption::SetName(name) => {
-                    self.name = name;
+                    self.client.profile.labels().name = name;
                     Ok(())
                 }
             });
@@ -403,7 +428,7 @@ impl Session {
         }
         self.protocol = protocol.unwrap_or(self.protocol);
         self.client.set_protocol(self.protocol);
-        about::hello(self.protocol, self.client.id)
+        about::hello(self.protocol, &self.client)
     }
 
     fn watch(&mut self, names: Vec<Bytes>) -> Result<Step, ApiError> {

@@ -10,7 +10,7 @@ use super::{
     command::ParsedCommand,
     discovery, expiry_commands,
     fault::Fault,
-    hashes, keys, lists, objects,
+    hashes, keys, lists, monitoring, objects,
     parser::Arguments,
     pubsub,
     row::{Group, ParseResult, Row},
@@ -35,6 +35,7 @@ pub(super) const GROUPS: &[&[Group]] = &[
     scripts::commands::GROUPS,
     pubsub::commands::GROUPS,
     server::GROUPS,
+    monitoring::commands::GROUPS,
     discovery::GROUPS,
     objects::GROUPS,
 ];
@@ -46,11 +47,66 @@ pub(super) fn rows() -> impl Iterator<Item = &'static Row> {
 
 const NAME_BYTES_MAX: usize = 24;
 
-static ROWS: LazyLock<HashMap<&'static [u8], &'static Row, FixedState>> =
-    LazyLock::new(|| rows().map(|row| (row.name.as_bytes(), row)).collect());
+/// The commands whose ids are constants: those that `command::plain` recognises, and EXEC.
+const FIRST_NAMES: [&str; 8] = [
+    "get", "set", "del", "exists", "unlink", "mget", "mset", "exec",
+];
+
+/// The names of all commands, indexed by [`CommandId`].
+static NAMES: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
+    let others = rows()
+        .map(|row| row.name)
+        .filter(|name| !FIRST_NAMES.contains(name));
+    FIRST_NAMES.into_iter().chain(others).collect()
+});
+
+static ROWS: LazyLock<HashMap<&'static [u8], (&'static Row, CommandId), FixedState>> =
+    LazyLock::new(|| {
+        let ids: HashMap<_, _> = CommandId::all().map(|(id, name)| (name, id)).collect();
+        rows()
+            .map(|row| (row.name.as_bytes(), (row, ids[row.name])))
+            .collect()
+    });
+
+/// The number of a command, for statistics. Numbers are consecutive and begin at 0.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct CommandId(pub(super) u16);
+
+impl CommandId {
+    pub(super) const EXEC: Self = Self(7);
+    /// No command, an unknown one, or one with a wrong number of arguments.
+    pub(super) const NONE: Self = Self(u16::MAX);
+
+    /// All commands, with their names.
+    pub(super) fn all() -> impl Iterator<Item = (Self, &'static str)> {
+        (0..).map(Self).zip(NAMES.iter().copied())
+    }
+
+    /// The id of a command that `command::plain` has recognised, without a lookup in the table.
+    pub(super) const fn of_plain(name: &[u8]) -> Self {
+        Self(match name {
+            [b'g' | b'G', ..] => 0,
+            [b's' | b'S', ..] => 1,
+            [b'd' | b'D', ..] => 2,
+            [b'e' | b'E', ..] => 3,
+            [b'u' | b'U', ..] => 4,
+            [_, b'g' | b'G', ..] => 5,
+            _ => 6,
+        })
+    }
+
+    /// The name in lower case. `None` for [`Self::NONE`].
+    pub(super) fn name(self) -> Option<&'static str> {
+        NAMES.get(usize::from(self.0)).copied()
+    }
+}
 
 /// The command of this name, in any case.
 pub(super) fn find(name: &[u8]) -> Option<&'static Row> {
+    find_with_id(name).map(|(row, _)| row)
+}
+
+fn find_with_id(name: &[u8]) -> Option<(&'static Row, CommandId)> {
     let mut lower = [0; NAME_BYTES_MAX];
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
@@ -60,7 +116,13 @@ pub(super) fn find(name: &[u8]) -> Option<&'static Row> {
 
 /// Parses a command.
 pub(super) fn parse(command: &Arguments) -> ParseResult {
-    let row = find(command.get(0)).ok_or_else(|| Fault::unknown(command))?;
+    parse_with_id(command, &mut { CommandId::NONE })
+}
+
+/// Parses a command, and stores its id in `id`.
+pub(super) fn parse_with_id(command: &Arguments, id: &mut CommandId) -> ParseResult {
+    *id = CommandId::NONE;
+    let (row, found) = find_with_id(command.get(0)).ok_or_else(|| Fault::unknown(command))?;
     if !has_count(command, row.arity) {
         return Err(if row.name == "exec" {
             Fault::ExecCount
@@ -68,6 +130,7 @@ pub(super) fn parse(command: &Arguments) -> ParseResult {
             Fault::Count(row.name.to_owned())
         });
     }
+    *id = found;
     let mut parsed = (row.parse)(command)?;
     if let ParsedCommand::Call(call) = &mut parsed {
         call.is_write = row.is_write;
@@ -78,6 +141,24 @@ pub(super) fn parse(command: &Arguments) -> ParseResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plain_commands_have_the_same_id_with_and_without_a_lookup() {
+        let mut recognised = 0;
+        for (id, name) in CommandId::all() {
+            let name = name.to_uppercase();
+            let forms = [&[&*name, "a"][..], &[&*name, "a", "b"]];
+            if forms
+                .iter()
+                .any(|it| crate::resp::command::plain(&Arguments::of_parts(it)).is_some())
+            {
+                assert_eq!(CommandId::of_plain(name.as_bytes()), id, "{name}");
+                recognised += 1;
+            }
+        }
+        assert_eq!(recognised, 7);
+        assert_eq!(CommandId::EXEC.name(), Some("exec"));
+    }
 
     #[test]
     fn names_are_in_lower_case_and_unique() {

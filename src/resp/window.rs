@@ -84,6 +84,11 @@ impl Window {
         self.commands.is_empty()
     }
 
+    /// Number of commands whose replies have not been removed.
+    pub(super) fn len(&self) -> usize {
+        self.commands.len()
+    }
+
     /// Whether a command or its reply holds memory of the `api::transit` budget, which values above `SMALL_BYTES` must
     /// reserve.
     pub(super) fn holds_reservation(&self) -> bool {

@@ -56,6 +56,15 @@ pub enum Denied {
 }
 
 impl Access {
+    /// The name of the client's user. `None` if the client has not authenticated.
+    #[must_use]
+    pub fn user_name(&self) -> Option<&str> {
+        match self {
+            Self::User(user) => Some(&user.name),
+            Self::Open | Self::Unauthenticated(_) => None,
+        }
+    }
+
     /// Checks the permission to read a key, or to change it if `is_change` is set. `stored` is the key as the store has
     /// it, including its database.
     pub fn key(&self, is_change: bool, stored: &[u8]) -> Result<(), Denied> {

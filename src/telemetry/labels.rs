@@ -231,6 +231,8 @@ labels! {
         Unread = "unread",
         /// A Redis client did not read its messages or invalidations, and too many of them were waiting.
         Backlog = "backlog",
+        /// A Redis client sent CLIENT KILL for this connection.
+        Killed = "killed",
     }
 
     /// Why a connection to the peer port was rejected.

@@ -87,7 +87,7 @@ metrics! {
     /// Open client connections. Also counts each connection to the port for other nodes until a node has identified
     /// itself on it.
     connections: Gauge,
-    /// Client connections that the node closed because of a timeout or a limit.
+    /// Client connections that the node closed because of a timeout, a limit or CLIENT KILL.
     connections_ended: Handles<ConnectionEnd, Counter>,
     /// Client requests and connections that this node rejected, because credentials or permissions were missing. The
     /// reason tolerated counts requests without credentials that this node accepted, because its configuration does not

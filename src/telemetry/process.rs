@@ -10,6 +10,8 @@ figures! {
     pub struct ProcessFigures, "process_" {
         /// CPU time used by the process.
         pub cpu_seconds: f64 => counter,
+        /// The part of `cpu_seconds` that the process has spent in the kernel.
+        pub cpu_system_seconds: f64,
         /// Resident memory of the process.
         pub resident_memory_bytes: u64 => gauge,
         /// Virtual memory of the process.
@@ -69,6 +71,7 @@ impl ProcessFigures {
         };
         Self {
             cpu_seconds: utime + stime,
+            cpu_system_seconds: stime,
             resident_memory_bytes: bytes("VmRSS:"),
             virtual_memory_bytes: bytes("VmSize:"),
             open_fds: 0,
@@ -99,6 +102,7 @@ mod tests {
         let figures = ProcessFigures::parse(stat, status, limits, "cpu 1\nbtime 1000\n");
         let ticks = rustix::param::clock_ticks_per_second() as f64;
         assert_eq!(figures.cpu_seconds, 200.0 / ticks);
+        assert_eq!(figures.cpu_system_seconds, 50.0 / ticks);
         assert_eq!(
             (figures.virtual_memory_bytes, figures.resident_memory_bytes),
             (2048 * 1024, 512 * 1024)

@@ -21,6 +21,12 @@ figures! {
 
         /// Entries in the store of this node that have not expired.
         pub entries: u64 => gauge,
+        /// Entries in the store of this node that have an expiry.
+        pub expiring_entries: u64,
+        /// Mean remaining time to live of the entries that have an expiry, in milliseconds.
+        pub mean_ttl_millis: u64,
+        /// The setting `server.cache.eviction`, by its name in Redis.
+        pub eviction: &'static str,
         /// Configured limit on the number of entries on this node. 0 if only memory limits them.
         pub capacity_entries: u64 => gauge,
         /// Memory that the entries on this node use: keys, values and a fixed overhead for each entry.

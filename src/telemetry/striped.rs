@@ -38,12 +38,12 @@ const fn part_of(thread: usize) -> usize {
 struct Part<T>(T);
 
 #[derive(Default)]
-pub(super) struct Striped<T>([Part<T>; OWNED + SHARED]);
+pub(crate) struct Striped<T>([Part<T>; OWNED + SHARED]);
 
 impl<T> Striped<T> {
     /// Adds to one or more sums in this thread's shard. `to` returns each sum with the amount to add. Sums wrap around
     /// on overflow.
-    pub(super) fn add<const N: usize>(&self, to: impl FnOnce(&T) -> [(&AtomicU64, u64); N]) {
+    pub(crate) fn add<const N: usize>(&self, to: impl FnOnce(&T) -> [(&AtomicU64, u64); N]) {
         let part = PART.with(|part| *part);
         for (sum, more) in to(&self.0[part].0) {
             if part < OWNED {
@@ -56,7 +56,7 @@ impl<T> Striped<T> {
         }
     }
 
-    pub(super) fn sum(&self, of: impl Fn(&T) -> u64) -> u64 {
+    pub(crate) fn sum(&self, of: impl Fn(&T) -> u64) -> u64 {
         self.0.iter().map(|part| of(&part.0)).sum()
     }
 }

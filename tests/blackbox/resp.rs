@@ -3,6 +3,7 @@
 mod blocking;
 mod discovery;
 mod large_values;
+mod monitoring;
 mod pipelines;
 mod pubsub;
 mod several_keys;

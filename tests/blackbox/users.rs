@@ -8,13 +8,16 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::harness::{
-    LaunchOptions, NodeProcess, PATIENCE,
-    command::run,
-    http::{self, Response},
-    met,
-    node::scratch_file,
-    until,
+use crate::{
+    harness::{
+        LaunchOptions, NodeProcess, PATIENCE,
+        command::run,
+        http::{self, Response},
+        met,
+        node::scratch_file,
+        until,
+    },
+    resp::Connection,
 };
 
 /// A single node with the users `shop`, `root` and `watch`, and their tokens.
@@ -191,6 +194,51 @@ async fn http_requests_need_a_user_except_for_probes() {
     );
     let told = secured.asked("GET", "/health", Some(&shop)).await.json();
     assert_eq!(told["node"], "n1");
+}
+
+#[tokio::test]
+async fn redis_commands_that_show_other_clients_need_the_admin_permission() {
+    let secured = Secured::start().await;
+    let mut shop = Connection::to(&secured.node).await;
+    let mut root = Connection::to(&secured.node).await;
+    assert_eq!(shop.line(&format!("AUTH {}", secured.shop)).await, "+OK");
+    assert_eq!(root.line(&format!("AUTH {}", secured.root)).await, "+OK");
+    for command in [
+        "CLIENT LIST",
+        "CLIENT KILL USER root",
+        "SLOWLOG GET",
+        "LATENCY LATEST",
+        "MEMORY STATS",
+        "MONITOR",
+    ] {
+        assert!(shop.line(command).await.starts_with("-NOPERM"), "{command}");
+        let words = command.replace(' ', "','");
+        let scripted = shop
+            .line(&format!("EVAL \"return redis.pcall('{words}')\" 0"))
+            .await;
+        assert!(
+            scripted.contains("not allowed from script"),
+            "{command}: {scripted}"
+        );
+    }
+    shop.expect(
+        "MULTI\r\nSLOWLOG LEN\r\nEXEC\r\n",
+        "+OK\r\n+QUEUED\r\n*1\r\n-NOPERM",
+    )
+    .await;
+    assert_eq!(root.line("CLIENT KILL USER shop").await, ":1");
+    let mut watch = Connection::to(&secured.node).await;
+    assert_eq!(watch.line(&format!("AUTH {}", secured.watch)).await, "+OK");
+    watch
+        .expect(
+            "INFO cluster\r\n",
+            "$30\r\n# Cluster\r\ncluster_enabled:0\r\n\r\n",
+        )
+        .await;
+    watch
+        .expect("CONFIG GET save\r\n", "*2\r\n$4\r\nsave\r\n$0\r\n\r\n")
+        .await;
+    watch.expect("CLIENT INFO\r\n", "$").await;
 }
 
 #[tokio::test]

@@ -56,6 +56,7 @@ impl Connection {
         if let Some(pushes) = self.next_pushes() {
             let command = PendingCommand::of(Step::Answer(pushes), self.session.protocol);
             self.pending.push_back(command);
+            self.timer.add_other();
         }
     }
 
@@ -95,6 +96,7 @@ impl Connection {
         });
         let reply = reply.await?;
         self.has_just_arrived = false;
+        self.port.monitoring.errors.note(&reply);
         self.out.push(protocol, reply);
         Ok(())
     }

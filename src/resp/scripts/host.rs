@@ -10,7 +10,7 @@ use crate::{
     key::{Database, Key},
     notifications::Topic,
     resp::{
-        Port, about,
+        Port, PortKind, about,
         call::Call,
         command::{About, ChannelCommand, ParsedCommand, Question, SessionCommand},
         entry::{Caller, Entry},
@@ -244,7 +244,9 @@ impl Host for Keyspace {
             Ok(ParsedCommand::Node(About::Time)) => {
                 about::time(self.state.now_millis.unwrap_or_default())
             }
-            Ok(ParsedCommand::Node(question)) => about::answer(&self.port, question),
+            Ok(ParsedCommand::Node(question)) => {
+                about::answer(&self.port, PortKind::Standalone, question)
+            }
             Ok(ParsedCommand::Session(SessionCommand::Select(database))) => {
                 self.database = database;
                 OK

@@ -34,7 +34,8 @@ impl Session {
         if is_within_reply || !self.client.mailbox.has_pushes() || !self.may_receive_pushes() {
             return None;
         }
-        if self.client.protocol() == Protocol::Resp2 && !self.client.is_subscribed() {
+        let expects_pushes = self.client.is_subscribed() || self.client.profile.is_monitor();
+        if self.client.protocol() == Protocol::Resp2 && !expects_pushes {
             // The client would mistake a push for a reply.
             self.client.mailbox.take(usize::MAX);
             return None;
@@ -42,7 +43,7 @@ impl Session {
         Some(self.client.mailbox.take(PUSH_BYTES))
     }
 
-    /// Ends the session if the users have changed, and the client may no longer read its channels or keys.
+    /// Ends the session if the users have changed, and the client may no longer use its channels, keys or MONITOR.
     fn may_receive_pushes(&mut self) -> bool {
         let accounts = &self.port.guard.accounts;
         let changes = accounts.changes();
@@ -51,6 +52,7 @@ impl Session {
             let access = self.identity.access();
             let mut prefixes = self.tracking.iter().flat_map(Tracking::prefixes);
             self.is_over |= !is_known
+                || (self.client.profile.is_monitor() && access.all_keys().is_err())
                 || prefixes.any(|prefix| access.scan(prefix).is_err())
                 || lock(&self.client.topics)
                     .iter()
@@ -139,8 +141,9 @@ impl Session {
         }))
     }
 
-    /// Ends all subscriptions and the tracking.
+    /// Ends all subscriptions, the tracking and MONITOR.
     pub(super) fn end_pushes(&mut self) {
+        self.port.monitoring.monitors.remove(&self.client);
         subscriptions::unsubscribe_all(&self.port.guard, &self.client);
         (self.tracking, self.receives_pushes) = (None, false);
     }

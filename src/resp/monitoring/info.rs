@@ -1,0 +1,261 @@
+//! INFO. A field has a measured value, or a constant that is true of every node. Other fields of Redis are omitted.
+
+use std::fmt::{Display, Write as _};
+
+use super::{memory, samples::Totals, settings::clients_max};
+use crate::{
+    notifications::{Topic, TopicKind},
+    resp::{
+        Port, PortKind,
+        about::{REDIS_VERSION, mode},
+        reply::Reply,
+    },
+    sync::lock,
+    telemetry::{ConnectionEnd, Lookup, Snapshot},
+};
+
+type WriteSection = fn(&Source<'_>, &mut Fields);
+
+/// The sections in the order of the reply, and the functions that write them.
+const SECTIONS: [(&str, WriteSection); 11] = [
+    ("Server", server),
+    ("Clients", clients),
+    ("Memory", |it, fields| {
+        memory::info(it.port, &it.snapshot, fields)
+    }),
+    ("Persistence", persistence),
+    ("Stats", stats),
+    ("Replication", replication),
+    ("CPU", cpu),
+    ("Commandstats", commands),
+    ("Errorstats", errors),
+    ("Cluster", |it, fields| {
+        fields.add("cluster_enabled", u8::from(it.kind == PortKind::Cluster))
+    }),
+    ("Keyspace", keyspace),
+];
+
+/// What the sections describe.
+struct Source<'a> {
+    port: &'a Port,
+    kind: PortKind,
+    snapshot: Snapshot,
+}
+
+/// The text of the reply.
+pub(super) struct Fields(String);
+
+impl Fields {
+    pub(super) fn add(&mut self, name: impl Display, value: impl Display) {
+        write!(self.0, "{name}:{value}\r\n").expect("writing to a String does not fail");
+    }
+
+    /// Adds fields that have the same value. Spaces separate their names.
+    pub(super) fn add_all(&mut self, value: impl Display, names: &str) {
+        names.split(' ').for_each(|name| self.add(name, &value));
+    }
+}
+
+/// The reply to INFO. `requested` has the names of sections in lower case. Unknown sections are omitted.
+pub(in crate::resp) fn reply(port: &Port, kind: PortKind, requested: &[String]) -> Reply {
+    let has = |name: &str| requested.iter().any(|it| it.eq_ignore_ascii_case(name));
+    let has_all = has("all") || has("everything");
+    let has_default = requested.is_empty() || has("default");
+    let source = Source {
+        port,
+        kind,
+        snapshot: port.guard.queries.snapshot(),
+    };
+    let mut fields = Fields(String::new());
+    for (title, write) in SECTIONS {
+        if has_all || has(title) || (has_default && title != "Commandstats") {
+            let separator = if fields.0.is_empty() { "" } else { "\r\n" };
+            fields.0.extend([separator, "# ", title, "\r\n"]);
+            write(&source, &mut fields);
+        }
+    }
+    Reply::Text(fields.0.into())
+}
+
+fn server(
+    Source {
+        port,
+        kind,
+        snapshot,
+    }: &Source<'_>,
+    fields: &mut Fields,
+) {
+    let system = rustix::system::uname();
+    let system =
+        [system.sysname(), system.release(), system.machine()].map(|it| it.to_string_lossy());
+    let uptime = snapshot.uptime_seconds as u64;
+    fields.add("redis_version", REDIS_VERSION);
+    fields.add("server_name", "shard-cache");
+    fields.add("shard_cache_version", snapshot.version);
+    fields.add("redis_mode", mode(*kind));
+    fields.add("os", system.join(" "));
+    fields.add("arch_bits", usize::BITS);
+    fields.add("process_id", std::process::id());
+    fields.add("run_id", &port.monitoring.run_id);
+    fields.add("tcp_port", port.number);
+    fields.add("server_time_usec", port.guard.clock.system_millis() * 1000);
+    fields.add("uptime_in_seconds", uptime);
+    fields.add("uptime_in_days", uptime / 86_400);
+}
+
+fn clients(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
+    let (metrics, clients) = (&port.guard.metrics, port.clients.list());
+    fields.add("connected_clients", metrics.connections.get());
+    fields.add("maxclients", clients_max());
+    fields.add("blocked_clients", metrics.blocked_clients.get());
+    fields.add("tracking_clients", metrics.tracking_clients.get());
+    fields.add(
+        "pubsub_clients",
+        clients.iter().filter(|it| it.is_subscribed()).count(),
+    );
+}
+
+/// The values are those of a Redis server that has never saved its data.
+fn persistence(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
+    // Clients wait and retry while `loading` is 1.
+    fields.add(
+        "loading",
+        u8::from(port.guard.coordinator.check_serving().is_err()),
+    );
+    fields.add_all(
+        0,
+        "async_loading rdb_bgsave_in_progress rdb_saves rdb_last_cow_size",
+    );
+    fields.add_all(-1, "rdb_last_bgsave_time_sec rdb_current_bgsave_time_sec");
+    fields.add_all(
+        0,
+        "aof_enabled aof_rewrite_in_progress aof_rewrite_scheduled aof_last_cow_size",
+    );
+    fields.add_all(-1, "aof_last_rewrite_time_sec aof_current_rewrite_time_sec");
+    fields.add_all(
+        "ok",
+        "rdb_last_bgsave_status aof_last_bgrewrite_status aof_last_write_status",
+    );
+}
+
+fn stats(Source { port, snapshot, .. }: &Source<'_>, fields: &mut Fields) {
+    use ConnectionEnd::{Address, Backlog, Handshakes, Room, Unread};
+    let metrics = &port.guard.metrics;
+    let ended = |reasons: &[ConnectionEnd]| -> u64 {
+        reasons
+            .iter()
+            .map(|it| metrics.connections_ended.get(*it).get())
+            .sum()
+    };
+    fields.add("total_connections_received", port.clients.accepted());
+    traffic(port, fields);
+    fields.add("rejected_connections", ended(&[Room, Address, Handshakes]));
+    fields.add(
+        "client_output_buffer_limit_disconnections",
+        ended(&[Unread, Backlog]),
+    );
+    fields.add("expired_keys", snapshot.expired);
+    fields.add(
+        "evicted_keys",
+        snapshot.evictions_capacity + snapshot.evictions_memory,
+    );
+    fields.add("keyspace_hits", metrics.lookups.get(Lookup::Hit).get());
+    fields.add("keyspace_misses", metrics.lookups.get(Lookup::Miss).get());
+    topics(port, fields);
+    fields.add("tracking_total_keys", metrics.watched_keys.get());
+    fields.add("tracking_total_prefixes", metrics.watched_prefixes.get());
+    fields.add("total_error_replies", port.monitoring.errors.total.get());
+    fields.add_all(
+        0,
+        "sync_full sync_partial_ok sync_partial_err latest_fork_usec total_forks",
+    );
+}
+
+fn traffic(port: &Port, fields: &mut Fields) {
+    let now = Totals::read(port);
+    let samples = lock(&port.monitoring.samples);
+    let kibibytes = |counter| format!("{:.2}", samples.rate(&now, counter) / 1024.0);
+    fields.add("total_commands_processed", now.commands);
+    fields.add(
+        "instantaneous_ops_per_sec",
+        samples.rate(&now, |it| it.commands).round(),
+    );
+    fields.add("total_net_input_bytes", now.received_bytes);
+    fields.add("total_net_output_bytes", now.sent_bytes);
+    fields.add(
+        "instantaneous_input_kbps",
+        kibibytes(|it| it.received_bytes),
+    );
+    fields.add("instantaneous_output_kbps", kibibytes(|it| it.sent_bytes));
+}
+
+fn topics(port: &Port, fields: &mut Fields) {
+    let [patterns, shard_channels] = [TopicKind::Pattern, TopicKind::ShardChannel].map(|kind| {
+        let all = Topic {
+            kind,
+            name: "*".into(),
+        };
+        port.guard.notifications.own_topic_names(&all).len()
+    });
+    // There can be more channels than a list of names may contain, so their number comes from the total.
+    let all = usize::try_from(port.guard.metrics.subscribed_topics.get()).unwrap_or(0);
+    fields.add(
+        "pubsub_channels",
+        all.saturating_sub(patterns + shard_channels),
+    );
+    fields.add("pubsub_patterns", patterns);
+    fields.add("pubsubshard_channels", shard_channels);
+}
+
+/// Every node accepts writes, and none uses the replication protocol of Redis.
+fn replication(_: &Source<'_>, fields: &mut Fields) {
+    fields.add("role", "master");
+    fields.add_all(0, "connected_slaves master_repl_offset");
+    fields.add("second_repl_offset", -1);
+    fields.add_all(
+        0,
+        "repl_backlog_active repl_backlog_size repl_backlog_first_byte_offset repl_backlog_histlen",
+    );
+}
+
+fn cpu(Source { snapshot, .. }: &Source<'_>, fields: &mut Fields) {
+    let (all, system) = (
+        snapshot.process.cpu_seconds,
+        snapshot.process.cpu_system_seconds,
+    );
+    fields.add("used_cpu_sys", format_args!("{system:.6}"));
+    fields.add("used_cpu_user", format_args!("{:.6}", all - system));
+    fields.add_all("0.000000", "used_cpu_sys_children used_cpu_user_children");
+}
+
+fn commands(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
+    for totals in port.monitoring.commands.totals() {
+        let (calls, micros) = (totals.calls(), totals.nanos / 1000);
+        let mean = totals.nanos as f64 / 1000.0 / calls as f64;
+        fields.add(
+            format_args!("cmdstat_{}", totals.name),
+            format_args!("calls={calls},usec={micros},usec_per_call={mean:.2}"),
+        );
+    }
+}
+
+fn errors(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
+    for (code, count) in port.monitoring.errors.by_code() {
+        fields.add(
+            format_args!("errorstat_{code}"),
+            format_args!("count={count}"),
+        );
+    }
+}
+
+fn keyspace(Source { snapshot, .. }: &Source<'_>, fields: &mut Fields) {
+    let (keys, ttl) = (snapshot.entries, snapshot.mean_ttl_millis);
+    // The two counts are read at different times.
+    let expiring = snapshot.expiring_entries.min(keys);
+    if keys > 0 {
+        fields.add(
+            "db0",
+            format_args!("keys={keys},expires={expiring},avg_ttl={ttl}"),
+        );
+    }
+}
