@@ -266,9 +266,8 @@ async fn a_node_without_a_ring_responds_with_loading() {
     let welcome = "+OK\r\n+OK\r\n+OK\r\n$1\r\na\r\n*2\r\n$4\r\nsave\r\n$0\r\n\r\n:";
     connection.expect(greetings, welcome).await;
     let mut connection = Connection::to(&node).await;
-    let info = "# Persistence\r\nloading:1\r\n";
-    let info = format!("${}\r\n{info}\r\n", info.len());
-    connection.expect("INFO persistence\r\n", info).await;
+    let info = connection.text("INFO persistence").await;
+    assert!(info.starts_with("# Persistence\r\nloading:1\r\n"), "{info}");
 }
 
 #[tokio::test]

@@ -45,7 +45,8 @@ impl Connection {
         }
     }
 
-    async fn text(&mut self, command: &str) -> String {
+    /// Sends a command whose reply is a string, and returns it.
+    pub(super) async fn text(&mut self, command: &str) -> String {
         self.json(command)
             .await
             .as_str()
