@@ -160,6 +160,7 @@ fn request<M: KeyMessage + Message + Default>(bytes: &Bytes) {
         max_batch_items: 4,
         max_batch_bytes: 256,
         script_timeout: Duration::from_secs(1),
+        slowlog_threshold: Duration::from_millis(10),
     };
     let window = Window {
         arrived: NOW.monotonic,

@@ -1,4 +1,4 @@
-//! Tells the connection's [`CommandTimer`](crate::resp::monitoring::timer::CommandTimer) when commands start and finish.
+//! Tells the timer of a connection (`monitoring::timer`) when commands start and finish.
 
 use super::Connection;
 use crate::resp::{step::Step, window::AccessSet};
