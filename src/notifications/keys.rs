@@ -69,6 +69,12 @@ impl Registration {
         revisions.sort_unstable_by(|first, second| second.cmp(first));
         let baseline = *revisions.get(self.write_quorum - 1)?;
         let reporting = revisions.iter().filter(|it| **it <= baseline).count();
+        // A read can still return a value that has ended on some owners. Its end on the others is then a change.
+        let agreeing = revisions.iter().filter(|it| **it == baseline).count();
+        let baseline = baseline.map(|it| Revision {
+            has_ended: it.has_ended && agreeing == self.owners,
+            ..it
+        });
         (self.owners - reporting < self.write_quorum).then_some(baseline)
     }
 }

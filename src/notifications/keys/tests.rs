@@ -71,6 +71,15 @@ fn an_expiry_of_the_baseline_is_a_change() {
 }
 
 #[test]
+fn the_expiry_of_a_value_that_two_owners_have_evicted_is_a_change() {
+    let (mut keys, log) = answered(3, &[]);
+    let ended = Revision::ended(written(5).version);
+    (0..2).for_each(|_| keys.confirm(&KEY, 1, Some(ended)));
+    keys.report(&KEY, ended);
+    assert_eq!(log.take(), [Change::Key(KEY, None)]);
+}
+
+#[test]
 fn a_write_that_only_one_owner_had_at_the_registration_is_a_change_when_it_spreads() {
     let (mut keys, log) = answered(3, &[6, 5]);
     assert!(
