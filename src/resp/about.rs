@@ -9,8 +9,9 @@ use super::{
     table::{self, rows},
 };
 
-/// The Redis version that the node reports. Clients use it to decide which commands are available.
-pub(super) const REDIS_VERSION: &str = "7.2.4";
+/// The Redis version that the node reports. Clients use it to decide which commands are available. redis-py
+/// keeps local copies only with 7.4 or later.
+pub(super) const REDIS_VERSION: &str = "7.4.0";
 
 pub(super) fn answer(port: &Port, kind: PortKind, question: About) -> Reply {
     match question {
