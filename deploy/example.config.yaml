@@ -23,6 +23,30 @@ server:
     # Additional TCP port for the Redis protocol only, 0 to 65535, such as 6379.
     # 0 selects a free port, and null disables the port.
     port: null
+    # TCP port on which the node answers as a Redis Sentinel, 0 to 65535, such
+    # as 26379. It needs no password and serves no keys. 0 selects a free port,
+    # and null disables the port.
+    sentinel_port: null
+    # Name of the master that the Sentinel port reports, 1 to 64 bytes without
+    # whitespace, commas or equals signs. Configure all nodes and Sentinel
+    # clients with the same name.
+    sentinel_name: mymaster
+    # Additional TCP port for Redis cluster clients that need CLUSTER NODES, 0
+    # to 65535. 0 selects a free port, and null disables the port.
+    cluster_port: null
+    # Address that Sentinel and cluster clients get for this node: host or
+    # host:port. Set it if clients connect through a port mapping. On
+    # cluster_port, only the host applies. Not set: an address of this node, as
+    # for server.advertise, and the client port.
+    # announce: cache-1.example.com:6379
+    # Largest number of keys that this node watches for CLIENT TRACKING and
+    # blocking commands, 1 to 100000000. Each takes about 500 bytes in addition
+    # to max_memory. At the limit the node invalidates the key that its clients
+    # have read least recently.
+    watched_keys_max: 100000
+    # SLOWLOG lists the Redis commands that take at least this long. 0s: all
+    # commands.
+    slowlog_threshold: 10ms
     # CPU time after which a Lua script is stopped, 1ms to 5s. The node
     # estimates this time from the work of the script. While a script runs, its
     # thread serves no other connection.
@@ -61,6 +85,11 @@ server:
     # least recently used ones. Not set: half of the machine's memory, or of the
     # lowest cgroup limit if that is lower.
     # max_memory: 512MiB
+    # Which entries the node may evict at max_memory or capacity: all, expiring
+    # (only entries with an expiry) or none. If it may evict none of its
+    # entries, the node rejects writes that need more room. The Redis names
+    # allkeys-lru, volatile-lru and noeviction work, too.
+    eviction: all
     # Largest number of ghosts. A ghost is the version of an expired or evicted
     # entry, by which the node recognises outdated copies on other nodes. Each
     # takes about 100 bytes in addition to max_memory. At the limit the node

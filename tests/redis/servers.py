@@ -71,7 +71,7 @@ class Redis:
                 with log.open("w") as written:
                     process = subprocess.Popen(
                         [self.programs["redis-server"], "--port", str(address[1]), "--bind", address[0], "--dir", folder,
-                         "--save", "", "--appendonly", "no"],
+                         "--save", "", "--appendonly", "no", "--timeout", "900"],
                         env=self.environment, cwd=folder, stdout=written, stderr=subprocess.STDOUT)
                 try:
                     if answers(process, address, deadline):
