@@ -13,7 +13,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Options of jemalloc. It requests huge pages, which speed up key lookups if the kernel grants them. It returns unused
 /// pages within a second. It uses only two arenas, so that free memory is not spread over many arenas. For heap
-/// profiles, it takes one sample per 2 MiB allocated.
+/// profiles, it takes one sample per 2 MiB allocated. `cache_oblivious` would add 4 KiB to each page of the store.
 #[cfg(feature = "profiling")]
 #[expect(
     unsafe_code,

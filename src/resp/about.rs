@@ -6,12 +6,8 @@ use super::{
     command::About,
     monitoring::{command_info, info, settings},
     reply::{Protocol, Reply},
-    table::{self, rows},
+    table::{self, REDIS_VERSION, rows},
 };
-
-/// The Redis version that the node reports. Clients use it to decide which commands are available. redis-py
-/// keeps local copies only with 7.4 or later.
-pub(super) const REDIS_VERSION: &str = "7.4.0";
 
 pub(super) fn answer(port: &Port, kind: PortKind, question: About) -> Reply {
     match question {
@@ -44,7 +40,7 @@ pub(super) fn hello(protocol: Protocol, client: &Client) -> Reply {
         ("version", Reply::text(REDIS_VERSION)),
         ("proto", Reply::Integer(number)),
         ("id", Reply::Integer(client.id)),
-        ("mode", Reply::text(mode(client.port_kind()))),
+        ("mode", Reply::text(client.port_kind().mode())),
         ("role", Reply::text("master")),
         ("modules", Reply::Array(Vec::new())),
     ];
@@ -54,14 +50,6 @@ pub(super) fn hello(protocol: Protocol, client: &Client) -> Reply {
             .map(|(name, value)| (Reply::text(name), value))
             .collect(),
     )
-}
-
-/// The mode that the node reports on a port, in HELLO and INFO.
-pub(super) const fn mode(kind: PortKind) -> &'static str {
-    match kind {
-        PortKind::Standalone => "standalone",
-        PortKind::Cluster => "cluster",
-    }
 }
 
 /// The reply to TIME: the Unix time in seconds, and the microseconds within the second.

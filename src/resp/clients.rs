@@ -34,6 +34,16 @@ pub enum PortKind {
     Cluster,
 }
 
+impl PortKind {
+    /// The mode that the node reports on this port, in HELLO and INFO.
+    pub(super) const fn mode(self) -> &'static str {
+        match self {
+            Self::Standalone => "standalone",
+            Self::Cluster => "cluster",
+        }
+    }
+}
+
 /// The network connection of a client.
 pub(super) struct Socket {
     pub(super) kind: PortKind,

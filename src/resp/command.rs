@@ -9,7 +9,7 @@ use super::{
     discovery::parsed::DiscoveryCommand,
     entry::Life,
     fault::Fault,
-    monitoring::commands::MonitoringCommand,
+    monitoring::parsed::MonitoringCommand,
     parser::Arguments,
     pattern::Pattern,
     reply::{Protocol, Reply},

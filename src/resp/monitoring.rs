@@ -1,7 +1,7 @@
 //! What monitoring agents and operators ask a Redis server, answered with the figures of this node.
 //!
-//! - `commands`: parses the commands. `info`, `memory`, `settings`, `command_info`: INFO, MEMORY STATS, CONFIG GET and
-//!   COMMAND.
+//! - `commands`, `client_commands`: parse the commands into the types of `parsed`.
+//! - `info`, `memory`, `settings`, `command_info`: INFO, MEMORY STATS, CONFIG GET and COMMAND.
 //! - `timer`: measures the commands of a connection, and reports them to `statistics`, `slowlog` and `latency`.
 //!   `samples`: rates and peaks.
 //! - `profile`: what other connections can see of a session. `client_list`: CLIENT LIST and CLIENT KILL.
@@ -9,13 +9,16 @@
 //!
 //! A connection updates shared state once for each group of pipelined commands, without locks or allocations.
 
+pub(super) mod client_commands;
 pub(super) mod client_list;
 pub(super) mod command_info;
 pub(super) mod commands;
+mod fields;
 pub(super) mod info;
 pub(super) mod latency;
 pub(super) mod memory;
 mod monitors;
+pub(super) mod parsed;
 pub(super) mod profile;
 mod redaction;
 mod samples;

@@ -6,7 +6,7 @@ use super::{
     call::Call,
     entry::Entry,
     fault::Fault,
-    monitoring::commands::{MonitoringCommand, help},
+    monitoring::{commands::help, parsed::MonitoringCommand},
     numbers::integer,
     parser::Arguments,
     reply::Reply,

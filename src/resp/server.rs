@@ -3,7 +3,7 @@
 use super::{
     command::{About, Credentials, HelloOption, ParsedCommand, SessionCommand},
     fault::{Fault, lossy_text},
-    monitoring::{client_list, command_info},
+    monitoring::{client_commands, command_info},
     numbers::{database, integer},
     parser::Arguments,
     pattern::Pattern,
@@ -114,7 +114,7 @@ fn client(command: &Arguments) -> ParseResult {
         }
         "getname" => (2, SessionCommand::Name),
         "id" => (2, SessionCommand::Id),
-        "info" | "kill" | "list" | "setinfo" => return client_list::parse(&part, command),
+        "info" | "kill" | "list" | "setinfo" => return client_commands::parse(&part, command),
         "no-evict" | "no-touch" => (3, SessionCommand::Ignored),
         "tracking" | "caching" | "getredir" | "trackinginfo" => {
             let tracking = TrackingCommand::parse(&part, command)?;

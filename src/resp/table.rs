@@ -19,6 +19,10 @@ use super::{
     transactions,
 };
 
+/// The Redis version that the node reports. Clients use it to decide which commands are available. redis-py
+/// keeps local copies only with 7.4 or later.
+pub(super) const REDIS_VERSION: &str = "7.4.0";
+
 /// All groups of commands, in the order in which `docs/redis.md` lists them.
 pub(super) const GROUPS: &[&[Group]] = &[
     strings::GROUPS,

@@ -335,7 +335,7 @@ impl Snapshot {
         ];
         set.counter(
             "evictions",
-            "Entries that this node evicted, because it had reached the limit on their number (capacity) or on their memory (memory)",
+            "Entries that this node evicted, because it had reached the limit on their number (capacity) or on their memory (memory). server.cache.policy decides which entries",
             by("reason", &reasons),
         );
         let states = [

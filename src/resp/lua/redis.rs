@@ -13,9 +13,9 @@ use super::{
     state::{COMMAND, State},
 };
 use crate::resp::{
-    about::REDIS_VERSION,
     parser::Arguments,
     reply::{Protocol, Reply},
+    table::REDIS_VERSION,
 };
 
 const CONSTANTS: &[(&str, i64)] = &[

@@ -1,15 +1,11 @@
 //! INFO. A field has a measured value, or a constant that is true of every node. Other fields of Redis are omitted.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Write as _;
 
-use super::{memory, samples::Totals, settings::clients_max};
+use super::{fields::Fields, memory, samples::Totals, settings::clients_max};
 use crate::{
     notifications::{Topic, TopicKind},
-    resp::{
-        Port, PortKind,
-        about::{REDIS_VERSION, mode},
-        reply::Reply,
-    },
+    resp::{Port, PortKind, reply::Reply, table::REDIS_VERSION},
     sync::lock,
     telemetry::{ConnectionEnd, Lookup, Snapshot},
 };
@@ -40,20 +36,6 @@ struct Source<'a> {
     port: &'a Port,
     kind: PortKind,
     snapshot: Snapshot,
-}
-
-/// The text of the reply.
-pub(super) struct Fields(String);
-
-impl Fields {
-    pub(super) fn add(&mut self, name: impl Display, value: impl Display) {
-        write!(self.0, "{name}:{value}\r\n").expect("writing to a String does not fail");
-    }
-
-    /// Adds fields that have the same value. Spaces separate their names.
-    pub(super) fn add_all(&mut self, value: impl Display, names: &str) {
-        names.split(' ').for_each(|name| self.add(name, &value));
-    }
 }
 
 /// The reply to INFO. `requested` has the names of sections in lower case. Unknown sections are omitted.
@@ -92,7 +74,7 @@ fn server(
     fields.add("redis_version", REDIS_VERSION);
     fields.add("server_name", "shard-cache");
     fields.add("shard_cache_version", snapshot.version);
-    fields.add("redis_mode", mode(*kind));
+    fields.add("redis_mode", kind.mode());
     fields.add("os", system.join(" "));
     fields.add("arch_bits", usize::BITS);
     fields.add("process_id", std::process::id());

@@ -1,6 +1,6 @@
 //! The memory of the node: the section Memory of INFO, MEMORY STATS and MEMORY DOCTOR.
 
-use super::info::Fields;
+use super::fields::Fields;
 use crate::{
     resp::{Port, reply::Reply},
     sync::lock,

@@ -4,9 +4,7 @@ use super::Session;
 use crate::{
     clock::Monotonic,
     resp::{
-        monitoring::{
-            client_list, commands::MonitoringCommand, latency, memory, profile::Activity,
-        },
+        monitoring::{client_list, latency, memory, parsed::MonitoringCommand, profile::Activity},
         parser::Arguments,
         reply::{OK, Reply},
     },

@@ -1,7 +1,6 @@
 //! Replies of the Sentinel port that describe the master: SENTINEL, INFO and ROLE.
 
 use crate::resp::{
-    about::REDIS_VERSION,
     discovery::{
         map,
         nodes::{ListedNode, Listing},
@@ -10,6 +9,7 @@ use crate::resp::{
     parser::Arguments,
     reply::Reply,
     subcommand::{Subcommand, lower},
+    table::REDIS_VERSION,
 };
 
 const NO_SUCH_MASTER: Fault = Fault::Other("ERR No such master with that name");

@@ -15,13 +15,13 @@ use super::{
 };
 use crate::resp::{
     PortKind,
-    about::REDIS_VERSION,
     discovery::map,
     fault::{Fault, lossy_text},
     numbers::integer,
     parser::Arguments,
     reply::{OK, Protocol, Reply},
     subcommand::{Subcommand, has_count, lower},
+    table::REDIS_VERSION,
 };
 
 const SWITCH_MASTER: &str = "+switch-master";
