@@ -9,8 +9,8 @@
 
 use super::{
     Applied, Store,
-    apply::{Source, rejection},
     entry::{Entry, Keyed as _, Probe},
+    source::{Source, rejection},
     totals::Amount,
 };
 use crate::sync::lock;

@@ -1,0 +1,94 @@
+//! The sources of records, and which versions the store accepts from each.
+
+use super::{
+    Applied,
+    entry::Probe,
+    shard::{Shard, VersionOrder, Warmth},
+};
+#[cfg(feature = "planted-bugs")]
+use crate::planted;
+use crate::version::Version;
+
+/// Who applies a record, which decides about recency and eviction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    /// A client's mutation: an access, for which others make room.
+    Client,
+    /// The same, computed from what was there.
+    Update,
+    /// The same without a promise.
+    Replacement {
+        version: Version,
+        /// The newest version of the key when it was computed.
+        newest: Option<Version>,
+    },
+    /// What a read stores before it is answered: an access, and certified by a quorum, so that a lost trace here counts for
+    /// nothing.
+    WriteBack,
+    /// A hint or a repair: no access, and it displaces only what is colder.
+    Background,
+    /// A handoff: the same, but whoever is asked has to know of everything newer, so that a lost trace here counts for
+    /// nothing.
+    Handoff,
+}
+
+impl Source {
+    pub(super) const fn warmth(self) -> Warmth {
+        match self {
+            Self::Client | Self::Update | Self::Replacement { .. } | Self::WriteBack => Warmth::Hot,
+            Self::Background | Self::Handoff => Warmth::Cold,
+        }
+    }
+}
+
+/// The answer to a record whose version is not above what is held; a client's resend still counts
+/// as an access.
+pub(super) fn rejection(
+    version_order: VersionOrder,
+    shard: &mut Shard,
+    probe: &Probe<'_>,
+    source: Source,
+) -> Option<Applied> {
+    match (version_order, source) {
+        (VersionOrder::Higher, Source::Replacement { version, newest })
+            if shard.begin_replacement(probe, newest, version) =>
+        {
+            None
+        }
+        // It is computed again, and then needs a promise.
+        (_, Source::Replacement { version, .. }) => Some(Applied::Newer { version }),
+        (VersionOrder::Higher, _) => None,
+        #[cfg(feature = "planted-bugs")]
+        (VersionOrder::Lower(_), _) if planted::Bug::StaleWins.is_planted() => None,
+        (VersionOrder::Same, Source::Client | Source::Update | Source::WriteBack) => {
+            shard.touch(probe);
+            Some(Applied::Same)
+        }
+        (VersionOrder::Same, Source::Background | Source::Handoff) => Some(Applied::Same),
+        (VersionOrder::Lower(held), _)
+        | (
+            VersionOrder::Overtaken(held),
+            Source::Client | Source::Update | Source::Background | Source::Handoff,
+        ) => Some(Applied::Newer { version: held }),
+        // What the read found may be what an update knew nothing of: it must not be told.
+        (VersionOrder::Overtaken(version), Source::WriteBack)
+        | (
+            VersionOrder::Promised(version),
+            Source::Client | Source::Update | Source::WriteBack | Source::Background,
+        ) => Some(Applied::Promised { version }),
+        // What is copied past a promise is in doubt until the key is settled.
+        (VersionOrder::Promised(_), Source::Handoff) => None,
+        (VersionOrder::Untraced(_), Source::WriteBack) => None,
+        (VersionOrder::Sunk(known), Source::Client | Source::Update | Source::WriteBack)
+        | (VersionOrder::Untraced(known), Source::Client | Source::Update) => {
+            Some(Applied::Newer { version: known })
+        }
+        // A client that asks for what was given up is a reason to have it again; repair is none.
+        (VersionOrder::GivenUp, Source::Client | Source::Update | Source::WriteBack) => None,
+        (VersionOrder::Untraced(_), Source::Handoff) => None,
+        (
+            VersionOrder::Sunk(_) | VersionOrder::Untraced(_) | VersionOrder::GivenUp,
+            Source::Background | Source::Handoff,
+        ) => Some(Applied::Refused),
+    }
+}
