@@ -34,6 +34,7 @@ fn main() {
             ghosts: 1 << 16,
             promises: 0,
             eviction: Eviction::All,
+            policy: shard_cache::store::Policy::S3Fifo,
             slots: 16384,
         });
         for round in 1..=2 {

@@ -82,6 +82,7 @@ fn store(criterion: &mut Criterion) {
         ghosts: 1 << 16,
         promises: 1 << 16,
         eviction: Eviction::All,
+        policy: shard_cache::store::Policy::S3Fifo,
         slots: 16384,
     };
     for (name, expires) in [("lasting", false), ("expiring", true)] {

@@ -20,8 +20,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
     reason = "jemalloc reads its options from a symbol with this name"
 )]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 103] =
-    b"thp:always,narenas:2,dirty_decay_ms:1000,muzzy_decay_ms:0,prof:true,prof_active:true,lg_prof_sample:21\0";
+static ALLOCATOR_OPTIONS: &[u8; 125] =
+    b"cache_oblivious:false,thp:always,narenas:2,dirty_decay_ms:1000,muzzy_decay_ms:0,prof:true,prof_active:true,lg_prof_sample:21\0";
 
 fn main() -> ExitCode {
     #[cfg(feature = "profiling")]

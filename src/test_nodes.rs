@@ -167,6 +167,7 @@ impl NodeState {
             ghosts: 1_000,
             promises: 1_000,
             eviction: Eviction::All,
+            policy: crate::store::Policy::S3Fifo,
             slots,
         }));
         let (hybrid, map) = (Arc::new(HybridClock::default()), ClusterMap::new(slots));

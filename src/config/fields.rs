@@ -19,7 +19,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// The default of `server.cache.ghosts_max` is never below this number.
 const GHOSTS_MIN: usize = 65_536;
 /// Approximate memory for one ghost, in bytes.
-const GHOST_BYTES: usize = 100;
+const GHOST_BYTES: usize = 40;
 
 sections! {
     pub struct Config {
@@ -163,8 +163,8 @@ sections! {
 
     #[derive(Copy)]
     pub struct CacheConfig {
-        /// Largest number of entries on this node, at least 1. At the limit the node evicts the least recently used
-        /// ones. Not set: only max_memory limits the entries.
+        /// Largest number of entries on this node, at least 1. At the limit the node evicts entries (see eviction and
+        /// policy). Not set: only max_memory limits the entries.
         #[sample = "1000000"]
         #[serde(with = "forms::limit")]
         pub capacity: usize = forms::NO_LIMIT,
@@ -172,8 +172,8 @@ sections! {
         #[live = true]
         #[serde(with = "units::duration")]
         pub default_ttl: Duration = HOUR,
-        /// Memory for the entries of this node. At the limit the node evicts the least recently used ones. Not set:
-        /// half of the machine's memory, or of the lowest cgroup limit if that is lower.
+        /// Memory for the entries of this node. At the limit the node evicts entries (see eviction and policy).
+        /// Not set: half of the machine's memory, or of the lowest cgroup limit if that is lower.
         #[sample = "512MiB"]
         #[serde(with = "units::optional_size")]
         pub max_memory: Option<u64> = None,
@@ -182,8 +182,12 @@ sections! {
         /// allkeys-lru, volatile-lru and noeviction work, too.
         #[serde(deserialize_with = "forms::keyword")]
         pub eviction: Eviction = Eviction::All,
+        /// The order of eviction: s3-fifo evicts rarely used and large entries first, lru approximately the least
+        /// recently used ones.
+        #[serde(deserialize_with = "forms::keyword")]
+        pub policy: Policy = Policy::S3Fifo,
         /// Largest number of ghosts. A ghost is the version of an expired or evicted entry, by which the node
-        /// recognises outdated copies on other nodes. Each takes about 100 bytes in addition to max_memory. At the
+        /// recognises outdated copies on other nodes. Each takes about 40 bytes in addition to max_memory. At the
         /// limit the node drops the oldest ghosts. Not set: as many as fit into a sixteenth of max_memory, at most
         /// twice the capacity, at least 65536.
         #[sample = "100000"]
@@ -713,6 +717,15 @@ impl SecurityMode {
             Self::Send | Self::Require => true,
         }
     }
+}
+
+/// The order in which a node evicts entries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Policy {
+    #[serde(rename = "s3-fifo")]
+    S3Fifo,
+    #[serde(rename = "lru")]
+    Lru,
 }
 
 /// Which entries a node may evict.

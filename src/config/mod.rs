@@ -42,7 +42,7 @@ pub use fields::{
     BackgroundConfig, CacheConfig, ClientConfig, ClusterConfig, Config, DebugConfig, DegradeConfig,
     Eviction, Exposure, GossipConfig, GossipProfile, GrpcConfig, HandoffConfig, HedgingConfig,
     HintsConfig, HttpConfig, LimitsConfig, LinkKind, LogFormat, LogLevel, NodeConfig, OnLoss,
-    PeerConfig, QuorumConfig, RepairConfig, SecurityConfig, SecurityMode, ServerConfig,
+    PeerConfig, Policy, QuorumConfig, RepairConfig, SecurityConfig, SecurityMode, ServerConfig,
     TelemetryConfig, TombstonesConfig, TracesConfig, TracesSampler,
 };
 pub(crate) use forms::parse_boolean;

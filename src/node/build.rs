@@ -353,9 +353,10 @@ async fn expire(context: NodeContext) {
     } = context;
     loop {
         let now_millis = hybrid.now(clock.wall_millis()).millis();
-        let removed = store.expire(now_millis, EXPIRY_BATCH);
+        let mut budget = EXPIRY_BATCH;
+        store.expire_within(now_millis, &mut budget);
         // If the batch limit was reached, more entries may have expired, so the pause is short.
-        let pause = if removed < EXPIRY_BATCH {
+        let pause = if budget > 0 {
             EXPIRY_INTERVAL
         } else {
             Duration::from_millis(1)
@@ -394,6 +395,10 @@ fn store_limits(config: &Config, memory_limit_bytes: u64) -> store::Limits {
             config::Eviction::All => store::Eviction::All,
             config::Eviction::Expiring => store::Eviction::Expiring,
             config::Eviction::None => store::Eviction::None,
+        },
+        policy: match config.server.cache.policy {
+            config::Policy::S3Fifo => store::Policy::S3Fifo,
+            config::Policy::Lru => store::Policy::Lru,
         },
         tombstone_bytes: config.tombstones.bytes_max,
         tombstone_life_millis: millis(config.tombstones.life),

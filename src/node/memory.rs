@@ -184,6 +184,7 @@ mod tests {
             ghosts: 1000,
             promises: 1000,
             eviction,
+            policy: crate::store::Policy::S3Fifo,
             slots: 256,
         });
         for number in 0..80 {

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     collections::{Kind, kind_of},
-    store::{ENTRY_OVERHEAD_BYTES, EXPIRY_OVERHEAD_BYTES},
+    store::ENTRY_OVERHEAD_BYTES,
 };
 
 pub(super) const GROUPS: &[Group] = &[Group {
@@ -140,10 +140,9 @@ fn memory(command: &Arguments) -> ParseResult {
     }
     let key_bytes = command.get(2).len();
     Ok(Call::on_key_at(command, 2, move |entry| {
-        let expiry_bytes = entry.expires_at().map_or(0, |_| EXPIRY_OVERHEAD_BYTES);
         let bytes = entry
             .raw()
-            .map(|value| key_bytes + value.len() + ENTRY_OVERHEAD_BYTES + expiry_bytes);
+            .map(|value| key_bytes + value.len() + ENTRY_OVERHEAD_BYTES);
         Ok(bytes.map_or(Reply::Null, Reply::count))
     })
     .into())

@@ -1,15 +1,12 @@
 //! The eviction policy, and what happens to a value for which the policy frees no room.
 //!
-//! A client's write that needs more room is rejected, and changes nothing. Two kinds of values are stored above the
-//! limits instead:
-//!
-//! - A copy of a value that another owner has accepted: from a handoff, a hint, a repair or the write-back of a read.
-//!   The write may have been acknowledged, so neither the value nor its replication may be lost.
-//! - A value that is no longer than the one that it replaces. Only the overhead of a new expiry can exceed the limit.
+//! A client's write that needs more room is rejected, and changes nothing. A copy of a value that another owner has
+//! accepted is stored above the limits instead. Such copies come from a handoff, a hint, a repair or the write-back of a
+//! read. Their write may have been acknowledged, so neither the value nor its replication may be lost.
 
 use super::{
     Applied, Store,
-    entry::{Entry, Keyed as _, Probe},
+    entry::{Entry, Probe},
     source::{Source, rejection},
     totals::Amount,
 };
@@ -29,12 +26,19 @@ pub enum Eviction {
     None,
 }
 
+/// The order in which values are evicted. See `shard::eviction`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Policy {
+    S3Fifo,
+    Lru,
+}
+
 impl Eviction {
-    /// Whether the store may evict this value.
-    pub(super) fn allows(self, entry: &Entry) -> bool {
+    /// Whether the store may evict a value with this expiry.
+    pub(super) const fn allows(self, expires_at: Option<u64>) -> bool {
         match self {
             Self::All => true,
-            Self::Expiring => entry.expires_at().is_some(),
+            Self::Expiring => expires_at.is_some(),
             Self::None => false,
         }
     }
@@ -47,9 +51,10 @@ impl Store {
     }
 
     /// Whether a value that finds no room may be dropped on arrival, together with the older value of its key.
-    pub(super) fn may_drop(&self, entry: &Entry, source: Source) -> bool {
+    pub(super) fn may_drop(&self, entry: &Entry<'_>, source: Source) -> bool {
         let is_background = matches!(source, Source::Background | Source::Handoff);
-        self.eviction() == Eviction::All || (is_background && self.eviction().allows(entry))
+        self.eviction() == Eviction::All
+            || (is_background && self.eviction().allows(entry.expires_at))
     }
 
     /// Stores or rejects a value that has found no room and may not be dropped. `room` is what the caller has already
@@ -58,7 +63,7 @@ impl Store {
     pub(super) fn place_when_full(
         &self,
         probe: &Probe<'_>,
-        entry: Entry,
+        entry: Entry<'_>,
         mut room: Amount,
         (now_millis, source): (u64, Source),
     ) -> Applied {
@@ -66,24 +71,24 @@ impl Store {
             Source::WriteBack | Source::Background | Source::Handoff => true,
             Source::Client | Source::Update | Source::Replacement { .. } => false,
         };
-        let after = Amount::one(entry.cost(probe.bytes().len()));
+        let after = Amount::one(entry.cost(probe));
         let totals = &self.totals.values;
         for _ in 0..RECLAIM_STEPS_MAX {
-            let mut shard = lock(self.shard(probe.position().slot()));
-            let met = shard.meet(probe, entry.version(), now_millis);
-            if let Some(answer) = rejection(met.version_order, &mut shard, probe, source) {
+            let mut shard = lock(self.shard(probe.position.slot()));
+            let state = shard.key_state(probe, entry.version, now_millis);
+            if let Some(answer) = rejection(state.version_order, &mut shard, probe, source) {
                 totals.sub(room);
                 return answer;
             }
-            let need = after.without(met.held);
+            let need = after.without(state.held);
             let lack = totals.top_up(&mut room, need, self.capacity());
-            if lack.is_none() || is_copy || shard.value_bytes(probe) >= Some(entry.value_bytes()) {
-                room += met.held;
+            if lack.is_none() || is_copy {
+                room += state.held;
                 totals.add(after.without(room));
                 let tombstone = shard.put(probe, entry, source.warmth());
                 totals.sub(room.without(after));
                 self.totals.tombstones.sub(tombstone);
-                let replaced = met.is_live;
+                let replaced = state.is_live;
                 return Applied::Stored { replaced };
             }
             drop(shard);
@@ -97,6 +102,6 @@ impl Store {
 
     /// Whether the key has a tombstone that is still in effect.
     pub(super) fn is_deleted(&self, probe: &Probe<'_>) -> bool {
-        lock(self.shard(probe.position().slot())).has_tombstone(probe)
+        lock(self.shard(probe.position.slot())).has_tombstone(probe)
     }
 }

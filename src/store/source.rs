@@ -27,8 +27,7 @@ pub(super) enum Source {
     WriteBack,
     /// A hint or a repair: no access, and it displaces only what is colder.
     Background,
-    /// A handoff: the same, but whoever is asked has to know of everything newer, so that a lost trace here counts for
-    /// nothing.
+    /// A handoff. Like `Background`, but its source knows all newer versions, so `unknown_below` does not apply.
     Handoff,
 }
 

@@ -33,6 +33,7 @@ const SMALL: Limits = Limits {
     ghosts: 100,
     promises: 100,
     eviction: Eviction::All,
+    policy: crate::store::Policy::S3Fifo,
     slots: SLOTS,
 };
 

@@ -3,8 +3,7 @@
 //! Leases only prevent conflicts. No guarantee depends on them, so they expire, and they are not copied to new owners.
 //! The *holder* of a lease is a version that the coordinator has created for the transaction.
 
-use super::super::entry::Position;
-use crate::version::Version;
+use crate::{store::entry::Position, version::Version};
 
 /// A lease expires after this time, in case the node of its holder fails.
 const LEASE_MILLIS: u64 = 500;

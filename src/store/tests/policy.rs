@@ -49,10 +49,7 @@ fn writes_that_do_not_grow_succeed_at_the_limit() {
     let store = filled(Eviction::None, 10);
     assert_eq!(store.write(&padded(0), value(2), NOW), REPLACED);
     assert_eq!(store.write(&padded(1), expiring(2, LATER), NOW), REPLACED);
-    assert_eq!(
-        store.stats().memory_bytes,
-        10 * COST + EXPIRY_OVERHEAD_BYTES
-    );
+    assert_eq!(store.stats().memory_bytes, 10 * COST);
     assert_eq!(store.write(&padded(2), sized(2, 4), NOW), REPLACED);
     for number in [3, 4] {
         assert_eq!(store.write(&padded(number), tombstone(NOW), NOW), REPLACED);

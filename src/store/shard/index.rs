@@ -1,0 +1,208 @@
+//! The index of a shard, which finds the location of a record by its position.
+//!
+//! Each slot has a *span* of cells. A cell has a location and a *tag*: the upper 28 bits of the key's hash. The *home* of
+//! a tag in its span grows with the tag, and collisions use ordered linear probing. The cells of a span are therefore in
+//! the order of positions, and no cell between a tag's home and its cell is empty. The last cell of a span is empty.
+//!
+//! All spans share one allocation. A span that changes its length moves to the end.
+
+use super::pages::{LOCATION_BITS, Location};
+use crate::store::entry::{HASH_BITS, Position};
+
+const TAG_BITS: u32 = u64::BITS - LOCATION_BITS;
+/// Cells at the end of a span that are the home of no tag.
+const SPARE_CELLS: usize = 6;
+
+#[derive(Clone, Copy, Default)]
+struct Span {
+    start: u32,
+    length: u32,
+    used: u32,
+}
+
+impl Span {
+    fn home(self, tag: u64) -> usize {
+        ((tag * (self.length as usize).saturating_sub(SPARE_CELLS) as u64) >> TAG_BITS) as usize
+    }
+
+    const fn cells(self) -> std::ops::Range<usize> {
+        self.start as usize..self.start as usize + self.length as usize
+    }
+}
+
+pub(super) struct Index {
+    /// An empty cell is 0. No record has the location 0.
+    cells: Vec<u64>,
+    spans: Vec<Span>,
+    /// Number of cells that belong to no span.
+    holes: usize,
+}
+
+const fn tag_of(position: Position) -> u64 {
+    (position.0 >> (HASH_BITS - TAG_BITS)) & ((1 << TAG_BITS) - 1)
+}
+
+const fn split(cell: u64) -> (u64, Location) {
+    (
+        cell >> LOCATION_BITS,
+        Location(cell & ((1 << LOCATION_BITS) - 1)),
+    )
+}
+
+impl Index {
+    pub(super) fn new(spans: usize) -> Self {
+        Self {
+            cells: Vec::new(),
+            spans: vec![Span::default(); spans],
+            holes: 0,
+        }
+    }
+
+    /// The cells of a span from the home of a position on.
+    #[inline]
+    pub(super) fn cells_from(&self, span: usize, position: Position) -> &[u64] {
+        let span = self.spans[span];
+        &self.cells[span.cells()][span.home(tag_of(position))..]
+    }
+
+    /// The locations whose tag is that of a position.
+    #[inline]
+    pub(super) fn candidates(
+        &self,
+        span: usize,
+        position: Position,
+    ) -> impl Iterator<Item = Location> {
+        let (tag, cells) = (tag_of(position), self.cells_from(span, position).iter());
+        let run = cells.take_while(move |cell| **cell != 0 && split(**cell).0 <= tag);
+        run.filter_map(move |cell| (split(*cell).0 == tag).then_some(split(*cell).1))
+    }
+
+    /// The locations of a span in order, from the tag of a position on.
+    pub(super) fn walk(&self, span: usize, from: Position) -> impl Iterator<Item = Location> {
+        let cells = self.cells_from(span, from).iter();
+        let cells = cells.filter(move |cell| **cell != 0 && split(**cell).0 >= tag_of(from));
+        cells.map(|cell| split(*cell).1)
+    }
+
+    fn cell_of(&self, span: usize, position: Position, location: Location) -> usize {
+        let cells = self.cells_from(span, position);
+        let found = cells.iter().position(|cell| split(*cell).1 == location);
+        self.spans[span].cells().end - cells.len() + found.expect("each record has a cell")
+    }
+
+    /// Points the cell of a record to another location.
+    pub(super) fn replace(
+        &mut self,
+        span: usize,
+        position: Position,
+        old: Location,
+        new: Location,
+    ) {
+        let cell = self.cell_of(span, position, old);
+        self.cells[cell] = tag_of(position) << LOCATION_BITS | new.0;
+    }
+
+    /// Adds a cell. `is_later` says whether a record with the same tag has a higher position.
+    pub(super) fn insert(
+        &mut self,
+        span: usize,
+        position: Position,
+        location: Location,
+        is_later: impl Fn(Location) -> bool,
+    ) {
+        let (tag, Span { length, used, .. }) = (tag_of(position), self.spans[span]);
+        if (used as usize + 1) * 10 > (length as usize).saturating_sub(SPARE_CELLS) * 9 {
+            self.resize(span, 0);
+        }
+        loop {
+            let present = self.spans[span];
+            let cells = &mut self.cells[present.cells()][present.home(tag)..];
+            let is_earlier = |(other, at)| other < tag || (other == tag && !is_later(at));
+            let at = cells
+                .iter()
+                .take_while(|it| **it != 0 && is_earlier(split(**it)))
+                .count();
+            let free = at + cells[at..].iter().take_while(|it| **it != 0).count();
+            if free + 1 < cells.len() {
+                cells.copy_within(at..free, at + 1);
+                cells[at] = tag << LOCATION_BITS | location.0;
+                self.spans[span].used += 1;
+                return;
+            }
+            self.resize(span, present.length as usize * 17 / 16 + 1);
+        }
+    }
+
+    pub(super) fn remove(&mut self, span: usize, position: Position, location: Location) {
+        let (mut at, present) = (self.cell_of(span, position, location), self.spans[span]);
+        let home = |cell| present.start as usize + present.home(split(cell).0);
+        while self.cells[at + 1] != 0 && home(self.cells[at + 1]) <= at {
+            self.cells[at] = self.cells[at + 1];
+            at += 1;
+        }
+        self.cells[at] = 0;
+        self.spans[span].used -= 1;
+        if present.used * 3 < present.length && present.length > 32 {
+            self.resize(span, 0);
+        }
+    }
+
+    /// Moves a span to the end, with five cells for four records and at least `length` cells.
+    #[cold]
+    fn resize(&mut self, span: usize, length: usize) {
+        let old = self.spans[span];
+        let used: Vec<u64> = self.cells[old.cells()]
+            .iter()
+            .copied()
+            .filter(|it| *it != 0)
+            .collect();
+        let mut new = Span {
+            length: length.max(used.len() * 5 / 4 + SPARE_CELLS + 2) as u32,
+            ..old
+        };
+        let end = |new: Span| {
+            used.iter()
+                .fold(0, |free, it| new.home(split(*it).0).max(free) + 1)
+        };
+        while end(new) >= new.length as usize {
+            new.length += new.length / 16 + 1;
+        }
+        self.holes += old.length as usize;
+        self.spans[span] = Span::default();
+        self.make_room(new.length as usize);
+        new.start = u32::try_from(self.cells.len()).expect("a shard has fewer than 2^32 cells");
+        for cell in used {
+            self.cells.resize(
+                self.cells
+                    .len()
+                    .max(new.cells().start + new.home(split(cell).0)),
+                0,
+            );
+            self.cells.push(cell);
+        }
+        self.cells.resize(new.cells().end, 0);
+        self.spans[span] = new;
+    }
+
+    /// Makes room for more cells at the end. Closes the holes first if they are a twelfth of all cells.
+    fn make_room(&mut self, more: usize) {
+        let is_full = self.cells.len() + more > self.cells.capacity();
+        if is_full && self.holes * 12 > self.cells.len() {
+            let (mut spans, mut end) = (Vec::from_iter(&mut self.spans), 0);
+            spans.sort_unstable_by_key(|span| span.start);
+            for span in spans {
+                self.cells.copy_within(span.cells(), end as usize);
+                (span.start, end) = (end, end + span.length);
+            }
+            self.cells.truncate(end as usize);
+            self.cells.shrink_to((self.cells.len() + more) * 5 / 4);
+            self.holes = 0;
+        }
+        if self.cells.len() + more > self.cells.capacity() {
+            self.cells.reserve_exact(more + self.cells.len() / 12);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,60 @@
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+
+use super::*;
+
+impl Index {
+    /// Panics unless each span is in order, can be probed, and counts its cells.
+    pub(in crate::store::shard) fn audit(&self) {
+        for span in &self.spans {
+            let cells = &self.cells[span.cells()];
+            let used = cells.iter().enumerate().filter(|(_, cell)| **cell != 0);
+            let tags = Vec::from_iter(used.map(|(at, cell)| (at, split(*cell).0)));
+            assert!(tags.is_sorted_by_key(|(_, tag)| *tag));
+            assert_eq!(tags.len(), span.used as usize);
+            assert!(cells.last().is_none_or(|cell| *cell == 0));
+            for (at, tag) in tags {
+                assert!(!cells[span.home(tag)..=at].contains(&0));
+            }
+        }
+        let spanned: usize = self.spans.iter().map(|span| span.length as usize).sum();
+        assert_eq!(spanned + self.holes, self.cells.len());
+    }
+}
+
+/// Hashes that are spread evenly, or have few tags, or crowd at the end of a span.
+fn hashes() -> impl Strategy<Value = u64> {
+    let end = 1_u64 << HASH_BITS;
+    prop_oneof![0..end, 0_u64..1 << 22, end - (1 << 30)..end]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn the_index_is_an_ordered_set(
+        additions in prop::collection::vec((0..3_usize, hashes()), 1..300),
+        removals in prop::collection::vec(any::<prop::sample::Index>(), 0..300),
+    ) {
+        // The location of a record is its index in `additions`, plus one.
+        let hash_at = |location: Location| additions[location.0 as usize - 1].1;
+        let (mut index, mut model) = (Index::new(3), BTreeSet::new());
+        for (number, (span, hash)) in (1..).zip(additions.iter().copied()) {
+            index.insert(span, Position(hash), Location(number), |other| hash_at(other) > hash);
+            model.insert((span, hash, Location(number)));
+        }
+        index.audit();
+        for removal in removals.iter().take(model.len()) {
+            let (span, hash, location) = *model.iter().nth(removal.index(model.len())).unwrap();
+            index.remove(span, Position(hash), location);
+            model.remove(&(span, hash, location));
+        }
+        index.audit();
+        let walked = (0..3).flat_map(|span| index.walk(span, Position(0)));
+        prop_assert!(walked.eq(model.iter().map(|it| it.2)));
+        for (span, hash, location) in model {
+            prop_assert!(index.candidates(span, Position(hash)).any(|it| it == location));
+        }
+    }
+}

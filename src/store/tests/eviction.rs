@@ -1,0 +1,87 @@
+//! The order of eviction in stores that are too large for exact LRU.
+
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
+
+use super::*;
+
+const CAPACITY: usize = 1000;
+
+fn store_with(policy: Policy) -> Store {
+    Store::new(Limits { policy, ..AMPLE })
+}
+
+fn write_all(store: &Store, ids: std::ops::Range<usize>, millis: u64) {
+    for id in ids {
+        store.write(&padded(id), value(millis), NOW);
+    }
+}
+
+fn is_hit(store: &Store, id: usize) -> bool {
+    matches!(store.read(&padded(id), NOW), Lookup::Hit(_))
+}
+
+#[test]
+fn values_that_were_read_survive_a_scan_only_with_s3_fifo() {
+    for (policy, survivors) in [(Policy::S3Fifo, 100), (Policy::Lru, 0)] {
+        let store = store_with(policy);
+        write_all(&store, 0..CAPACITY, 1);
+        assert!((500..600).all(|id| is_hit(&store, id)));
+        write_all(&store, CAPACITY..5 * CAPACITY, 1);
+        assert_eq!(
+            (500..600).filter(|id| is_hit(&store, *id)).count(),
+            survivors
+        );
+        store.audit();
+    }
+}
+
+#[test]
+fn lru_gives_a_value_that_was_read_a_second_chance() {
+    let store = store_with(Policy::Lru);
+    write_all(&store, 0..CAPACITY, 1);
+    assert!(is_hit(&store, 0));
+    write_all(&store, CAPACITY..CAPACITY + 1, 1);
+    assert!(is_hit(&store, 0) && !is_hit(&store, 1));
+}
+
+#[test]
+fn a_value_that_returns_soon_after_its_eviction_survives_a_scan() {
+    let store = store_with(Policy::S3Fifo);
+    write_all(&store, 0..2 * CAPACITY, 1);
+    let evicted = CAPACITY + 100;
+    assert!(!is_hit(&store, evicted));
+    write_all(&store, evicted..evicted + 1, 2);
+    write_all(&store, 2 * CAPACITY..5 * CAPACITY, 1);
+    assert!(is_hit(&store, evicted));
+}
+
+#[test]
+fn a_large_value_needs_more_reads_to_stay() {
+    let store = store_with(Policy::S3Fifo);
+    write_all(&store, 0..CAPACITY, 1);
+    let (once, often) = (CAPACITY, CAPACITY + 1);
+    for (id, reads) in [(once, 1), (often, 7)] {
+        store.write(&padded(id), sized(1, 2000), NOW);
+        assert!((0..reads).all(|_| is_hit(&store, id)));
+    }
+    write_all(&store, 2 * CAPACITY..4 * CAPACITY, 1);
+    assert!(!is_hit(&store, once) && is_hit(&store, often));
+}
+
+#[test]
+fn s3_fifo_misses_less_than_lru_on_a_skewed_workload() {
+    let misses = [Policy::S3Fifo, Policy::Lru].map(|policy| {
+        let (store, mut rng) = (store_with(policy), SmallRng::seed_from_u64(1));
+        let is_miss = |millis: &u64| {
+            // Approximates a Zipf distribution over 30 000 keys, with the exponent 1.
+            let id = 30_000_f64.powf(rng.random()) as usize;
+            let is_miss = !is_hit(&store, id);
+            if is_miss {
+                store.write(&padded(id), value(*millis), NOW);
+            }
+            is_miss
+        };
+        (1..60_000).filter(is_miss).count()
+    });
+    assert!(misses[0] * 100 < misses[1] * 93, "{misses:?}");
+}
