@@ -187,13 +187,13 @@ const RATIOS: [Ratio; 47] = [
     Ratio {
         name: "single SET as redis / redis SET, pipelined",
         shape: PIPELINED,
-        goal: Goal::AtLeast(1.0),
+        goal: Goal::AtLeast(1.4),
         source: rows("single resp set 6x96", "redis set 6x96", THROUGHPUT),
     },
     Ratio {
         name: "single GET as redis / redis GET, pipelined",
         shape: PIPELINED,
-        goal: Goal::AtLeast(1.0),
+        goal: Goal::AtLeast(1.4),
         source: rows("single resp get 6x96", "redis get 6x96", THROUGHPUT),
     },
     Ratio {
