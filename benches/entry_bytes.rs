@@ -8,7 +8,7 @@ use std::fs;
 use bytes::Bytes;
 use shard_cache::{
     key::Key,
-    store::{Body, Eviction, Form, Limits, Record, Store, Value},
+    store::{Body, Eviction, Form, Limits, Policy, Record, Store, Value},
     version::{Stamp, Version},
 };
 
@@ -34,7 +34,7 @@ fn main() {
             ghosts: 1 << 16,
             promises: 0,
             eviction: Eviction::All,
-            policy: shard_cache::store::Policy::S3Fifo,
+            policy: Policy::S3Fifo,
             slots: 16384,
         });
         for round in 1..=2 {
