@@ -27,8 +27,8 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 .PHONY: help build run-local quick stop-local docker deb deb-installed installed containers chaos-smoke chaos \
 	chaos-pods chaos-mutants planted soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
 	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-scale sim-mutants model bench \
-	bench-memory steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme profiles \
-	prometheus redis external engine ci clean
+	bench-memory bench-hits steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
+	profiles prometheus redis external engine ci clean
 
 help: ## Show this help
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -182,9 +182,16 @@ bench: ## Run microbenchmarks of the hot path (criterion), and measure the bytes
 	$(CARGO) bench --locked --package shard-cache --features criterion --bench hot_path
 	$(CARGO) bench --locked --package shard-cache --bench entry_bytes
 
-bench-memory: build ## Check that resident memory stays within max_memory during ten minutes of churn (MINUTES=2)
-	$(PYTHON) bench/churn --entries 1000000
-	$(PYTHON) bench/churn --minutes $(or $(MINUTES),10)
+bench-memory: build ## Check memory per entry, the store's CPU time, and resident memory in ten minutes of churn (MINUTES=2)
+	@failed=0; \
+	$(PYTHON) bench/entry-memory $(OR_SKIPPED) || failed=1; \
+	CARGO="$(CARGO)" $(PYTHON) bench/store-cpu $(OR_SKIPPED) || failed=1; \
+	$(PYTHON) bench/churn --minutes $(or $(MINUTES),10) || failed=1; \
+	exit $$failed
+
+TRACES ?=
+bench-hits: build ## Check misses at equal memory relative to redis and memcached, on seeded workloads or TRACES=DIR
+	@$(PYTHON) bench/hits $(if $(TRACES),--traces "$(TRACES)") $(OR_SKIPPED)
 
 steady: build ## Check errors and latency (p50 1 ms, p95 5 ms, p99 10 ms) of one node at 10000 requests/s and three at 30000 for a minute
 	bench/steady

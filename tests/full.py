@@ -39,6 +39,8 @@ PARTS: dict[str, str | None] = {
     "sim-mutants": None,
     "pgo-fits": None,
     "cost": None,
+    "bench-memory": "redis and memcached",
+    "bench-hits": "redis and memcached",
     "profiles": "go",
     "prometheus": None,
     "redis": None,
@@ -59,6 +61,8 @@ def absent(need: str | None) -> str | None:
         return None
     if need == "released commits":
         return next(filter(None, map(upgrade.absent, upgrade.RELEASED)), None)
+    if need == "redis and memcached":
+        return absent("redis-server") or absent("memcached")
     if shutil.which(need) is None:
         return f"no {need}"
     if need == "docker" and subprocess.run(["docker", "info"], check=False, capture_output=True).returncode != 0:
