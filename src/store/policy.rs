@@ -85,7 +85,7 @@ impl Store {
             if lack.is_none() || is_copy {
                 room += state.held;
                 totals.add(after.without(room));
-                let tombstone = shard.put(probe, entry, source.warmth());
+                let tombstone = shard.put((probe, &state), entry, source.warmth());
                 totals.sub(room.without(after));
                 self.totals.tombstones.sub(tombstone);
                 let replaced = state.is_live;

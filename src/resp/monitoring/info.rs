@@ -1,7 +1,5 @@
 //! INFO. A field has a measured value, or a constant that is true of every node. Other fields of Redis are omitted.
 
-use std::fmt::Write as _;
-
 use super::{fields::Fields, memory, samples::Totals, settings::clients_max};
 use crate::{
     notifications::{Topic, TopicKind},

@@ -10,19 +10,21 @@ use super::pages::{LOCATION_BITS, Location};
 use crate::store::entry::{HASH_BITS, Position};
 
 const TAG_BITS: u32 = u64::BITS - LOCATION_BITS;
-/// Cells at the end of a span that are the home of no tag.
+/// Empty cells that a span gets after its last home and its last used cell.
 const SPARE_CELLS: usize = 6;
 
 #[derive(Clone, Copy, Default)]
 struct Span {
     start: u32,
     length: u32,
+    /// Number of cells that are the home of a tag. They come first.
+    homes: u32,
     used: u32,
 }
 
 impl Span {
     fn home(self, tag: u64) -> usize {
-        ((tag * (self.length as usize).saturating_sub(SPARE_CELLS) as u64) >> TAG_BITS) as usize
+        ((tag * u64::from(self.homes)) >> TAG_BITS) as usize
     }
 
     const fn cells(self) -> std::ops::Range<usize> {
@@ -110,9 +112,9 @@ impl Index {
         location: Location,
         is_later: impl Fn(Location) -> bool,
     ) {
-        let (tag, Span { length, used, .. }) = (tag_of(position), self.spans[span]);
-        if (used as usize + 1) * 10 > (length as usize).saturating_sub(SPARE_CELLS) * 9 {
-            self.resize(span, 0);
+        let (tag, Span { homes, used, .. }) = (tag_of(position), self.spans[span]);
+        if (used as usize + 1) * 10 > homes as usize * 9 {
+            self.resize(span);
         }
         loop {
             let present = self.spans[span];
@@ -129,7 +131,7 @@ impl Index {
                 self.spans[span].used += 1;
                 return;
             }
-            self.resize(span, present.length as usize * 17 / 16 + 1);
+            self.resize(span);
         }
     }
 
@@ -143,30 +145,23 @@ impl Index {
         self.cells[at] = 0;
         self.spans[span].used -= 1;
         if present.used * 3 < present.length && present.length > 32 {
-            self.resize(span, 0);
+            self.resize(span);
         }
     }
 
-    /// Moves a span to the end, with five cells for four records and at least `length` cells.
+    /// Moves a span to the end, with five homes for four records.
     #[cold]
-    fn resize(&mut self, span: usize, length: usize) {
+    fn resize(&mut self, span: usize) {
         let old = self.spans[span];
         let used: Vec<u64> = self.cells[old.cells()]
             .iter()
             .copied()
             .filter(|it| *it != 0)
             .collect();
-        let mut new = Span {
-            length: length.max(used.len() * 5 / 4 + SPARE_CELLS + 2) as u32,
-            ..old
-        };
-        let end = |new: Span| {
-            used.iter()
-                .fold(0, |free, it| new.home(split(*it).0).max(free) + 1)
-        };
-        while end(new) >= new.length as usize {
-            new.length += new.length / 16 + 1;
-        }
+        let homes = old.used + old.used / 4 + 2;
+        let mut new = Span { homes, ..old };
+        let end = (used.iter()).fold(0, |free, it| new.home(split(*it).0).max(free) + 1);
+        new.length = (end.max(homes as usize) + SPARE_CELLS) as u32;
         self.holes += old.length as usize;
         self.spans[span] = Span::default();
         self.make_room(new.length as usize);

@@ -117,7 +117,7 @@ pub(super) struct Pages {
 
 impl Pages {
     #[inline]
-    fn bytes(&self, location: Location) -> &[u8] {
+    pub(super) fn bytes(&self, location: Location) -> &[u8] {
         let (page, offset) = location.split();
         &self.pages[page].bytes[offset..]
     }
@@ -138,7 +138,7 @@ impl Pages {
     }
 
     /// The key and the value of a record that is not a ghost.
-    #[inline]
+    #[inline(always)]
     pub(super) fn contents(&self, location: Location, head: &Head) -> (&[u8], &[u8]) {
         if head.has(SEPARATE) {
             let separate = &self.separate[self.separate_number(location) as usize];
@@ -156,15 +156,6 @@ impl Pages {
                 .clone();
         }
         Bytes::copy_from_slice(self.contents(location, head).1)
-    }
-
-    /// Loads the first three cache lines of a record, and returns a byte that depends on them.
-    #[inline]
-    pub(super) fn prefetch(&self, location: Location) -> u8 {
-        let bytes = self.bytes(location);
-        [0, 64, 128]
-            .into_iter()
-            .fold(0, |sum, at| sum ^ bytes[at.min(bytes.len() - 1)])
     }
 
     /// Overwrites the head of a record. Its size must stay the same.

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::{
     Shard,
-    head::{GHOST, Head, TEXT, TOMBSTONE},
+    head::{GHOST, Head, SEPARATE, TEXT, TOMBSTONE},
     pages::{Location, Pages, Queue},
 };
 use crate::{
@@ -50,7 +50,7 @@ pub(super) struct Found {
 }
 
 impl Shard {
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(&self, probe: &Probe<'_>) -> Found {
         let (mut found, position) = (Found::default(), probe.position);
         for location in self.index.candidates(self.span(position.slot()), position) {
@@ -134,18 +134,22 @@ impl Shard {
         if head.has(GHOST) {
             return Amount::one(0);
         }
-        let (key, value) = self.pages.contents(*location, head);
+        let mut bytes = usize::from(head.key_bytes + head.value_bytes);
+        if head.has(SEPARATE) {
+            let (key, value) = self.pages.contents(*location, head);
+            bytes = key.len() + value.len();
+        }
         let overhead = if head.is_value() {
             ENTRY_OVERHEAD_BYTES
         } else {
             TOMBSTONE_OVERHEAD_BYTES
         };
-        Amount::one(key.len() + value.len() + overhead)
+        Amount::one(bytes + overhead)
     }
 
     /// Adds a record to the digests, the amounts and the order of age, or takes it out of them.
-    #[inline]
-    pub(super) fn account(&mut self, stored: &Stored, is_added: bool) {
+    #[inline(always)]
+    fn account(&mut self, stored: &Stored, is_added: bool) {
         let (Stored { position, head, .. }, cost) = (*stored, self.cost(stored));
         let fingerprint = &mut self.state_mut(position.slot()).fingerprint;
         let digest = if head.has(GHOST) {
@@ -198,6 +202,14 @@ impl Shard {
         );
     }
 
+    /// Replaces a value in place by one of the same size. Neither may be separate.
+    #[inline]
+    pub(super) fn overwrite(&mut self, old: Stored, head: Head, value: &[u8]) {
+        self.account(&old, false);
+        self.pages.overwrite(old.location, head, value);
+        self.account(&Stored { head, ..old }, true);
+    }
+
     pub(super) fn remove(&mut self, stored: Stored) {
         self.account(&stored, false);
         self.index.remove(
@@ -222,15 +234,22 @@ impl Shard {
         is_needed
     }
 
-    /// Loads the index cell of a position, or its record, into the CPU cache. Returns a byte that depends on the load.
+    /// Loads the state of a position's slot, and the cells near its home. Returns a byte that depends on the loads.
     #[inline]
-    pub(in crate::store) fn prefetch(&self, position: Position, is_record: bool) -> u8 {
+    pub(in crate::store) fn prefetch_cells(&self, position: Position) -> u8 {
         let span = self.span(position.slot());
-        if is_record {
-            let first = self.index.candidates(span, position).next();
-            return first.map_or(0, |location| self.pages.prefetch(location));
-        }
-        let cell = self.index.cells_from(span, position).first().copied();
-        (cell.unwrap_or(0) ^ self.slots[span].fingerprint.digest) as u8
+        let cells = self.index.cells_from(span, position);
+        let near = cells.first().unwrap_or(&0) ^ cells.get(6).unwrap_or(&0);
+        (near ^ self.slots[span].fingerprint.digest) as u8
+    }
+
+    /// The bytes from the record that probably belongs to a position to the end of its page.
+    #[inline]
+    pub(in crate::store) fn likely_record(&self, position: Position) -> &[u8] {
+        let first = self
+            .index
+            .candidates(self.span(position.slot()), position)
+            .next();
+        first.map_or(&[], |location| self.pages.bytes(location))
     }
 }

@@ -25,12 +25,15 @@ fn values_that_were_read_survive_a_scan_only_with_s3_fifo() {
     for (policy, survivors) in [(Policy::S3Fifo, 100), (Policy::Lru, 0)] {
         let store = store_with(policy);
         write_all(&store, 0..CAPACITY, 1);
-        assert!((500..600).all(|id| is_hit(&store, id)));
+        let hits = || {
+            (500..1000)
+                .step_by(5)
+                .filter(|id| is_hit(&store, *id))
+                .count()
+        };
+        assert_eq!(hits(), 100);
         write_all(&store, CAPACITY..5 * CAPACITY, 1);
-        assert_eq!(
-            (500..600).filter(|id| is_hit(&store, *id)).count(),
-            survivors
-        );
+        assert_eq!(hits(), survivors);
         store.audit();
     }
 }

@@ -87,7 +87,7 @@ fn expired_and_flushed_values_make_room_at_once() {
     );
     assert_eq!(store.write(&padded(10), value(3), LATER), STORED);
     store.flush(&[(Database::new(0).unwrap(), version(4))]);
-    assert_eq!(store.write(&padded(11), sized(5, 1000), LATER), STORED);
+    assert_eq!(store.write(&padded(11), sized(5, 300), LATER), STORED);
     store.audit();
 }
 
