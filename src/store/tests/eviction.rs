@@ -7,12 +7,17 @@ use super::*;
 const CAPACITY: usize = 1000;
 
 fn store_with(policy: Policy) -> Store {
-    Store::new(Limits { policy, ..AMPLE })
+    Store::new(Limits {
+        policy,
+        ghosts: 10 * CAPACITY,
+        ..AMPLE
+    })
 }
 
 fn write_all(store: &Store, ids: std::ops::Range<usize>, millis: u64) {
     for id in ids {
-        store.write(&padded(id), value(millis), NOW);
+        let applied = store.write(&padded(id), value(millis), NOW);
+        assert_eq!(applied, Applied::Stored { replaced: false });
     }
 }
 
