@@ -12,7 +12,7 @@ import struct
 import subprocess
 from collections.abc import Callable, Iterator
 
-from servers import KEY_BYTES, VALUE_BYTES_MAX
+from caches import KEY_BYTES, VALUE_BYTES_MAX
 
 SEED = 1
 # If a workload has no sizes, the size of key and value together is lognormal with these parameters, in bytes.
