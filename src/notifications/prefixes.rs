@@ -145,6 +145,9 @@ impl WatchedPrefixes {
         });
         if Some(revision) > reports.settled {
             self.count(&key, &mut reports, revision, owner, write_quorum);
+        } else if revision.has_ended && Some(revision) == reports.settled {
+            // A client may have read the value again from an owner that still had it.
+            self.due.insert(key.clone());
         }
         self.recent.put(key, reports);
         if self.recent.len() > RECENT_KEYS_MAX
@@ -256,5 +259,19 @@ mod tests {
         let added = prefixes.add(&many, 1, &(Arc::new(Log::default()) as _));
         assert_eq!(added, Err(TooManyPrefixes(1001)));
         assert!(prefixes.is_empty());
+    }
+
+    #[test]
+    fn the_end_of_a_value_on_its_last_owner_is_a_change() {
+        let (mut prefixes, log) = (WatchedPrefixes::default(), Arc::new(Log::default()));
+        prefixes
+            .add(&["user:".into()], 1, &(Arc::clone(&log) as _))
+            .unwrap();
+        let ended = Revision::ended(written(5).version);
+        for owner in 0..3 {
+            prefixes.report(&KEY, ended, Some(NodeId(owner)), 2);
+            prefixes.tick();
+            assert_eq!(log.take(), [Change::Key(KEY, None)], "owner {owner}");
+        }
     }
 }
