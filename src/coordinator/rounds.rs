@@ -29,8 +29,8 @@ use crate::{
     key::Key,
     operation::{Failure, Lease, Projection, QueuedUpdate},
     patch::Patch,
-    store::{Body, Lookup, Record},
-    update::{self, NotUpdated, State, Update, UpdateError, UpdateOutcome},
+    store::{Absence, Body, Lookup, Record},
+    update::{self, Change, NotUpdated, State, Update, UpdateError, UpdateOutcome},
     version::Version,
 };
 
@@ -182,13 +182,14 @@ impl Coordinator {
                 .map(|it| it.outcome_if_unchanged(state, version));
             outcomes.collect::<Option<Vec<UpdateOutcome>>>()
         };
-        let (local, known) = match self.store.peek(key, now_millis) {
+        let (local, known, gone) = match self.store.peek(key, now_millis) {
             Lookup::Hit(record) => {
                 let version = record.version;
-                (Some(record), Some(version))
+                (Some(record), Some(version), None)
             }
-            Lookup::Miss(absence) => (None, absence.known()),
-            Lookup::InDoubt => (None, None),
+            Lookup::Miss(Absence::Gone(version)) => (None, Some(version), Some(version)),
+            Lookup::Miss(absence) => (None, absence.known(), None),
+            Lookup::InDoubt => (None, None, None),
         };
         unchanged(local.as_ref(), known)?;
         let recorder = Recorder::off(self);
@@ -200,6 +201,11 @@ impl Coordinator {
         let done = Box::pin(read).await.ok()?;
         let newest = done.version;
         let current = self.record_read(done, newest.unwrap_or_default());
+        // If the read has found ghosts, another owner may still have their value. A delete must supersede it.
+        let may_be_evicted = current.is_none() && newest > gone;
+        if may_be_evicted && updates.iter().any(|it| matches!(it.change, Change::Delete)) {
+            return None;
+        }
         unchanged(current.as_ref(), newest)
     }
 

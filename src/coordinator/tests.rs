@@ -17,6 +17,7 @@ use crate::{
     telemetry::traces::Tracer,
     test_nodes::{Behaviour, Peers, coordinator_with, hints_of},
     transport::Completions,
+    update::{Change, Condition},
     version::Stamp,
     workers::TokioWorkers,
 };
@@ -454,6 +455,31 @@ async fn concurrent_fetches_of_large_values_are_limited() {
         world.coordinator.large_reads.available_permits(),
         LARGE_READS_MAX
     );
+}
+
+#[tokio::test]
+async fn a_conditional_delete_removes_a_value_that_two_owners_have_evicted() {
+    let world = TestCluster::new();
+    let evicted = record(&world.clock, 0, "one");
+    (0..2).for_each(|node| world.put(node, Record::ghost(evicted.version)));
+    world.put(2, evicted);
+    world.set_behaviour(2, Behaviour::Unreachable);
+    let what = Box::new((Condition::Present, Change::Delete));
+    let delete = Command::Update {
+        what,
+        ttl: Ttl::Keep(None),
+    };
+    assert!(
+        !world
+            .ask(delete, world.options(100))
+            .await
+            .result
+            .unwrap()
+            .found
+    );
+    world.set_behaviour(2, Behaviour::Answers);
+    world.set_behaviour(1, Behaviour::Unreachable);
+    assert!(world.get().await.unwrap().hit.is_none());
 }
 
 #[tokio::test]
