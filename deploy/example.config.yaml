@@ -75,24 +75,27 @@ server:
   # Size and expiry of entries.
   cache:
     # Largest number of entries on this node, at least 1. At the limit the node
-    # evicts the least recently used ones. Not set: only max_memory limits the
-    # entries.
+    # evicts entries (see eviction and policy). Not set: only max_memory limits
+    # the entries.
     # capacity: 1000000
     # TTL of entries that gRPC and HTTP clients write without one. 0s: no
     # expiry.
     default_ttl: 1h
-    # Memory for the entries of this node. At the limit the node evicts the
-    # least recently used ones. Not set: half of the machine's memory, or of the
-    # lowest cgroup limit if that is lower.
+    # Memory for the entries of this node. At the limit the node evicts entries
+    # (see eviction and policy). Not set: half of the machine's memory, or of
+    # the lowest cgroup limit if that is lower.
     # max_memory: 512MiB
     # Which entries the node may evict at max_memory or capacity: all, expiring
     # (only entries with an expiry) or none. If it may evict none of its
     # entries, the node rejects writes that need more room. The Redis names
     # allkeys-lru, volatile-lru and noeviction work, too.
     eviction: all
+    # The order of eviction: s3-fifo evicts rarely used and large entries first,
+    # lru approximately the least recently used ones.
+    policy: s3-fifo
     # Largest number of ghosts. A ghost is the version of an expired or evicted
     # entry, by which the node recognises outdated copies on other nodes. Each
-    # takes about 100 bytes in addition to max_memory. At the limit the node
+    # takes about 40 bytes in addition to max_memory. At the limit the node
     # drops the oldest ghosts. Not set: as many as fit into a sixteenth of
     # max_memory, at most twice the capacity, at least 65536.
     # ghosts_max: 100000
