@@ -56,6 +56,7 @@ pub mod scenario;
 mod seed_options;
 pub mod shrink;
 pub mod span;
+mod task;
 mod turnover;
 mod updates;
 pub mod workload;

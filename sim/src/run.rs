@@ -17,6 +17,7 @@ use crate::{
     keyspace, node, notifications,
     options::Options,
     recorder::Recorder,
+    task::begin,
     turnover, updates,
     workload::Client,
     world::{HostId, HostState, Nanos, World, clock::EPOCH_MILLIS, nanos},
@@ -266,20 +267,6 @@ async fn read_back(cluster: &Cluster) {
             client.ask(ask).await;
         }
     }
-}
-
-/// Starts a task. The receiver completes when the task ends.
-pub(crate) fn begin(
-    cluster: &Cluster,
-    task: impl Future<Output = ()> + Send + 'static,
-) -> oneshot::Receiver<()> {
-    let (ended, end) = oneshot::channel();
-    let task = async move {
-        task.await;
-        drop(ended);
-    };
-    cluster.world().spawn(cluster.outside(), task);
-    end
 }
 
 fn header(options: &Options) -> Header {

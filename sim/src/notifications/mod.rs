@@ -28,7 +28,7 @@ use self::{
     readers::Mode,
     timeline::{FAULT_BOUND, Timeline},
 };
-use crate::{cluster::Cluster, keyspace::is_ample, options::option_rng, run, world::Nanos};
+use crate::{cluster::Cluster, keyspace::is_ample, options::option_rng, task, world::Nanos};
 
 const KEYS: usize = 12;
 /// Prefix of the names of the keys that readers copy.
@@ -78,16 +78,16 @@ pub(crate) async fn run(cluster: Cluster, healed: oneshot::Receiver<()>) {
         cluster: cluster.clone(),
         state: Arc::new(Mutex::new(state)),
     };
-    let mut reading = vec![run::begin(&cluster, timeline::record(workload.clone()))];
+    let mut reading = vec![task::begin(&cluster, timeline::record(workload.clone()))];
     for id in 0..options.load.tracking_clients {
-        reading.push(run::begin(&cluster, readers::run(workload.clone(), id)));
+        reading.push(task::begin(&cluster, readers::run(workload.clone(), id)));
     }
     let mut writing = vec![
-        run::begin(&cluster, writers::flush(workload.clone())),
-        run::begin(&cluster, waiters::run(workload.clone())),
+        task::begin(&cluster, writers::flush(workload.clone())),
+        task::begin(&cluster, waiters::run(workload.clone())),
     ];
     for key in 0..KEYS {
-        writing.push(run::begin(&cluster, writers::run(workload.clone(), key)));
+        writing.push(task::begin(&cluster, writers::run(workload.clone(), key)));
     }
     drop(healed.await);
     world.sleep(TAIL).await;
