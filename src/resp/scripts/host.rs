@@ -90,7 +90,7 @@ fn parse_in_script(command: &Arguments, is_read_only: bool) -> Result<ParsedComm
     if !has_count(command, row.arity) {
         return Err(COUNT);
     }
-    if row.is_write && is_read_only {
+    if is_read_only && (row.is_write || matches!(row.name, "publish" | "spublish")) {
         return Err(READ_ONLY);
     }
     match table::parse(command) {
