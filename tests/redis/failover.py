@@ -44,6 +44,8 @@ GAP_SECONDS_MAX = 1.0
 # The number of successful requests of each connection before the node is killed.
 WARM_UP_REQUESTS = 100
 WARM_UP_SECONDS_MAX = 60
+# The load continues this long before the kill. redis-py does not ask for the slots again within a second of connecting.
+SETTLE_SECONDS = 2
 # The duration of the load after the node is killed.
 LOAD_SECONDS = 8
 READ_AT_ONCE = 100
@@ -167,6 +169,7 @@ def fail_over(binary: pathlib.Path, client: programs.Program, kind: str, first: 
             stack.callback(kill, process)
             loads.append(Load(process, prefix, folder / prefix))
         warm_up(loads)
+        time.sleep(SETTLE_SECONDS)
         victim = max(nodes, key=Node.commands_processed)
         if kind == "sentinel":
             equal(nodes.index(victim), first)
