@@ -3,6 +3,7 @@
 //! Each line of stdin names an operation. The driver runs one round of it, and prints the thread's CPU time per
 //! operation in nanoseconds. The features `eviction` and `policy` say which fields `Limits` has in this version.
 
+// The driver includes the whole source of the store, and uses only a part of it.
 #![allow(dead_code, unused_imports, unexpected_cfgs)]
 
 mod key;

@@ -94,7 +94,7 @@ impl Notifications {
         receipts.chain([own]).flat_map(|it| it.names).collect()
     }
 
-    /// The same as [`Self::topic_names`], but only for this node.
+    /// The part of [`Self::topic_names`] that comes from the subscribers of this node.
     pub fn own_topic_names(&self, filter: &Topic) -> Vec<Bytes> {
         self.state().subscriptions.names(filter)
     }

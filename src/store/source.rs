@@ -9,23 +9,23 @@ use super::{
 use crate::planted;
 use crate::version::Version;
 
-/// Who applies a record, which decides about recency and eviction.
+/// The origin of a record. It decides whether storing the record is an access, and may evict other values.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// A client's mutation: an access, for which others make room.
+    /// A client's write. It is an access, and evicts other values if it needs room.
     Client,
-    /// The same, computed from what was there.
+    /// A client's atomic update, which was computed from the stored value.
     Update,
-    /// The same without a promise.
+    /// An atomic update that needs no promise, because the key has only this owner.
     Replacement {
         version: Version,
         /// The newest version of the key when it was computed.
         newest: Option<Version>,
     },
-    /// What a read stores before it is answered: an access, and certified by a quorum, so that a lost trace here counts for
-    /// nothing.
+    /// The newest record that a read has found. It is an access. A quorum has confirmed it, so `unknown_below` does not
+    /// apply.
     WriteBack,
-    /// A hint or a repair: no access, and it displaces only what is colder.
+    /// A hint or a repair. It is no access, and a new value evicts no other value.
     Background,
     /// A handoff. Like `Background`, but its source knows all newer versions, so `unknown_below` does not apply.
     Handoff,
@@ -40,8 +40,7 @@ impl Source {
     }
 }
 
-/// The answer to a record whose version is not above what is held; a client's resend still counts
-/// as an access.
+/// The result for a record that must not be stored, or `None` if it may be. A client's resend counts as an access.
 pub(super) fn rejection(
     version_order: VersionOrder,
     shard: &mut Shard,

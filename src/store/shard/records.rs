@@ -80,7 +80,7 @@ impl Shard {
         self.walk_except(range, None)
     }
 
-    /// The same without the records of one queue. Skipping them is cheap, because they are not read.
+    /// Like [`Self::walk`], but skips the records of one queue. This is cheap, because they are not read.
     pub(super) fn walk_except(
         &self,
         Range { start, end }: Range<Position>,
