@@ -28,7 +28,7 @@ pub(super) const SEPARATE: u16 = 1 << 5;
 /// The ghost's value was removed on this node.
 pub(super) const OWN: u16 = 1 << 6;
 /// The upper three bits of the flags are the access count of a value, or the cause of a ghost.
-pub(super) const COUNT_SHIFT: u32 = 13;
+const COUNT_SHIFT: u32 = 13;
 pub(super) const COUNT_MAX: u16 = 7;
 
 #[derive(Clone, Copy, Debug)]

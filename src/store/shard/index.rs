@@ -6,10 +6,13 @@
 //!
 //! All spans share one allocation. A span that changes its length moves to the end.
 
+use std::ops::Range;
+
 use super::pages::{LOCATION_BITS, Location};
 use crate::store::entry::{HASH_BITS, Position};
 
 const TAG_BITS: u32 = u64::BITS - LOCATION_BITS;
+const LOCATION_MASK: u64 = (1 << LOCATION_BITS) - 1;
 /// Empty cells that a span gets after its last home and its last used cell.
 const SPARE_CELLS: usize = 6;
 
@@ -27,7 +30,7 @@ impl Span {
         ((tag * u64::from(self.homes)) >> TAG_BITS) as usize
     }
 
-    const fn cells(self) -> std::ops::Range<usize> {
+    const fn cells(self) -> Range<usize> {
         self.start as usize..self.start as usize + self.length as usize
     }
 }
@@ -35,7 +38,9 @@ impl Span {
 pub(super) struct Index {
     /// An empty cell is 0. No record has the location 0.
     cells: Vec<u64>,
+    /// The span of slot `s` is at `s / stride`.
     spans: Vec<Span>,
+    stride: u32,
     /// Number of cells that belong to no span.
     holes: usize,
 }
@@ -45,74 +50,69 @@ const fn tag_of(position: Position) -> u64 {
 }
 
 const fn split(cell: u64) -> (u64, Location) {
-    (
-        cell >> LOCATION_BITS,
-        Location(cell & ((1 << LOCATION_BITS) - 1)),
-    )
+    (cell >> LOCATION_BITS, Location(cell & LOCATION_MASK))
 }
 
 impl Index {
-    pub(super) fn new(spans: usize) -> Self {
+    pub(super) fn new(spans: usize, stride: usize) -> Self {
         Self {
             cells: Vec::new(),
             spans: vec![Span::default(); spans],
+            stride: stride as u32,
             holes: 0,
         }
     }
 
-    /// The cells of a span from the home of a position on.
     #[inline]
-    pub(super) fn cells_from(&self, span: usize, position: Position) -> &[u64] {
-        let span = self.spans[span];
+    const fn span(&self, position: Position) -> usize {
+        (position.slot().0 as u32 / self.stride) as usize
+    }
+
+    /// The cells of a position's span, from its home on.
+    #[inline]
+    pub(super) fn cells_from(&self, position: Position) -> &[u64] {
+        let span = self.spans[self.span(position)];
         &self.cells[span.cells()][span.home(tag_of(position))..]
     }
 
     /// The locations whose tag is that of a position.
     #[inline]
-    pub(super) fn candidates(
-        &self,
-        span: usize,
-        position: Position,
-    ) -> impl Iterator<Item = Location> {
-        let (tag, cells) = (tag_of(position), self.cells_from(span, position).iter());
+    pub(super) fn candidates(&self, position: Position) -> impl Iterator<Item = Location> {
+        let (tag, cells) = (tag_of(position), self.cells_from(position).iter());
         let run = cells.take_while(move |cell| **cell != 0 && split(**cell).0 <= tag);
         run.filter_map(move |cell| (split(*cell).0 == tag).then_some(split(*cell).1))
     }
 
-    /// The locations of a span in order, from the tag of a position on.
-    pub(super) fn walk(&self, span: usize, from: Position) -> impl Iterator<Item = Location> {
-        let cells = self.cells_from(span, from).iter();
-        let cells = cells.filter(move |cell| **cell != 0 && split(**cell).0 >= tag_of(from));
-        cells.map(|cell| split(*cell).1)
+    /// The locations in order, from the tag of `range.start` to the end of the range's last span.
+    pub(super) fn walk(&self, range: Range<Position>) -> impl Iterator<Item = Location> {
+        let (first, tag) = (self.span(range.start), tag_of(range.start));
+        let last = self.span(Position(range.end.0.saturating_sub(1)));
+        let spans = self.spans.iter().enumerate().take(last + 1).skip(first);
+        spans.flat_map(move |(number, span)| {
+            let tag = if number == first { tag } else { 0 };
+            let cells = self.cells[span.cells()][span.home(tag)..].iter();
+            let cells = cells.filter(move |cell| **cell != 0 && split(**cell).0 >= tag);
+            cells.map(|cell| split(*cell).1)
+        })
     }
 
-    fn cell_of(&self, span: usize, position: Position, location: Location) -> usize {
-        let cells = self.cells_from(span, position);
+    fn cell_of(&self, position: Position, location: Location) -> usize {
+        let cells = self.cells_from(position);
         let found = cells.iter().position(|cell| split(*cell).1 == location);
-        self.spans[span].cells().end - cells.len() + found.expect("each record has a cell")
+        let end = self.spans[self.span(position)].cells().end;
+        end - cells.len() + found.expect("each record has a cell")
     }
 
     /// Points the cell of a record to another location.
-    pub(super) fn replace(
-        &mut self,
-        span: usize,
-        position: Position,
-        old: Location,
-        new: Location,
-    ) {
-        let cell = self.cell_of(span, position, old);
+    pub(super) fn replace(&mut self, position: Position, old: Location, new: Location) {
+        let cell = self.cell_of(position, old);
         self.cells[cell] = tag_of(position) << LOCATION_BITS | new.0;
     }
 
     /// Adds a cell. `is_later` says whether a record with the same tag has a higher position.
-    pub(super) fn insert(
-        &mut self,
-        span: usize,
-        position: Position,
-        location: Location,
-        is_later: impl Fn(Location) -> bool,
-    ) {
-        let (tag, Span { homes, used, .. }) = (tag_of(position), self.spans[span]);
+    pub(super) fn add(&mut self, of: Position, new: Location, is_later: impl Fn(Location) -> bool) {
+        let (span, tag) = (self.span(of), tag_of(of));
+        let Span { homes, used, .. } = self.spans[span];
         if (used as usize + 1) * 10 > homes as usize * 9 {
             self.resize(span);
         }
@@ -120,14 +120,12 @@ impl Index {
             let present = self.spans[span];
             let cells = &mut self.cells[present.cells()][present.home(tag)..];
             let is_earlier = |(other, at)| other < tag || (other == tag && !is_later(at));
-            let at = cells
-                .iter()
-                .take_while(|it| **it != 0 && is_earlier(split(**it)))
-                .count();
+            let run = cells.iter().take_while(|it| **it != 0);
+            let at = run.take_while(|it| is_earlier(split(**it))).count();
             let free = at + cells[at..].iter().take_while(|it| **it != 0).count();
             if free + 1 < cells.len() {
                 cells.copy_within(at..free, at + 1);
-                cells[at] = tag << LOCATION_BITS | location.0;
+                cells[at] = tag << LOCATION_BITS | new.0;
                 self.spans[span].used += 1;
                 return;
             }
@@ -135,8 +133,9 @@ impl Index {
         }
     }
 
-    pub(super) fn remove(&mut self, span: usize, position: Position, location: Location) {
-        let (mut at, present) = (self.cell_of(span, position, location), self.spans[span]);
+    pub(super) fn remove(&mut self, position: Position, location: Location) {
+        let span = self.span(position);
+        let (mut at, present) = (self.cell_of(position, location), self.spans[span]);
         let home = |cell| present.start as usize + present.home(split(cell).0);
         while self.cells[at + 1] != 0 && home(self.cells[at + 1]) <= at {
             self.cells[at] = self.cells[at + 1];
@@ -153,11 +152,8 @@ impl Index {
     #[cold]
     fn resize(&mut self, span: usize) {
         let old = self.spans[span];
-        let used: Vec<u64> = self.cells[old.cells()]
-            .iter()
-            .copied()
-            .filter(|it| *it != 0)
-            .collect();
+        let mut used = self.cells[old.cells()].to_vec();
+        used.retain(|it| *it != 0);
         let homes = old.used + old.used / 4 + 2;
         let mut new = Span { homes, ..old };
         let end = (used.iter()).fold(0, |free, it| new.home(split(*it).0).max(free) + 1);
@@ -167,12 +163,8 @@ impl Index {
         self.make_room(new.length as usize);
         new.start = u32::try_from(self.cells.len()).expect("a shard has fewer than 2^32 cells");
         for cell in used {
-            self.cells.resize(
-                self.cells
-                    .len()
-                    .max(new.cells().start + new.home(split(cell).0)),
-                0,
-            );
+            let home = new.cells().start + new.home(split(cell).0);
+            self.cells.resize(self.cells.len().max(home), 0);
             self.cells.push(cell);
         }
         self.cells.resize(new.cells().end, 0);

@@ -4,7 +4,7 @@
 //! A removed record is marked as dead. A page without live records is freed. If too much of a shard is dead, its page
 //! with the most dead bytes is compacted.
 
-use std::collections::VecDeque;
+use std::{cmp::Reverse, collections::VecDeque};
 
 use bytes::Bytes;
 
@@ -13,8 +13,9 @@ use crate::store::entry::Separate;
 
 const PAGE_BYTES: usize = 64 << 10;
 const OFFSET_BITS: u32 = 14;
-/// 2^22 pages allow 256 GiB in a shard.
-pub(super) const LOCATION_BITS: u32 = 22 + OFFSET_BITS;
+/// A shard can have 256 GiB.
+const PAGES_MAX: usize = 1 << 22;
+pub(super) const LOCATION_BITS: u32 = PAGES_MAX.ilog2() + OFFSET_BITS;
 /// Compaction begins when dead records exceed the live ones divided by this, plus two pages.
 const DEAD_DIVISOR: usize = 8;
 /// Number of pages that are compared to choose one for compaction.
@@ -34,11 +35,8 @@ impl Location {
     }
 
     const fn split(self) -> (usize, usize) {
-        let both = self.0 as usize;
-        (
-            both >> OFFSET_BITS,
-            (both & ((1 << OFFSET_BITS) - 1)) * ALIGNMENT,
-        )
+        let offset = (self.0 as usize % (1 << OFFSET_BITS)) * ALIGNMENT;
+        (self.0 as usize >> OFFSET_BITS, offset)
     }
 }
 
@@ -72,47 +70,48 @@ impl Page {
     /// The offsets and heads of the live records.
     fn records(&self) -> impl Iterator<Item = (usize, Head)> {
         let read = |at: usize| (at < self.bytes.len()).then(|| (at, Head::read(&self.bytes[at..])));
-        let all = std::iter::successors(read(self.first as usize), move |(at, head)| {
-            read(at + head.size())
-        });
+        let next = move |(at, head): &(usize, Head)| read(at + head.size());
+        let all = std::iter::successors(read(self.first as usize), next);
         all.filter(|(_, head)| !head.has(DEAD))
     }
 
     fn due(&self) -> u64 {
-        self.scan_at
-            .unwrap_or(NEVER)
-            .min(self.soonest.last().map_or(NEVER, |it| it.0))
+        let noted = self.soonest.last().map_or(NEVER, |it| it.0);
+        noted.min(self.scan_at.unwrap_or(NEVER))
     }
 
     /// Finds the values that have expired, and the next ones to expire.
     fn scan(&mut self, now_millis: u64) {
-        let expiries = self
-            .records()
-            .filter_map(|(at, head)| Some((head.expires_at()?, at as u32)));
-        let mut expiries: Vec<_> = expiries.collect();
+        let expiry = |(at, head): (usize, Head)| Some((head.expires_at()?, at as u32));
+        let mut expiries = Vec::from_iter(self.records().filter_map(expiry));
         let expired = expiries.iter().filter(|it| it.0 <= now_millis).count();
         let noted = expired + (expiries.len() - expired) / SOONEST_DIVISOR;
         self.scan_at = (noted < expiries.len()).then(|| expiries.select_nth_unstable(noted).1.0);
         self.soonest = expiries[..noted].to_vec();
-        self.soonest
-            .sort_unstable_by(|first, second| second.cmp(first));
+        self.soonest.sort_unstable_by_key(|it| Reverse(*it));
     }
 }
 
 #[derive(Default)]
 pub(super) struct Pages {
-    /// Page 0 is never used, so that no location is 0.
     pages: Vec<Page>,
     free: Vec<usize>,
     queues: [VecDeque<usize>; QUEUES],
     separate: Vec<Separate>,
-    free_separate: Vec<u32>,
+    free_separate: Vec<usize>,
     live_bytes: usize,
     dead_bytes: usize,
     /// The page at which the next search for a page to compact begins.
     compared: usize,
     /// No value expires before this time.
     due: u64,
+}
+
+/// The index of an unused element. It is never 0, so that no location is 0.
+fn allocate<T: Default>(all: &mut Vec<T>, free: &mut Vec<usize>) -> usize {
+    let index = free.pop().unwrap_or(all.len().max(1));
+    all.resize_with(all.len().max(index + 1), T::default);
+    index
 }
 
 impl Pages {
@@ -131,17 +130,16 @@ impl Pages {
         self.pages[location.split().0].queue
     }
 
-    fn separate_number(&self, location: Location) -> u32 {
-        u32::from_le_bytes(std::array::from_fn(|it| {
-            self.bytes(location)[HEAD_BYTES + it]
-        }))
+    fn separate_number(&self, location: Location) -> usize {
+        let bytes = &self.bytes(location)[HEAD_BYTES..];
+        u32::from_le_bytes(std::array::from_fn(|it| bytes[it])) as usize
     }
 
     /// The key and the value of a record that is not a ghost.
     #[inline(always)]
     pub(super) fn contents(&self, location: Location, head: &Head) -> (&[u8], &[u8]) {
         if head.has(SEPARATE) {
-            let separate = &self.separate[self.separate_number(location) as usize];
+            let separate = &self.separate[self.separate_number(location)];
             return (&separate.key, &separate.value);
         }
         let (key, rest) = self.bytes(location)[HEAD_BYTES..].split_at(head.key_bytes.into());
@@ -151,9 +149,7 @@ impl Pages {
     /// The value of a record, which stays valid after the record is removed.
     pub(super) fn value(&self, location: Location, head: &Head) -> Bytes {
         if head.has(SEPARATE) {
-            return self.separate[self.separate_number(location) as usize]
-                .value
-                .clone();
+            return self.separate[self.separate_number(location)].value.clone();
         }
         Bytes::copy_from_slice(self.contents(location, head).1)
     }
@@ -176,10 +172,8 @@ impl Pages {
 
     fn note_expiry(&mut self, page: usize, head: &Head) {
         let scan_at = &mut self.pages[page].scan_at;
-        if let Some(expiry) = head
-            .expires_at()
-            .filter(|at| scan_at.is_none_or(|it| *at < it))
-        {
+        let is_sooner = |expiry: &u64| scan_at.is_none_or(|it| *expiry < it);
+        if let Some(expiry) = head.expires_at().filter(is_sooner) {
             (*scan_at, self.due) = (Some(expiry), self.due.min(expiry));
         }
     }
@@ -193,17 +187,10 @@ impl Pages {
         separate: Option<Separate>,
     ) -> Location {
         let number = separate.map(|separate| {
-            let number = self
-                .free_separate
-                .pop()
-                .unwrap_or(self.separate.len() as u32);
-            self.separate.resize_with(
-                self.separate.len().max(number as usize + 1),
-                Separate::default,
-            );
-            self.separate[number as usize] = separate;
+            let number = allocate(&mut self.separate, &mut self.free_separate);
+            self.separate[number] = separate;
             (key, head.flags) = (&[], head.flags | SEPARATE);
-            number.to_le_bytes()
+            (number as u32).to_le_bytes()
         });
         let value = number.as_ref().map_or(value, |number| number);
         if !head.has(GHOST) {
@@ -231,24 +218,17 @@ impl Pages {
 
     /// Begins a record at the end of a queue. Returns its page and offset.
     fn append_head(&mut self, queue: Queue, head: Head) -> (usize, usize) {
-        let has_room =
-            |it: &Page| it.bytes.len() + head.size() <= it.bytes.capacity().min(PAGE_BYTES);
+        let room = |it: &Page| it.bytes.capacity().min(PAGE_BYTES) - it.bytes.len();
         let last = self.queues[queue as usize].back().copied();
-        let page = last
-            .filter(|last| has_room(&self.pages[*last]))
-            .unwrap_or_else(|| {
-                let page = self.free.pop().unwrap_or(self.pages.len().max(1));
-                assert!(
-                    page < 1 << (LOCATION_BITS - OFFSET_BITS),
-                    "a shard has too many pages"
-                );
-                self.pages
-                    .resize_with(self.pages.len().max(page + 1), Page::default);
-                (self.pages[page].bytes, self.pages[page].queue) =
-                    (Vec::with_capacity(PAGE_BYTES), queue);
-                self.queues[queue as usize].push_back(page);
-                page
-            });
+        let last = last.filter(|last| head.size() <= room(&self.pages[*last]));
+        let page = last.unwrap_or_else(|| {
+            let page = allocate(&mut self.pages, &mut self.free);
+            assert!(page < PAGES_MAX, "a shard has too many pages");
+            self.pages[page].bytes.reserve_exact(PAGE_BYTES);
+            self.pages[page].queue = queue;
+            self.queues[queue as usize].push_back(page);
+            page
+        });
         let offset = self.pages[page].bytes.len();
         self.pages[page].bytes.extend_from_slice(&head.to_bytes());
         self.live_bytes += head.size();
@@ -259,20 +239,15 @@ impl Pages {
     pub(super) fn remove(&mut self, location: Location, head: Head) {
         if head.has(SEPARATE) {
             let number = self.separate_number(location);
-            self.separate[number as usize] = Separate::default();
+            self.separate[number] = Separate::default();
             self.free_separate.push(number);
         }
         self.mark_dead(location, head);
     }
 
     fn mark_dead(&mut self, location: Location, head: Head) {
-        self.set_head(
-            location,
-            Head {
-                flags: head.flags | DEAD,
-                ..head
-            },
-        );
+        let flags = head.flags | DEAD;
+        self.set_head(location, Head { flags, ..head });
         let number = location.split().0;
         let page = &mut self.pages[number];
         page.dead_bytes += head.size() as u32;
@@ -302,20 +277,17 @@ impl Pages {
 
     /// Rewrites a page without its dead records. Returns the old and new locations of the records that have moved, in
     /// the order in which their index cells must be changed.
-    pub(super) fn compact(&mut self) -> Vec<(Location, Location)> {
+    pub(super) fn compact(&mut self) -> Vec<[Location; 2]> {
         let (count, first) = (self.pages.len(), self.compared);
         self.compared = (first + COMPARED_PAGES) % count;
         let compared = (first..first + COMPARED_PAGES.min(count)).map(|it| it % count);
-        let number = compared
-            .max_by_key(|it| self.pages[*it].dead_bytes)
-            .unwrap_or(0);
+        let emptiest = compared.max_by_key(|it| self.pages[*it].dead_bytes);
+        let number = emptiest.unwrap_or(0);
         let page = &mut self.pages[number];
         let (mut moved, mut end) = (Vec::new(), 0);
         for (at, head) in Vec::from_iter(page.records()) {
             page.bytes.copy_within(at..at + head.size(), end);
-            moved.extend(
-                (at != end).then(|| (Location::new(number, at), Location::new(number, end))),
-            );
+            moved.extend((at != end).then(|| [at, end].map(|it| Location::new(number, it))));
             end += head.size();
         }
         page.bytes.truncate(end);
@@ -338,11 +310,9 @@ impl Pages {
         for (number, page) in self.pages.iter_mut().enumerate() {
             if *budget > 0 && page.scan_at.is_some_and(|at| at <= now_millis) {
                 page.scan(now_millis);
-                *budget -= if page.due() > now_millis {
-                    SCAN_COST.min(*budget)
-                } else {
-                    0
-                };
+                if page.due() > now_millis {
+                    *budget = budget.saturating_sub(SCAN_COST);
+                }
             }
             while *budget > 0
                 && let Some((_, at)) = page.soonest.pop_if(|it| it.0 <= now_millis)

@@ -3,17 +3,13 @@
 use std::ops::Range;
 
 use super::{
-    Shard,
-    head::{GHOST, Head, SEPARATE, TEXT, TOMBSTONE},
+    Amount, Form, Position, Probe, Separate, Shard, digest,
+    head::{GHOST, Head, NEVER, SEPARATE, TEXT, TOMBSTONE},
     pages::{Location, Pages, Queue},
 };
 use crate::{
     key::{Slot, key_hash},
-    store::{
-        Body, ENTRY_OVERHEAD_BYTES, Form, Record, TOMBSTONE_OVERHEAD_BYTES, Value, digest,
-        entry::{Position, Probe, Separate},
-        totals::Amount,
-    },
+    store::{Body, ENTRY_OVERHEAD_BYTES, Record, TOMBSTONE_OVERHEAD_BYTES, Value},
 };
 
 /// A record in the shard. It is valid until the record is changed or the shard is compacted.
@@ -25,6 +21,14 @@ pub(super) struct Stored {
 }
 
 impl Stored {
+    const fn new(position: Position, location: Location, head: Head) -> Self {
+        Self {
+            position,
+            location,
+            head,
+        }
+    }
+
     fn at(location: Location, pages: &Pages, slots: u16) -> Self {
         let head = pages.head(location);
         let position = if head.has(GHOST) {
@@ -32,11 +36,7 @@ impl Stored {
         } else {
             Position::of(key_hash(pages.contents(location, &head).0), slots)
         };
-        Self {
-            position,
-            location,
-            head,
-        }
+        Self::new(position, location, head)
     }
 }
 
@@ -49,22 +49,21 @@ pub(super) struct Found {
     pub(super) ghost: Option<Stored>,
 }
 
+fn within(all: impl Iterator<Item = Stored>, of: Range<Position>) -> impl Iterator<Item = Stored> {
+    let rest = all.skip_while(move |it| it.position < of.start);
+    rest.take_while(move |it| it.position < of.end)
+}
+
 impl Shard {
     #[inline(always)]
-    pub(super) fn find(&self, probe: &Probe<'_>) -> Found {
+    pub(super) fn find(&self, probe: &Probe) -> Found {
         let (mut found, position) = (Found::default(), probe.position);
-        for location in self.index.candidates(self.span(position.slot()), position) {
+        for location in self.index.candidates(position) {
             let head = self.pages.head(location);
-            let stored = Some(Stored {
-                position,
-                location,
-                head,
-            });
+            let stored = Some(Stored::new(position, location, head));
             if !head.has(GHOST) && self.pages.contents(location, &head).0 == probe.bytes {
                 found.record = stored;
-            } else if head.has(GHOST)
-                && Position::first(position.slot()).0 | head.expiry == position.0
-            {
+            } else if head.has(GHOST) && head.expiry == position.0 & NEVER {
                 found.ghost = stored;
             }
         }
@@ -77,49 +76,30 @@ impl Shard {
 
     /// The records in a range of positions, in order. The range must begin at 0 or in a slot of this shard.
     pub(super) fn walk(&self, range: Range<Position>) -> impl Iterator<Item = Stored> {
-        self.walk_except(range, None)
+        let locations = self.index.walk(range.clone());
+        within(locations.map(|it| self.stored_at(it)), range)
     }
 
-    /// Like [`Self::walk`], but skips the records of one queue. This is cheap, because they are not read.
-    pub(super) fn walk_except(
-        &self,
-        Range { start, end }: Range<Position>,
-        skipped: Option<Queue>,
-    ) -> impl Iterator<Item = Stored> {
-        let (first, last) = (
-            self.span(start.slot()),
-            self.span(Position(end.0.saturating_sub(1)).slot()),
-        );
-        let spans = first..self.slots.len().min(last + 1);
-        let from = move |span| if span == first { start } else { Position(0) };
-        let locations = spans.flat_map(move |span| self.index.walk(span, from(span)));
-        let locations = locations.filter(move |it| Some(self.pages.queue(*it)) != skipped);
-        let records = locations.map(|location| self.stored_at(location));
-        records
-            .skip_while(move |it| it.position < start)
-            .take_while(move |it| it.position < end)
+    /// Like [`Self::walk`], but skips ghosts. This is cheap, because they are not read.
+    pub(super) fn walk_keys(&self, range: Range<Position>) -> impl Iterator<Item = Stored> {
+        let locations = self.index.walk(range.clone());
+        let keys = locations.filter(|it| self.pages.queue(*it) != Queue::Ghosts);
+        within(keys.map(|it| self.stored_at(it)), range)
     }
 
     /// The key of a value or a tombstone.
     pub(super) fn probe_of(&self, stored: &Stored) -> Probe<'_> {
-        let (position, bytes) = (
-            stored.position,
-            self.pages.contents(stored.location, &stored.head).0,
-        );
+        let position = stored.position;
+        let (bytes, _) = self.pages.contents(stored.location, &stored.head);
         Probe { position, bytes }
     }
 
     /// Copies a value or a tombstone.
     #[inline]
     pub(super) fn to_record(&self, Stored { location, head, .. }: &Stored) -> Record {
-        let form = if head.has(TEXT) {
-            Form::Text
-        } else {
-            Form::Bytes
-        };
         let value = head.is_value().then(|| Value {
             bytes: self.pages.value(*location, head),
-            form,
+            form: [Form::Bytes, Form::Text][usize::from(head.has(TEXT))],
         });
         Record {
             version: head.version,
@@ -139,12 +119,10 @@ impl Shard {
             let (key, value) = self.pages.contents(*location, head);
             bytes = key.len() + value.len();
         }
-        let overhead = if head.is_value() {
-            ENTRY_OVERHEAD_BYTES
-        } else {
-            TOMBSTONE_OVERHEAD_BYTES
-        };
-        Amount::one(bytes + overhead)
+        match head.is_value() {
+            true => Amount::one(bytes + ENTRY_OVERHEAD_BYTES),
+            false => Amount::one(bytes + TOMBSTONE_OVERHEAD_BYTES),
+        }
     }
 
     /// Adds a record to the digests, the amounts and the order of age, or takes it out of them.
@@ -152,12 +130,10 @@ impl Shard {
     fn account(&mut self, stored: &Stored, is_added: bool) {
         let (Stored { position, head, .. }, cost) = (*stored, self.cost(stored));
         let fingerprint = &mut self.state_mut(position.slot()).fingerprint;
-        let digest = if head.has(GHOST) {
-            &mut fingerprint.ghosts
-        } else {
-            &mut fingerprint.digest
-        };
-        *digest ^= digest::term(position, head.version);
+        match head.has(GHOST) {
+            true => fingerprint.ghosts ^= digest::term(position, head.version),
+            false => fingerprint.digest ^= digest::term(position, head.version),
+        }
         let queued = &mut self.queued[self.pages.queue(stored.location) as usize];
         let (count, sum) = self.expiring;
         let (expiring, expiry) = head.expires_at().map_or((0, 0), |at| (1, u128::from(at)));
@@ -181,25 +157,18 @@ impl Shard {
         contents: (&[u8], &[u8]),
         separate: Option<Separate>,
     ) {
-        let (span, slots) = (self.span(position.slot()), self.limits.slots);
+        let slots = self.limits.slots;
         let location = self.pages.push(queue, head, contents, separate);
         if let Some(old) = old {
-            self.index.replace(span, position, old.location, location);
+            self.index.replace(position, old.location, location);
             self.account(&old, false);
             self.pages.remove(old.location, old.head);
         } else {
             let is_later = |other| Stored::at(other, &self.pages, slots).position > position;
-            self.index.insert(span, position, location, is_later);
+            self.index.add(position, location, is_later);
         }
         let head = self.pages.head(location);
-        self.account(
-            &Stored {
-                position,
-                location,
-                head,
-            },
-            true,
-        );
+        self.account(&Stored::new(position, location, head), true);
     }
 
     /// Replaces a value in place by one of the same size. Neither may be separate.
@@ -212,12 +181,12 @@ impl Shard {
 
     pub(super) fn remove(&mut self, stored: Stored) {
         self.account(&stored, false);
-        self.index.remove(
-            self.span(stored.position.slot()),
-            stored.position,
-            stored.location,
-        );
+        self.index.remove(stored.position, stored.location);
         self.pages.remove(stored.location, stored.head);
+    }
+
+    pub(super) fn remove_all(&mut self, records: impl IntoIterator<Item = Stored>) {
+        records.into_iter().for_each(|it| self.remove(it));
     }
 
     /// Compacts one page if too much of the shard is dead. All [`Stored`] become invalid.
@@ -225,10 +194,8 @@ impl Shard {
     pub(in crate::store) fn compact(&mut self) -> bool {
         let is_needed = self.pages.needs_compaction();
         if is_needed {
-            for (old, new) in self.pages.compact() {
-                let position = self.stored_at(new).position;
-                self.index
-                    .replace(self.span(position.slot()), position, old, new);
+            for [old, new] in self.pages.compact() {
+                self.index.replace(self.stored_at(new).position, old, new);
             }
         }
         is_needed
@@ -237,19 +204,15 @@ impl Shard {
     /// Loads the state of a position's slot, and the cells near its home. Returns a byte that depends on the loads.
     #[inline]
     pub(in crate::store) fn prefetch_cells(&self, position: Position) -> u8 {
-        let span = self.span(position.slot());
-        let cells = self.index.cells_from(span, position);
+        let cells = self.index.cells_from(position);
         let near = cells.first().unwrap_or(&0) ^ cells.get(6).unwrap_or(&0);
-        (near ^ self.slots[span].fingerprint.digest) as u8
+        (near ^ self.fingerprint(position.slot()).digest) as u8
     }
 
     /// The bytes from the record that probably belongs to a position to the end of its page.
     #[inline]
     pub(in crate::store) fn likely_record(&self, position: Position) -> &[u8] {
-        let first = self
-            .index
-            .candidates(self.span(position.slot()), position)
-            .next();
+        let first = self.index.candidates(position).next();
         first.map_or(&[], |location| self.pages.bytes(location))
     }
 }

@@ -39,22 +39,23 @@ proptest! {
     ) {
         // The location of a record is its index in `additions`, plus one.
         let hash_at = |location: Location| additions[location.0 as usize - 1].1;
-        let (mut index, mut model) = (Index::new(3), BTreeSet::new());
+        let (mut index, mut model) = (Index::new(3, 1), BTreeSet::new());
+        let at = |span: usize, hash: u64| Position((span as u64) << HASH_BITS | hash);
         for (number, (span, hash)) in (1..).zip(additions.iter().copied()) {
-            index.insert(span, Position(hash), Location(number), |other| hash_at(other) > hash);
+            index.add(at(span, hash), Location(number), |other| hash_at(other) > hash);
             model.insert((span, hash, Location(number)));
         }
         index.audit();
         for removal in removals.iter().take(model.len()) {
             let (span, hash, location) = *model.iter().nth(removal.index(model.len())).unwrap();
-            index.remove(span, Position(hash), location);
+            index.remove(at(span, hash), location);
             model.remove(&(span, hash, location));
         }
         index.audit();
-        let walked = (0..3).flat_map(|span| index.walk(span, Position(0)));
+        let walked = index.walk(at(0, 0)..at(3, 0));
         prop_assert!(walked.eq(model.iter().map(|it| it.2)));
         for (span, hash, location) in model {
-            prop_assert!(index.candidates(span, Position(hash)).any(|it| it == location));
+            prop_assert!(index.candidates(at(span, hash)).any(|it| it == location));
         }
     }
 }
