@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 
-use super::pages::{LOCATION_BITS, Location};
+use super::pages::{LOCATION_BITS, Location, PAGE_BYTES};
 use crate::store::entry::{HASH_BITS, Position};
 
 const TAG_BITS: u32 = u64::BITS - LOCATION_BITS;
@@ -51,6 +51,12 @@ const fn tag_of(position: Position) -> u64 {
 
 const fn split(cell: u64) -> (u64, Location) {
     (cell >> LOCATION_BITS, Location(cell & LOCATION_MASK))
+}
+
+/// Rounds large allocations up to whole pages, so that pages can reuse them. Smaller gaps would be returned to the system,
+/// which splits the huge page around each gap.
+const fn capacity(cells: usize) -> usize {
+    cells.next_multiple_of(if cells > 1024 { PAGE_BYTES / 8 } else { 1 })
 }
 
 impl Index {
@@ -182,11 +188,13 @@ impl Index {
                 (span.start, end) = (end, end + span.length);
             }
             self.cells.truncate(end as usize);
-            self.cells.shrink_to((self.cells.len() + more) * 5 / 4);
+            self.cells
+                .shrink_to(capacity((end as usize + more) * 9 / 8));
             self.holes = 0;
         }
-        if self.cells.len() + more > self.cells.capacity() {
-            self.cells.reserve_exact(more + self.cells.len() / 12);
+        let used = self.cells.len();
+        if used + more > self.cells.capacity() {
+            (self.cells).reserve_exact(capacity(used + more + used / 16) - used);
         }
     }
 }

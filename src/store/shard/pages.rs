@@ -1,4 +1,4 @@
-//! Pages: 64 KiB of memory to which records are appended. Each page belongs to a queue, which keeps its records in the
+//! Pages: 64 or 128 KiB of memory to which records are appended. Each page belongs to a queue, which keeps its records in the
 //! order of their arrival.
 //!
 //! A removed record is marked as dead. A page without live records is freed. If too much of a shard is dead, its page
@@ -11,10 +11,12 @@ use bytes::Bytes;
 use super::head::{ALIGNMENT, DEAD, GHOST, HEAD_BYTES, Head, NEVER, SEPARATE};
 use crate::store::entry::Separate;
 
-const PAGE_BYTES: usize = 64 << 10;
-const OFFSET_BITS: u32 = 14;
-/// A shard can have 256 GiB.
-const PAGES_MAX: usize = 1 << 22;
+pub(super) const PAGE_BYTES: usize = 64 << 10;
+/// A page that begins with a larger record has twice the size, so that more records share its fixed cost.
+const SMALL_RECORD_BYTES_MAX: usize = 1024;
+const OFFSET_BITS: u32 = 15;
+/// A shard can have at least 128 GiB.
+const PAGES_MAX: usize = 1 << 21;
 pub(super) const LOCATION_BITS: u32 = PAGES_MAX.ilog2() + OFFSET_BITS;
 /// Compaction begins when dead records exceed the live ones divided by this, plus two pages.
 const DEAD_DIVISOR: usize = 8;
@@ -218,14 +220,14 @@ impl Pages {
 
     /// Begins a record at the end of a queue. Returns its page and offset.
     fn append_head(&mut self, queue: Queue, head: Head) -> (usize, usize) {
-        let room = |it: &Page| it.bytes.capacity().min(PAGE_BYTES) - it.bytes.len();
+        let room = |it: &Page| it.bytes.capacity().min(2 * PAGE_BYTES) - it.bytes.len();
         let last = self.queues[queue as usize].back().copied();
         let last = last.filter(|last| head.size() <= room(&self.pages[*last]));
         let page = last.unwrap_or_else(|| {
             let page = allocate(&mut self.pages, &mut self.free);
             assert!(page < PAGES_MAX, "a shard has too many pages");
-            self.pages[page].bytes.reserve_exact(PAGE_BYTES);
-            self.pages[page].queue = queue;
+            let bytes = PAGE_BYTES << u32::from(head.size() > SMALL_RECORD_BYTES_MAX);
+            (self.pages[page].bytes, self.pages[page].queue) = (Vec::with_capacity(bytes), queue);
             self.queues[queue as usize].push_back(page);
             page
         });

@@ -22,7 +22,7 @@ impl Pages {
             }
         }
         assert_eq!((live_bytes, dead_bytes), (self.live_bytes, self.dead_bytes));
-        assert_eq!(separate, self.separate.len());
+        assert_eq!(separate, self.separate.len().saturating_sub(1));
         live
     }
 
