@@ -181,8 +181,9 @@ cluster:
   bootstrap_wait: 3s
   # How long a member stays in the ring after it was marked as down. Then other
   # members take over its slots. It stays longer if fewer than
-  # replication_factor members would remain in the ring.
-  ring_down_grace: 20s
+  # replication_factor members would remain in the ring. Use the same value on
+  # all nodes. Not set: 5m with persistence.dir, and 20s without.
+  # ring_down_grace: 20s
   # What happens to slots that lost acknowledged writes, because too many of
   # their owners lost their memory. auto: they serve requests again at once,
   # without the lost data. manual: they are unavailable until you run
@@ -241,6 +242,23 @@ node:
   # 0s if unknown. The node only uses it for a warning: at its start, it logs
   # one if a graceful shutdown may take longer.
   stop_grace_period: 0s
+  # What the node does on SIGTERM. leave: it hands its slots over to other
+  # nodes, and deletes its data. stay: it keeps its place in the ring and its
+  # data for the next start, which needs persistence.dir. Not set: stay with
+  # persistence.dir, and leave without.
+  # on_stop: leave
+
+# Warm restarts: the node keeps its data in a directory.
+persistence:
+  # Directory for the node's write-ahead log. Each node needs its own. The node
+  # creates it if it does not exist. Not set: the node writes nothing to disk,
+  # and restarts empty.
+  # dir: /var/lib/shard-cache
+  # Limit on the size of the log, at least 64MiB. It must be at least 1.6 times
+  # the size of the node's data. Otherwise the node continues without a log. Not
+  # set: the log stays near 2.5 times the data, and below 3 times
+  # server.cache.max_memory or 256MiB, whichever is more.
+  # max_size: 8GiB
 
 # Quorums and hedged reads. client.quorum must be equal on all nodes.
 client:

@@ -15,6 +15,7 @@ use crate::{
     telemetry::{Metrics, traces::Tracer},
     transport::PeerTransport,
     version::HybridClock,
+    wal::Wal,
     workers::Workers,
 };
 
@@ -22,8 +23,11 @@ use crate::{
 #[derive(Clone)]
 pub struct NodeContext {
     pub own: NodeId,
-    /// The node's current boot id. It is the `writer` of the versions that this node assigns.
+    /// The node's current boot id.
     pub boot: Arc<AtomicU64>,
+    /// The process id: a random number that changes with the boot id, and with each restart. It is the `writer` of the
+    /// versions that this node assigns.
+    pub process: Arc<AtomicU64>,
     /// Node time: the system clock, corrected by comparison with the peers. The same clock as `node_clock`.
     pub clock: Arc<dyn Clock>,
     /// Node time, with the methods that correct it.
@@ -34,6 +38,7 @@ pub struct NodeContext {
     pub workers: Arc<dyn Workers>,
     pub map: ClusterMap,
     pub store: Arc<Store>,
+    pub wal: Wal,
     /// Applies operations and records from other nodes to the store.
     pub replica: Arc<Replica>,
     pub transport: Arc<dyn PeerTransport>,

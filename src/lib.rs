@@ -17,7 +17,7 @@
 //!
 //! All other modules access the operating system through interfaces that the simulator replaces: [`clock`] (time and
 //! randomness), [`workers`] (tasks), [`transport::dial`] (connections to peers), [`overload::system`] (CPU and memory),
-//! and the gossip socket of the membership crate.
+//! [`wal::Disk`] (the data directory), and the gossip socket of the membership crate.
 
 #![allow(
     missing_docs,
@@ -69,6 +69,7 @@ pub mod trace;
 pub mod transport;
 pub mod update;
 pub mod version;
+pub mod wal;
 pub mod workers;
 
 // Concurrency tests that run under the scheduler of the crate `shuttle`. They are compiled as unit tests of the

@@ -5,6 +5,7 @@ mod addresses;
 mod admin;
 mod build;
 mod clocks;
+mod data_directory;
 mod departure;
 mod drain;
 mod duplicate_node;
@@ -18,6 +19,7 @@ mod safety;
 mod seed_failures;
 mod seed_watch;
 mod status;
+mod stop;
 mod traces;
 
 use std::{
@@ -47,6 +49,7 @@ pub use addresses::Advertised;
 pub use addresses::{AddressError, Addresses};
 use addresses::{Listeners, Sockets, compare_with_seeds};
 pub use build::BackgroundTasks;
+pub use data_directory::{DataDirectory, Mismatch};
 pub use drain::Drained;
 pub use duplicate_node::DuplicateNode;
 use duplicate_node::{OwnIdentity, Search};
@@ -79,6 +82,7 @@ use crate::{
     store::Store,
     telemetry::{Allocator, LogLimiter, Machine, Metrics},
     transport::{DialingIntroducer, GrpcDialer, dial::Dialer, inquiry::ClusterIdentity},
+    wal::{Directory, DirectoryError, Wal},
     workers::{IoThreads, TaskRegistry, TokioWorkers, Workers},
 };
 
@@ -130,6 +134,8 @@ pub struct CoreDependencies {
     pub config: Option<ConfigSource>,
     /// Source of the runtime and allocator metrics.
     pub machine: Machine,
+    /// `None` if the node keeps its data only in memory.
+    pub directory: Option<DataDirectory>,
 }
 
 /// The handle of the running membership protocol, and a channel with the addresses of the peers that the protocol
@@ -145,6 +151,10 @@ pub enum StartError {
     Address(#[from] AddressError),
     #[error(transparent)]
     Membership(#[from] DriverError),
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
     /// Another process has the node's name or address.
     #[error(transparent)]
     DuplicateNode(#[from] DuplicateNode),
@@ -170,7 +180,12 @@ impl Node {
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn start(config: Config, dependencies: Dependencies) -> Result<Self, StartError> {
+    pub async fn start(mut config: Config, dependencies: Dependencies) -> Result<Self, StartError> {
+        let mut directory = None;
+        if let Some(path) = &config.persistence.dir {
+            let disk = Arc::new(Directory::create(path)?.locked()?);
+            directory = Some(DataDirectory::open(disk, &mut config)?);
+        }
         let security = Security::of(&config.cluster.id, &config.security)?;
         let sockets = Sockets::bind(&config).await?;
         let addresses = sockets.addresses;
@@ -231,6 +246,7 @@ impl Node {
             security,
             config: dependencies.config,
             machine,
+            directory,
         };
         let gossip = sockets.gossip;
         let membership = |mut setup: Setup| -> Result<_, DriverError> {
@@ -272,7 +288,7 @@ impl Node {
             cluster_id: self.status.config.cluster.id.clone(),
             failures: self.status.seed_failures.clone(),
             bound: self.addresses.peer.ip(),
-            leaving: self.status.departure.leaving.clone(),
+            leaving: self.status.departure.stopping.clone(),
         };
         self.context.workers.spawn("seeds", Box::pin(watch.run()));
     }
@@ -321,7 +337,7 @@ impl Node {
         self.addresses
     }
 
-    /// The boot id: a random number that changes whenever the node loses its data, for example when it restarts.
+    /// The boot id: a random number that changes whenever the node loses its data.
     pub fn boot_id(&self) -> BootId {
         BootId(self.context.boot.load(Ordering::Acquire))
     }
@@ -367,6 +383,10 @@ impl Node {
         &self.context.store
     }
 
+    pub const fn wal(&self) -> &Wal {
+        &self.context.wal
+    }
+
     pub fn ring(&self) -> Option<Arc<Ring>> {
         self.context.map.ring.load_full()
     }
@@ -399,6 +419,7 @@ impl Node {
     pub fn peer_parts(&self) -> Arc<PeerParts> {
         Arc::new(PeerParts {
             replica: Arc::clone(&self.context.replica),
+            wal: self.context.wal.clone(),
             coordinator: Arc::clone(&self.status.coordinator),
             notifications: Arc::clone(&self.notifications),
             slots: Arc::clone(&self.status.slots),
@@ -421,6 +442,7 @@ impl Node {
             notifications: Arc::clone(&self.notifications),
             keyspace: self.keyspace(),
             queries: self.queries(),
+            wal: self.context.wal.clone(),
             admission: Arc::clone(&self.status.admission),
             transit: self.transit.clone(),
             connections: self.connections.clone(),
@@ -478,7 +500,7 @@ impl Node {
         let port = Arc::new(http::Port::new(
             &guard,
             debugging,
-            self.status.departure.leaving.clone(),
+            self.status.departure.stopping.clone(),
             self.stop_clients.clone(),
         ));
         for listener in http {

@@ -155,6 +155,12 @@ impl Kind {
         }
     }
 
+    /// Whether this operation is only correct if the sender keeps its own earlier answers as an owner, such as its promise.
+    #[must_use]
+    pub const fn relies_on_sender(&self) -> bool {
+        self.is_round() || matches!(self, Self::UpdateResults(_))
+    }
+
     /// Total size of the keys and values in this operation, in bytes. Counts towards `server.peer.queue_bytes_max`, the
     /// limit of the send queue for a peer.
     #[must_use]

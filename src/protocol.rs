@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 7;
+pub const NEWEST: u8 = 8;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,6 +29,9 @@ pub enum Feature {
     Functions = 6,
     /// Published messages and reports of changed keys. Also adds the blocking Redis commands.
     Notifications = 7,
+    /// A node with a data directory keeps its boot id across restarts. Older members cannot tell it that the directory is
+    /// a stale copy.
+    Restarts = 8,
 }
 
 impl Feature {

@@ -257,6 +257,8 @@ impl Peers {
         NodeContext {
             own: node,
             boot: Arc::new(AtomicU64::new(boot(node).0)),
+            process: Arc::new(AtomicU64::new(boot(node).0)),
+            wal: crate::wal::Wal::default(),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             node_clock: Arc::new(NodeClock::new(Arc::clone(&self.clock) as Arc<dyn Clock>)),
             hybrid: Arc::clone(&node_state.hybrid),

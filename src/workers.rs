@@ -37,6 +37,11 @@ pub(crate) async fn yield_to_ready_tasks() {
     .await;
 }
 
+/// Starts a job that may block, on a thread of the current runtime's pool. The job cannot be cancelled.
+pub(crate) fn start_blocking(job: Box<dyn FnOnce() + Send>) {
+    drop(tokio::task::spawn_blocking(job));
+}
+
 /// Runs background tasks.
 pub trait Workers: Send + Sync + 'static {
     /// Starts a task. It ends when its future completes or when the node stops. `name` appears in the list of tasks at

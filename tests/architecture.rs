@@ -25,7 +25,7 @@ pattern:
 planted:
 slot_set: key
 store: key planted slot_set sync version
-ring: clock key slot_set
+ring: clock key protocol slot_set
 update: collections store version
 patch: collections store version
 operation: clock key patch ring store trace update version
@@ -37,17 +37,18 @@ pacer: clock
 telemetry: clock config sync trace
 config: version
 security: clock config key pacer
+wal: clock key patch ring store telemetry version workers
 replica: clock key operation patch ring store survey telemetry trace update version
 transport: clock clock_skew key operation patch replica ring security slot_set store survey sync telemetry
-    trace update version workers
+    trace update version wal workers
 background: clock sync
 cluster_map: key ring slot_set sync
 context: background clock clock_skew cluster_map replica store telemetry transport version
-    workers
+    wal workers
 hints: background clock context key planted replica ring slot_set store sync telemetry trace
     transport version
 slot_copy: background clock cluster_map context hints key planted replica ring slot_set store
-    sync telemetry transport
+    sync telemetry transport wal
 repair: background clock context hints key planted replica ring slot_copy slot_set store sync
     telemetry transport
 coordinator: clock clock_skew cluster_map context hints key operation patch planted protocol ring slot_set
@@ -56,17 +57,17 @@ keyspace: clock context coordinator key protocol ring store survey telemetry tra
 notifications: clock context key pattern protocol ring store sync transport version
 overload: clock sync
 api: clock clock_skew collections coordinator key keyspace notifications operation overload replica security slot_copy store telemetry trace
-    transport pacer update version workers
+    transport pacer update version wal workers
 http: api clock collections config coordinator documents key keyspace profiles security store telemetry update version
     workers
 resp: api clock collections coordinator key keyspace notifications pattern security store sync telemetry update version workers
 node: api background clock clock_skew cluster_map config context coordinator hints http key
     keyspace notifications operation overload protocol repair replica resp ring security slot_copy store telemetry transport
-    pacer sync version
+    pacer sync version wal
     workers
 documents:
 profiles: workers
-cli: clock config documents node planted security telemetry
+cli: clock config documents node planted ring security telemetry wal
 fuzzing: api config coordinator transport
 ";
 

@@ -28,7 +28,7 @@ impl NodeId {
     }
 }
 
-/// A random number that a node chooses when its process starts, and when it discards its data. Another boot id thus
+/// A random number that a node chooses when it starts without data, and when it discards its data. Another boot id thus
 /// means that the node has lost its earlier data. A higher boot id is not newer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BootId(pub u64);

@@ -1,7 +1,7 @@
 //! Encrypts the datagrams that the agent (the membership state machine) sends, and decrypts received ones.
 //!
 //! Senders number their encrypted datagrams. Datagrams of an unknown sender wait while this node asks the sender, over
-//! TCP, for its *introduction*: its boot id, and the sequence number above which its datagrams are recent. This node
+//! TCP, for its *introduction*: its process id, and the sequence number above which its datagrams are recent. This node
 //! rejects lower numbers, so an attacker cannot replay recorded datagrams.
 
 use std::{
@@ -172,7 +172,7 @@ impl DatagramGuard {
         }
     }
 
-    /// This node's boot id, and the sequence number above which other nodes may accept its datagrams.
+    /// This node's process id, and the sequence number above which other nodes may accept its datagrams.
     pub(crate) fn introduction(&mut self, now: Duration) -> Introduction {
         self.sample_sent(now);
         Introduction {
@@ -210,8 +210,8 @@ impl DatagramGuard {
         has_room
     }
 
-    /// Waits until a request to an unknown sender completes. Returns the boot id of that sender, and its answer. The
-    /// answer is `None` if the sender did not respond. Call [`Self::give_up`] with this boot id before you call this
+    /// Waits until a request to an unknown sender completes. Returns the process id of that sender, and its answer. The
+    /// answer is `None` if the sender did not respond. Call [`Self::give_up`] with this process id before you call this
     /// method again, so that the completed request is removed. Pending while no sender is being asked. Cancel-safe.
     pub(crate) async fn answered(&mut self) -> (u64, Option<Introduction>) {
         poll_fn(|context| self.poll_answered(context)).await

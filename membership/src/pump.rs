@@ -76,6 +76,9 @@ pub struct Setup {
     pub config: AgentConfig,
     /// This node's identity.
     pub identity: NodeIdentity,
+    /// A random number that is never reused, not even by a process that continues the boot id of an earlier one. It is
+    /// part of the nonce of encrypted datagrams.
+    pub process_id: u64,
     /// The description of this node that it gossips to other members.
     pub record: NodeRecord,
     /// The nodes to contact for joining the cluster, as `host:port`. Only the first [`crate::seeds::SEEDS_MAX`] are
@@ -127,7 +130,7 @@ impl<D: Datagrams, T: Time> Pump<D, T> {
         let (commands, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let (push_pulls, push_pull_receiver) = mpsc::channel(PUSH_PULL_TARGETS_MAX);
         let seed_interval = setup.config.seed_interval;
-        let guard = DatagramGuard::new(protection, setup.identity.boot_id.0);
+        let guard = DatagramGuard::new(protection, setup.process_id);
         let agent = Agent::new(
             setup.config,
             setup.identity,

@@ -20,7 +20,7 @@ const SPAN: u64 = (WORDS as u64 - 1) * WORD_BITS;
 /// What a sender reports to a new receiver, so that the receiver can detect replays of the sender's datagrams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Introduction {
-    /// Identifies the sender: the boot id at the start of its process, even if the node has chosen a new one later.
+    /// The sender's process id.
     pub boot: u64,
     /// Datagrams up to this sequence number are rejected as too old. Unrelated to the *floor* of a slot.
     pub floor: u64,

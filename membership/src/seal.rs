@@ -2,7 +2,7 @@
 //!
 //! A sealed datagram consists of a header and a body. The body is the plain datagram that `envelope` produces,
 //! encrypted with XChaCha20-Poly1305. The header is authenticated. It contains the version of the format, the id of the
-//! key, and the sender's boot id and sequence number. Boot id and sequence number form the nonce, so that no nonce is
+//! key, and the sender's process id and sequence number. These two form the nonce, so that no nonce is
 //! used twice. `replay` uses them to reject repeated datagrams.
 
 use std::fmt;
@@ -48,7 +48,7 @@ impl fmt::Debug for SealKey {
     }
 }
 
-/// Identifies a sealed datagram by its sender's boot id and sequence number. Sequence numbers start at 1.
+/// Identifies a sealed datagram by its sender's process id and sequence number. Sequence numbers start at 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct DatagramId {
     pub(crate) boot: u64,
@@ -56,7 +56,7 @@ pub(crate) struct DatagramId {
 }
 
 impl DatagramId {
-    /// Unique as long as boot ids are unique.
+    /// Unique as long as process ids are unique.
     fn nonce(self) -> XNonce {
         let mut nonce = XNonce::default();
         nonce[..8].copy_from_slice(&self.boot.to_be_bytes());

@@ -47,6 +47,7 @@ struct Node {
 fn setup(address: SocketAddr, name: &str, boot: u64, seeds: Vec<String>) -> Setup {
     let record = NodeRecord::of_name(name);
     Setup {
+        process_id: boot,
         config: AgentConfig::of_profile(Profile::Local, "driver-test"),
         identity: NodeIdentity::new(address, record.node_id, BootId(boot), wall_millis()),
         record,

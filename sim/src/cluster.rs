@@ -1,6 +1,7 @@
 //! Starts, stops and queries the nodes of a run. The submodule `notes` records their state in the run's history.
 
 mod notes;
+mod restarts;
 
 use std::{
     collections::BTreeMap,
@@ -21,6 +22,7 @@ use tokio::sync::oneshot;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
+    disk::SimDisk,
     disturbance::Disturbance,
     history::Event,
     node,
@@ -44,6 +46,8 @@ struct Shared {
     /// The simulated host on which the clients and the fault injectors run. It never fails.
     outside: HostId,
     nodes: Mutex<Vec<Slot>>,
+    /// Empty if the nodes have no data directories.
+    directories: Mutex<Vec<restarts::Directory>>,
     /// Nodes whose wall clocks are wrong, with the number of milliseconds that they are ahead of true time. The clocks
     /// stay wrong when a node restarts, until [`Cluster::set_wrong_clock`] corrects them.
     astray: Mutex<BTreeMap<u16, i64>>,
@@ -87,8 +91,14 @@ impl Cluster {
         world.switch_on(outside);
         let usual = options.network.path();
         world.network(|network| network.set_all(usual));
+        let disk = |index| SimDisk::new(world.clone(), HostId(index), options.seed);
+        let disks = (0..nodes)
+            .filter(|_| options.topology.log_bytes.is_some())
+            .map(disk);
+        let directories = Mutex::new(disks.map(restarts::Directory::new).collect());
         Self {
             shared: Arc::new(Shared {
+                directories,
                 world,
                 options,
                 recorder,
@@ -119,7 +129,7 @@ impl Cluster {
         self.shared.outside
     }
 
-    /// Starts a stopped node with an empty memory.
+    /// Starts a stopped node. Without a data directory, its memory is empty.
     ///
     /// # Errors
     /// If the configuration is invalid.
@@ -152,6 +162,7 @@ impl Cluster {
             },
             plant: options.plant,
             repeats: self.shared.repeats.clone(),
+            disk: self.disk(index),
         };
         let node = node::start(world, host, &config, seed, node_options)?;
         let boot_id = node.boot_id().0;
@@ -162,30 +173,45 @@ impl Cluster {
             node: Some(node),
             is_member: true,
         };
-        let node = index.into();
-        self.recorder().mark(Event::Boot { node, boot_id });
+        if self.directory(index, |it| it.is_starting = true).is_some() {
+            world.spawn(self.outside(), self.clone().watch_start(index));
+        } else {
+            let node = index.into();
+            self.recorder().mark(Event::Boot { node, boot_id });
+        }
         Ok(())
     }
 
-    /// Ends a process without a graceful shutdown. `host_state` says whether its machine still responds.
+    /// Ends a process without a graceful shutdown. `host_state` says whether its machine still responds. If it does not,
+    /// it has lost power.
     pub fn crash(&self, index: u16, host_state: HostState) {
         self.note_end(index);
-        let node = index.into();
-        self.recorder().mark(Event::Crash { node });
+        if !self.keeps_data(index) {
+            self.recorder().mark(Event::Crash { node: index.into() });
+        }
         self.world().crash(HostId(index), host_state);
         self.disturbance().lose(self.world().now());
+        if host_state == HostState::Gone {
+            self.disk(index).iter().for_each(SimDisk::lose_power);
+            self.spoil(index);
+        }
+        drop(self.take_process(index));
+    }
+
+    fn take_process(&self, index: u16) -> Option<Arc<Node>> {
         let former = {
             let slot = &mut self.nodes()[usize::from(index)];
             (slot.node.take(), slot.api.take(), slot.redis.take())
         };
         // The node is dropped only after the lock on `nodes` has been released.
-        drop(former);
+        former.0
     }
 
     /// Shuts a node down gracefully and ends its process. Completes when the process has ended. Returns `None` if the
     /// node did not run, or if the process was killed during the shutdown.
     pub async fn leave(&self, index: u16) -> Option<Drained> {
         self.note_end(index);
+        self.forget_data(index);
         let leaving = std::mem::take(&mut self.nodes()[usize::from(index)]);
         let node = Arc::into_inner(leaving.node?)?;
         let (ended, drained) = oneshot::channel();

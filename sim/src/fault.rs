@@ -19,10 +19,10 @@ use crate::span::Span;
 #[serde(rename_all = "snake_case")]
 #[value(rename_all = "snake_case")]
 pub enum FaultKind {
-    /// A node's process is killed. It restarts with empty memory.
+    /// A node's process is killed. It restarts with empty memory, unless it has a data directory.
     Kill,
     /// A machine disappears without resetting its connections, so that other nodes do not notice the loss at once. Its
-    /// process restarts with empty memory.
+    /// process restarts with empty memory. A data directory loses some of what was not synced.
     Vanish,
     /// A node's process is paused.
     Pause,
@@ -58,12 +58,37 @@ pub enum FaultKind {
     /// A node's process is killed. It restarts with empty memory and a wall clock that is far behind. The clock is
     /// corrected up to 20 seconds later.
     Setback,
+    /// The processes of one or more nodes are killed at the same moment. They restart in any order. This and the following
+    /// kinds need data directories.
+    Outage,
+    /// One or more nodes stop gracefully and keep their place in the ring. Their machines reboot.
+    Reboot,
+    /// A node's syncs do not complete.
+    DiskStall,
+    /// A node's disk is full or read-only, or fails to sync. In half of the cases, the node is killed at the end.
+    DiskError,
+    /// A node's process is killed. Its directory is then emptied, unreadable, or has a flipped bit.
+    DiskLost,
+    /// A node's process is killed. It restarts with a copy of its directory from the beginning of the fault.
+    DiskOld,
 }
 
 impl FaultKind {
     /// Whether a node loses its memory.
     pub const fn loses_memory(self) -> bool {
-        matches!(self, Self::Kill | Self::Vanish | Self::Setback)
+        matches!(
+            self,
+            Self::Kill
+                | Self::Vanish
+                | Self::Setback
+                | Self::DiskError
+                | Self::DiskLost
+                | Self::DiskOld
+        )
+    }
+
+    pub fn needs_disks(self) -> bool {
+        self >= Self::Outage
     }
 
     /// The permitted length of [`Fault::nodes`] in a cluster of `nodes`. 0 if the fault affects the whole network.
@@ -72,7 +97,7 @@ impl FaultKind {
             Self::Loss | Self::Disorder => 0..=0,
             Self::Cut | Self::OneWayCut | Self::Reset => 2..=2,
             Self::Slow => 1..=2,
-            Self::Join | Self::ClockJump => 1..=nodes,
+            Self::Join | Self::ClockJump | Self::Outage | Self::Reboot => 1..=nodes,
             Self::Split => 1..=nodes.saturating_sub(1),
             Self::Kill
             | Self::Vanish
@@ -82,6 +107,10 @@ impl FaultKind {
             | Self::Stutter
             | Self::ClockStep
             | Self::Setback
+            | Self::DiskStall
+            | Self::DiskError
+            | Self::DiskLost
+            | Self::DiskOld
             | Self::Leave => 1..=1,
         }
     }
@@ -126,7 +155,8 @@ pub struct Fault {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset_ms: Option<i64>,
     /// Random seed that determines when the node pauses in `stutter`, when connections are reset in `reset`, and when
-    /// the clock is corrected after `setback`. 0 if absent.
+    /// the clock is corrected after `setback`. It also determines the details of the faults that need data directories.
+    /// 0 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub draws: Option<u64>,
     /// Number of the fault's *hand*: a group of faults that run in sequence (see [`crate::plan`]). Faults of the same

@@ -13,6 +13,7 @@ use shard_cache::node::Drained;
 
 use crate::{
     cluster::Cluster,
+    disk_faults,
     fault::{Fault, FaultKind},
     history::Event,
     plan::{self, millis},
@@ -92,6 +93,14 @@ impl FaultInjector {
         match (fault.kind, fault.nodes.as_slice()) {
             (FaultKind::Kill | FaultKind::Vanish | FaultKind::Setback, [node]) => {
                 self.lose_memory(name, fault, *node).await;
+            }
+            (kind, nodes) if kind.needs_disks() => {
+                self.begin(name, nodes);
+                disk_faults::inject(&self.cluster, fault).await;
+                self.end(name);
+                if kind.loses_memory() {
+                    self.settle(SETTLE_TIMEOUT).await;
+                }
             }
             (FaultKind::Join, nodes) => self.let_join(name, nodes).await,
             (FaultKind::Leave, [node]) => self.let_leave(name, *node).await,
@@ -332,7 +341,13 @@ fn touches(fault: &Fault, from: u16, to: u16) -> bool {
         | FaultKind::ClockStep
         | FaultKind::ClockJump
         | FaultKind::Reset
-        | FaultKind::Setback => false,
+        | FaultKind::Setback
+        | FaultKind::Outage
+        | FaultKind::Reboot
+        | FaultKind::DiskStall
+        | FaultKind::DiskError
+        | FaultKind::DiskLost
+        | FaultKind::DiskOld => false,
     }
 }
 

@@ -32,6 +32,8 @@ mod availability;
 pub mod cli;
 pub mod client_request;
 pub mod cluster;
+mod disk;
+mod disk_faults;
 mod disturbance;
 pub mod fault;
 pub mod faults;

@@ -8,7 +8,7 @@ use std::{
 use shard_cache::{
     clock::Entropy,
     config::Config,
-    node::{Addresses, Advertised, CoreDependencies, Node},
+    node::{Addresses, Advertised, CoreDependencies, DataDirectory, Node},
     security::Security,
     telemetry::Machine,
     transport::DialingIntroducer,
@@ -23,6 +23,7 @@ use shard_cache_membership::{
 use tokio::sync::watch;
 
 use crate::{
+    disk::SimDisk,
     peers::{self, SimDialer},
     plant::PlantedBug,
     repeats::Repeats,
@@ -74,9 +75,10 @@ pub struct NodeOptions {
     pub plant: Option<PlantedBug>,
     /// Counts how often the node sends the same hint or page request again.
     pub repeats: Repeats,
+    pub disk: Option<SimDisk>,
 }
 
-/// Starts the node's process on its host, with an empty memory. `seed` determines its boot id and all its random
+/// Starts the node's process on its host. `seed` determines its process id and all its random
 /// choices.
 ///
 /// # Errors
@@ -92,6 +94,7 @@ pub fn start(
         secret,
         plant,
         repeats,
+        disk,
     } = options;
     world.switch_on(host);
     let peer = address(host.0);
@@ -121,6 +124,10 @@ pub fn start(
         security: Security::off(),
         config: None,
         machine: Machine::default(),
+        directory: disk.map(|disk| {
+            let opened = DataDirectory::open(Arc::new(disk), &mut config.clone());
+            opened.expect("the settings of a simulated node do not change")
+        }),
     };
     let protection = Protection {
         sealing: watch::channel(sealing(secret)).1,

@@ -130,6 +130,9 @@ pub struct Topology {
     pub hedge_after: Span,
     /// Maximum share of reads that are hedged, from 0 to 1. With 0, no reads are hedged.
     pub hedge_share: f64,
+    /// If present, each node has a data directory, whose log may have this many bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log_bytes: Option<u64>,
 }
 
 impl Default for Topology {
@@ -161,6 +164,7 @@ impl Default for Topology {
             reconnect_max: Span(Duration::from_secs(1)),
             hedge_after: Span(Duration::from_millis(20)),
             hedge_share: 0.1,
+            log_bytes: None,
         }
     }
 }
@@ -390,7 +394,8 @@ impl Options {
         cluster.slots = topology.slots;
         cluster.replication_factor = usize::from(topology.replication_factor);
         cluster.min_members = Some(usize::from(self.min_members()));
-        cluster.ring_down_grace = topology.ring_down_grace.0;
+        cluster.ring_down_grace = Some(topology.ring_down_grace.0);
+        config.persistence.max_size = topology.log_bytes;
         // Nodes send patches (only the changed bytes) only for values above this size. With 0, they send patches even
         // for the simulator's short values, so that runs test patches.
         config.updates.large_value_size = 0;

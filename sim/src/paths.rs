@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use shard_cache::telemetry::{
     BreakerState, HedgeOutcome, HintDropReason, Metrics, RepairMode, ReplicaOp, ReplicaOutcome,
+    StartOutcome, WalSource,
 };
 
 /// Names of the paths that nodes must take in a sweep (a series of runs with different seeds) with `--gate`. [`of`]
@@ -34,7 +35,20 @@ pub fn of(metrics: &Metrics) -> Vec<(&'static str, u64)> {
         let peers = &metrics.peers;
         peers.total(ReplicaOp::Read, outcome) + peers.total(ReplicaOp::Write, outcome)
     };
-    vec![
+    let start = |outcome| metrics.persistence_start.get(outcome).get().unsigned_abs();
+    let written = &metrics.persistence_written_bytes;
+    let persistence = [
+        ("start after a stop", start(StartOutcome::Stopped)),
+        ("start after a crash", start(StartOutcome::Crashed)),
+        ("head start", start(StartOutcome::HeadStart)),
+        ("stale directory", start(StartOutcome::Stale)),
+        ("damaged directory", start(StartOutcome::Damaged)),
+        (
+            "KiB of checkpoints",
+            written.get(WalSource::Checkpoint).get() >> 10,
+        ),
+    ];
+    let mut paths = vec![
         ("re-stamp", metrics.restamps.get()),
         (
             "write-back",
@@ -62,7 +76,9 @@ pub fn of(metrics: &Metrics) -> Vec<(&'static str, u64)> {
             "key settled",
             metrics.reads_settled.get() + metrics.promises_settled.get(),
         ),
-    ]
+    ];
+    paths.extend(persistence.into_iter().filter(|(_, count)| *count > 0));
+    paths
 }
 
 #[cfg(test)]

@@ -240,6 +240,9 @@ async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, plant: Option<
 }
 
 async fn serve_link(duplex: &Duplex, parts: &PeerParts, plant: Option<PlantedBug>) {
+    if parts.check_recovered().is_err() {
+        return;
+    }
     duplex.send(Bytes::from_static(&[LINK]));
     let mut ready = VecDeque::new();
     while let Some(bytes) = duplex.receive().await {
@@ -247,6 +250,7 @@ async fn serve_link(duplex: &Duplex, parts: &PeerParts, plant: Option<PlantedBug
             return;
         };
         plant::wire::handle_batch(plant, parts, batch, &mut ready);
+        parts.commit(&mut ready).await;
         for replies in ready.drain(..) {
             if !duplex.writable().await {
                 return;

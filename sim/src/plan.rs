@@ -3,7 +3,8 @@
 //!
 //! The faults are divided into groups, called *hands*. The faults of one hand run in sequence and never overlap. One or
 //! two hands make nodes lose their data, for example by killing them. One hand breaks the network, and one pauses
-//! processes and changes clocks. An optional hand lets nodes join and leave. Up to five faults therefore overlap.
+//! processes and changes clocks. An optional hand lets nodes join and leave. With data directories, another
+//! hand restarts nodes. Up to six faults therefore overlap.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -28,7 +29,15 @@ const LONG_SHARE: f64 = 0.2;
 const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 
 /// The kinds of faults of each hand.
-const LOSSES: &[FaultKind] = &[FaultKind::Kill, FaultKind::Vanish, FaultKind::Setback];
+const LOSSES: &[FaultKind] = &[
+    FaultKind::Kill,
+    FaultKind::Vanish,
+    FaultKind::Setback,
+    FaultKind::DiskError,
+    FaultKind::DiskLost,
+    FaultKind::DiskOld,
+];
+const RESTARTS: &[FaultKind] = &[FaultKind::Outage, FaultKind::Reboot, FaultKind::DiskStall];
 const CHANGES: &[FaultKind] = &[FaultKind::Join, FaultKind::Leave];
 const OTHERS: [&[FaultKind]; 2] = [
     &[
@@ -63,7 +72,7 @@ pub fn of(options: &Options) -> Vec<Fault> {
         Some(every) => (succession(options, every), &[] as &[_]),
         None => (Vec::new(), CHANGES),
     };
-    for (hand, kinds) in (0u8..).zip(losses.chain(OTHERS).chain([changes])) {
+    for (hand, kinds) in (0u8..).zip(losses.chain(OTHERS).chain([changes, RESTARTS])) {
         let allowed = kinds.iter().copied();
         let seed = options.seed ^ 0x6861_6e64 ^ u64::from(hand) << 56;
         let drawing = PlanBuilder {
@@ -180,7 +189,7 @@ impl PlanBuilder<'_> {
         let nodes = self.concerned(kind, node)?;
         let mut fault = Fault::new(at, kind, nodes, lasts);
         fault.hand = Some(self.hand);
-        if kind.loses_memory() && self.rng.random_bool(0.3) {
+        if kind.loses_memory() && !kind.needs_disks() && self.rng.random_bool(0.3) {
             // The node is lost twice more, soon after each restart. Until the node is back in the ring, further losses
             // of its memory count as the same loss, so they are part of the same fault.
             let again = (0..2).map(|_| RepeatedLoss {
@@ -205,7 +214,10 @@ impl PlanBuilder<'_> {
         Some(match kind {
             _ if is_pair => vec![node, (node + self.rng.random_range(1..nodes)) % nodes],
             FaultKind::Loss | FaultKind::Disorder => Vec::new(),
-            FaultKind::Split => {
+            FaultKind::Outage | FaultKind::Reboot if self.rng.random_bool(0.5) => {
+                (0..nodes).collect()
+            }
+            FaultKind::Split | FaultKind::Outage | FaultKind::Reboot => {
                 let others = (0..nodes).filter(|it| *it != node);
                 let group: Vec<u16> = others.filter(|_| self.rng.random_bool(0.5)).collect();
                 if group.is_empty() { vec![node] } else { group }
@@ -223,6 +235,7 @@ impl PlanBuilder<'_> {
 
     fn add_details(&mut self, fault: &mut Fault, amount: u32) {
         match fault.kind {
+            kind if kind.needs_disks() => fault.draws = Some(self.draws()),
             FaultKind::Deaf => fault.mute = amount <= 50,
             FaultKind::Slow => {
                 fault.delay = Some(Span(Duration::from_millis(u64::from(amount) * 5)));

@@ -41,6 +41,8 @@ const INJECTORS_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of async tasks of an idle node, not counting the tasks per peer. With more tasks after recovery, the
 /// run fails.
 const TASKS_MAX: usize = 19;
+/// Additional tasks of a node with a data directory, including two jobs of its disk.
+const LOG_TASKS_MAX: usize = 5;
 /// Maximum number of tasks per peer: the link (long-lived connection) to the peer, its writer, the server side of the
 /// peer's link, the sender of notices, and one single request from the peer.
 const TASKS_PER_PEER_MAX: usize = 5;
@@ -247,7 +249,12 @@ async fn serve(cluster: &Cluster, give_up: Nanos) {
 
 fn unquiet(cluster: &Cluster) -> Option<String> {
     let nodes = cluster.running().len();
-    let tasks_max = TASKS_MAX + TASKS_PER_PEER_MAX * (nodes - 1);
+    let log_tasks = cluster
+        .options()
+        .topology
+        .log_bytes
+        .map_or(0, |_| LOG_TASKS_MAX);
+    let tasks_max = TASKS_MAX + log_tasks + TASKS_PER_PEER_MAX * (nodes - 1);
     cluster.left_over().into_iter().find_map(|left| {
         let is_quiet = left.exchanges == 0 && left.hints == 0 && left.tasks <= tasks_max;
         (!is_quiet).then(|| format!("{left:?}, at most {tasks_max} tasks are expected"))
@@ -332,7 +339,12 @@ pub fn replay(options: &Options) -> String {
     }
     let (seed, seconds) = (options.seed, options.duration.as_secs());
     let mut command = format!("shard-cache-sim run --seed {seed} --seconds {seconds}");
-    if options.faults != Options::of_seed(seed, options.duration).faults {
+    let mut drawn = Options::of_seed(seed, options.duration);
+    if options.topology.log_bytes.is_some() {
+        command.push_str(" --disks");
+        drawn = Options::with_disks(seed, options.duration);
+    }
+    if options.faults != drawn.faults {
         let faults: Vec<_> = options.faults.iter().map(FaultKind::to_string).collect();
         command.push_str(&format!(" --faults {}", faults.join(",")));
     }

@@ -39,11 +39,43 @@ impl Options {
         if turnover::is_drawn_by(seed) {
             return turnover::options(seed, duration);
         }
+        Self::draw(seed, duration)
+    }
+
+    /// The options of a run in which the nodes have data directories.
+    pub fn with_disks(seed: u64, duration: Duration) -> Self {
+        let (mut options, rng) = (
+            Self::draw(seed, duration),
+            &mut option_rng(seed, *b"disks_of"),
+        );
+        let kinds = FaultKind::value_variants()
+            .iter()
+            .copied()
+            .filter(|it| it.needs_disks());
+        (options.faults)
+            .extend(kinds.filter(|it| *it == FaultKind::Outage || rng.random_bool(0.5)));
+        let Self { topology, load, .. } = &mut options;
+        if rng.random_bool(0.3) {
+            topology.capacity_entries = 50;
+        }
+        if rng.random_bool(0.3) {
+            load.flushed = 12;
+        }
+        // Small enough that each slot gets several checkpoints.
+        let data =
+            usize::from(topology.slots) * 128 + load.keys as usize * load.value_bytes + (32 << 10);
+        topology.log_bytes = Some((3 * data + 8 * load.huge_value_bytes()) as u64);
+        options
+    }
+
+    fn draw(seed: u64, duration: Duration) -> Self {
         let rng = &mut option_rng(seed, *b"options!");
         let mut topology = owners(rng);
         let nodes = topology.nodes;
         let faults = FaultKind::value_variants().iter().copied();
-        let faults = faults.filter(|_| rng.random_bool(0.5)).collect();
+        let faults = faults
+            .filter(|it| !it.needs_disks() && rng.random_bool(0.5))
+            .collect();
         let mut load = requests(rng);
         load.rate = (u32::from(nodes) * 40).min(RATE_MAX);
         deletions(rng, &mut topology);

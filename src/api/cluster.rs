@@ -40,6 +40,8 @@ pub struct NodeHealth {
     /// Whether there has been a moment at which the node was full in every slot that it owned. A rolling restart waits
     /// for this before it stops the next node.
     pub has_copied: bool,
+    /// Whether the node loads its data directory, or waits for the other members of its ring.
+    pub is_recovering: bool,
     pub node: String,
     pub version: &'static str,
     /// Members that are alive or suspect, including this node.

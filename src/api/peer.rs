@@ -42,6 +42,7 @@ use crate::{
     transport::records,
     transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, slots, surveys, wire},
     version::{HybridClock, Stamp},
+    wal::Wal,
     workers::{IoThreads, PollOnWake},
 };
 
@@ -88,6 +89,7 @@ pub struct PeerApi {
 pub struct PeerParts {
     /// Executes reads and writes as an owner.
     pub replica: Arc<Replica>,
+    pub wal: Wal,
     /// Executes updates that other nodes forward.
     pub coordinator: Arc<Coordinator>,
     /// Receives published messages, watches and reports of changed keys.
@@ -118,11 +120,15 @@ impl peer_server::Peer for PeerApi {
         &self,
         request: Request<Streaming<peer::Batch>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
+        self.parts.check_recovered()?;
         let parts = Arc::clone(&self.parts);
-        let replies = request.into_inner().map_ok(move |batch| {
-            let mut ready = VecDeque::new();
+        let replies = request.into_inner().and_then(move |batch| {
+            let (parts, mut ready) = (Arc::clone(&parts), VecDeque::new());
             parts.handle_batch(batch, &mut ready);
-            stream::iter(ready).map(Ok)
+            async move {
+                parts.commit(&mut ready).await;
+                Ok(stream::iter(ready).map(Ok))
+            }
         });
         Ok(Response::new(replies.try_flatten().boxed()))
     }
@@ -133,6 +139,7 @@ impl peer_server::Peer for PeerApi {
     ) -> Result<Response<peer::ReplyBatch>, Status> {
         let mut ready = VecDeque::new();
         self.parts.handle_batch(request.into_inner(), &mut ready);
+        self.parts.commit(&mut ready).await;
         let replies = match (ready.pop_front(), ready.pop_front()) {
             (Some(replies), None) => Some(replies),
             (None | Some(_), _) => None,
@@ -176,6 +183,7 @@ impl peer_server::Peer for PeerApi {
                 request.ring
             },
             commands: request.orders,
+            recovery: request.recovery,
         };
         let own = parts
             .queries
@@ -186,6 +194,7 @@ impl peer_server::Peer for PeerApi {
             members: own.members,
             ring: own.ring,
             orders: own.commands,
+            recovery: own.recovery,
             clock: parts.present_clock(),
         }))
     }
@@ -204,6 +213,7 @@ impl peer_server::Peer for PeerApi {
         let page = parts
             .replica
             .scan(&slots, request.cursor, bytes_max, &held, now);
+        parts.wal.write();
         Ok(Response::new(peer::PullSlotsResponse {
             sender: parts.queries.boot(),
             clock: parts.present_clock(),
@@ -224,6 +234,7 @@ impl peer_server::Peer for PeerApi {
         let (sender, questions) = slots::decode_questions(request)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let (own, replies) = parts.slots.reply_to(sender, &questions);
+        parts.wal.write();
         Ok(Response::new(slots::encode_replies(
             own,
             parts.present_clock(),
@@ -261,6 +272,7 @@ impl peer_server::Peer for PeerApi {
             let flushed = wire::decode_flushed(&request.flushed);
             parts.replica.take_flushed(&flushed, parts.clock.now());
         }
+        parts.wal.write();
         Ok(Response::new(peer::CompareSlotsResponse {
             sender: parts.queries.boot(),
             clock: parts.present_clock(),
@@ -281,6 +293,7 @@ impl peer_server::Peer for PeerApi {
         let survey = surveys::decode(request)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let result = parts.replica.survey(&survey, parts.clock.now());
+        parts.wal.write();
         Ok(Response::new(peer::SurveyResponse {
             sender: parts.queries.boot(),
             ..surveys::encode_result(result)
@@ -293,6 +306,7 @@ impl peer_server::Peer for PeerApi {
     ) -> Result<Response<peer::DeliverResponse>, Status> {
         let parts = &self.parts;
         let request = request.into_inner();
+        parts.check_recovered()?;
         parts.observe(request.clock);
         let records = records::decode(&request.records)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -311,6 +325,9 @@ impl peer_server::Peer for PeerApi {
         let refused: Vec<u32> = refused
             .filter_map(|place| u32::try_from(place).ok())
             .collect();
+        if let Some(disk) = parts.wal.commit() {
+            disk.await;
+        }
         Ok(Response::new(peer::DeliverResponse {
             sender: parts.queries.boot(),
             clock: parts.present_clock(),
@@ -375,10 +392,32 @@ impl PeerParts {
                 "the request is for boot id {receiver:016x}, but this node has boot id {boot:016x}"
             )));
         }
-        Ok(())
+        self.check_recovered()
     }
 
-    /// Executes a batch of operations, and appends the replies to `ready` in the same order.
+    /// Rejects requests and links until the node has decided whether it uses the data of its directory.
+    ///
+    /// # Errors
+    /// The node is recovering.
+    pub fn check_recovered(&self) -> Result<(), Status> {
+        match self.wal.is_recovering() {
+            true => Err(Status::unavailable("this node is recovering its data")),
+            false => Ok(()),
+        }
+    }
+
+    /// Waits until replies may be sent, because the write-ahead log has all that they depend on.
+    pub async fn commit(&self, ready: &mut VecDeque<peer::ReplyBatch>) {
+        if let Some(disk) = self.wal.commit() {
+            disk.await;
+        }
+        for replies in ready {
+            replies.durable_mark = self.wal.durable_mark();
+        }
+    }
+
+    /// Executes a batch of operations, and appends the replies to `ready` in the same order. Call [`Self::commit`] before
+    /// you send them.
     pub fn handle_batch(&self, batch: peer::Batch, ready: &mut VecDeque<peer::ReplyBatch>) {
         let now = self.clock.now();
         self.execute_batch(wire::decode_batch(batch, now.monotonic), now, ready);
@@ -471,6 +510,7 @@ impl PeerParts {
             clock: self.hybrid.now(wall_millis).raw(),
             replies,
             wall_millis,
+            durable_mark: 0,
         }
     }
 }

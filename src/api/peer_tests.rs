@@ -71,6 +71,7 @@ fn api(queries: SingleNode) -> (PeerApi, Arc<Store>) {
     } = context;
     let parts = PeerParts {
         security: PeerSecurity::off(),
+        wal: crate::wal::Wal::default(),
         replica,
         coordinator,
         notifications,

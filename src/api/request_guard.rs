@@ -13,7 +13,9 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 
 use crate::{
     clock::{Clock, Monotonic},
-    coordinator::{CommandResult, Consistency, Coordinator, Detail, RequestOptions, Unavailable},
+    coordinator::{
+        CommandResult, Consistency, Coordinator, Detail, RequestError, RequestOptions, Unavailable,
+    },
     keyspace::Keyspace,
     notifications::Notifications,
     overload::{Admission, Class, Overloaded, Permit},
@@ -22,6 +24,8 @@ use crate::{
         Api, Code, Exemplar, LogLimiter, Metrics, Op, ShedReason,
         traces::{Span, Tracer},
     },
+    wal::Wal,
+    workers::yield_to_ready_tasks,
 };
 
 use super::{
@@ -41,6 +45,7 @@ pub struct RequestGuard {
     pub notifications: Arc<Notifications>,
     /// Reports the status of the node and its cluster.
     pub queries: Arc<dyn ClusterQueries>,
+    pub wal: Wal,
     /// Limits the requests in flight, and sheds load.
     pub admission: Arc<Admission>,
     /// Closes idle connections.
@@ -84,9 +89,27 @@ impl RequestGuard {
                 return rejected;
             }
         };
-        let outcome = traced::within(recorder.span.as_deref(), work).await;
+        let mut outcome = traced::within(recorder.span.as_deref(), work).await;
+        if self.wal.has_unwritten() {
+            // The other requests of this thread append first, so that they share one write.
+            yield_to_ready_tasks().await;
+            self.wal.write();
+        }
+        if op.is_write() && self.wal.is_behind() && !Box::pin(self.await_disk()).await {
+            let (stored, needed) = (0, 1);
+            outcome = outcome.and(Err(RequestError::WriteTimeout { stored, needed }.into()));
+        }
         recorder.end(&outcome);
         outcome
+    }
+
+    /// Waits for a slow disk. Returns `false` after the request timeout.
+    async fn await_disk(&self) -> bool {
+        tokio::select! {
+            biased;
+            () = self.wal.sync() => true,
+            () = self.clock.sleep(self.limits.request_timeout) => false,
+        }
     }
 
     /// Sheds a request before its message is read, if too many requests are in flight. Returns the error if the request

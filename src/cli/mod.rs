@@ -9,6 +9,7 @@ mod cluster;
 mod cluster_status;
 mod config;
 mod connection;
+mod data;
 mod exit;
 mod explain;
 mod forms;
@@ -89,6 +90,8 @@ enum Command {
     Node(node::NodeCommand),
     #[command(subcommand)]
     Ring(ring::RingCommand),
+    #[command(subcommand)]
+    Data(data::DataCommand),
     #[command(subcommand)]
     Secret(secret::SecretCommand),
     #[command(subcommand)]
@@ -204,6 +207,7 @@ impl Command {
             Self::Cluster(command) => cluster::run(&command),
             Self::Node(command) => node::run(&command),
             Self::Ring(command) => ring::run(&command),
+            Self::Data(command) => data::run(&command),
             Self::Secret(command) => secret::run(&command),
             Self::User(command) => user::run(&command),
             Self::Config(command) => config::run(command),

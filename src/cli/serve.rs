@@ -21,8 +21,9 @@ use super::{
 use crate::planted;
 use crate::{
     config::{self, Config, Loaded, Override, Problem, TelemetryConfig},
-    node::{Addresses, Dependencies, Drained, Node},
+    node::{Addresses, Dependencies, Drained, Node, StartError},
     telemetry::{Allocator, logs},
+    wal::DirectoryError,
 };
 
 /// Run a node. This is the default command.
@@ -66,6 +67,9 @@ pub(super) struct ServeArguments {
     /// File with the secret of the cluster. Nodes without it cannot join. [env: SHARD_CACHE_SECRET_FILE]
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
+    /// Directory in which the node keeps its data across restarts. [env: SHARD_CACHE_DATA_DIR]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<String>,
     /// Least severe level that is logged: off, error, warn, info, debug or trace. [env: SHARD_CACHE_LOG_LEVEL]
     /// [default: info]
     #[arg(long, value_name = "LEVEL")]
@@ -97,6 +101,7 @@ impl ServeArguments {
             ("min-members", self.min_members.clone()),
             ("node-name", self.node_name.clone()),
             ("secret-file", self.secret_file.clone()),
+            ("data-dir", self.data_dir.clone()),
             ("log-level", self.log_level.clone()),
             ("log-format", self.log_format.clone()),
         ];
@@ -260,7 +265,7 @@ async fn serve(
         biased;
         () = stop.next() => return Ok(Exit::Ok),
         started = Node::start(config, dependencies) => {
-            started.map_err(|error| Failure::failed(format!("the node did not start: {error}")))?
+            started.map_err(start_failure)?
         }
     };
     let addresses = node.addresses();
@@ -284,12 +289,12 @@ async fn serve(
     ));
     let watchdog = supervisor.send_watchdog(&io_threads, &*clock);
     tokio::pin!(watchdog);
-    loop {
+    let stays = loop {
         tokio::select! {
             biased;
             () = &mut watchdog => {}
-            () = stop.next() => break,
-            () = node.drain_requested() => break,
+            () = stop.next() => break node.stays_on_stop(),
+            () = node.drain_requested() => break false,
             // Another process has taken over this node's name or address. Other nodes ignore this process, so it exits
             // without a graceful shutdown.
             duplicate = node.superseded() => {
@@ -299,14 +304,20 @@ async fn serve(
             _ = reload.recv() => drop(node.reload()),
             request = requests.next(&*clock) => request.response(|| node.reload()),
         }
-    }
+    };
     // Disconnects waiting `shard-cache reload` commands.
     drop(requests);
     supervisor.notify("STOPPING=1\nSTATUS=shutting down");
+    let shutdown = async {
+        match stays {
+            true => node.stop().await,
+            false => node.drain().await,
+        }
+    };
     let drained = tokio::select! {
         biased;
         () = stop.next() => Drained::Unsafe { reason: "a second signal interrupted the shutdown".to_owned() },
-        drained = node.drain() => drained,
+        drained = shutdown => drained,
     };
     match drained {
         Drained::Clean => Ok(Exit::Ok),
@@ -314,6 +325,16 @@ async fn serve(
             tracing::warn!(%reason, "the shutdown was not clean");
             Ok(Exit::UNSAFE)
         }
+    }
+}
+
+fn start_failure(error: StartError) -> Failure {
+    let message = format!("the node did not start: {error}");
+    match error {
+        StartError::Mismatch(_) | StartError::Directory(DirectoryError::Unusable(..)) => {
+            Failure::new(Exit::ConfigInvalid, "CONFIG_INVALID", message)
+        }
+        _ => Failure::failed(message),
     }
 }
 

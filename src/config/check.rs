@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     durations::format_duration,
-    fields::{Config, SecurityMode},
+    fields::{Config, OnStop, SecurityMode},
     sections_macro::{Section as _, Violation},
     units::format_size,
 };
@@ -147,6 +147,10 @@ fn durations(config: &Config, violations: &mut Violations) {
             format_duration(hedging.timeout),
             format_duration(timeout)
         )
+    });
+    let may_stay = config.on_stop() == OnStop::Leave || config.persistence.dir.is_some();
+    violations.require(may_stay, "node.on_stop", || {
+        "stay needs persistence.dir, because the node would lose its data".to_owned()
     });
     let (drain, notice) = (config.node.drain_timeout, config.node.drain_notice);
     let fits = notice.saturating_add(DRAIN_WORK_MIN) <= drain;

@@ -32,6 +32,8 @@ sections! {
         pub security { SecurityConfig },
         /// Name, zone and shutdown of this node.
         pub node { NodeConfig },
+        /// Warm restarts: the node keeps its data in a directory.
+        pub persistence { PersistenceConfig },
         /// Quorums and hedged reads. client.quorum must be equal on all nodes.
         pub client { ClientConfig },
         /// Behaviour if too few owners are available.
@@ -299,9 +301,11 @@ sections! {
         #[serde(with = "units::duration")]
         pub bootstrap_wait: Duration = Duration::from_secs(3),
         /// How long a member stays in the ring after it was marked as down. Then other members take over its slots. It
-        /// stays longer if fewer than replication_factor members would remain in the ring.
-        #[serde(with = "units::duration")]
-        pub ring_down_grace: Duration = Duration::from_secs(20),
+        /// stays longer if fewer than replication_factor members would remain in the ring. Use the same value on all
+        /// nodes. Not set: 5m with persistence.dir, and 20s without.
+        #[sample = "20s"]
+        #[serde(with = "units::optional_duration")]
+        pub ring_down_grace: Option<Duration> = None,
         /// What happens to slots that lost acknowledged writes, because too many of their owners lost their memory.
         /// auto: they serve requests again at once, without the lost data. manual: they are unavailable until you run
         /// `shard-cache cluster accept-losses`.
@@ -382,6 +386,28 @@ sections! {
         /// it for a warning: at its start, it logs one if a graceful shutdown may take longer.
         #[serde(with = "units::duration")]
         pub stop_grace_period: Duration = Duration::ZERO,
+        /// What the node does on SIGTERM. leave: it hands its slots over to other nodes, and deletes its data. stay: it
+        /// keeps its place in the ring and its data for the next start, which needs persistence.dir. Not set: stay with
+        /// persistence.dir, and leave without.
+        #[sample = "leave"]
+        #[serde(deserialize_with = "forms::optional_keyword")]
+        pub on_stop: Option<OnStop> = None,
+    }
+
+    pub struct PersistenceConfig {
+        /// Directory for the node's write-ahead log. Each node needs its own. The node creates it if it does not exist.
+        /// Not set: the node writes nothing to disk, and restarts empty.
+        #[flag = "data-dir"]
+        #[sample = "/var/lib/shard-cache"]
+        #[check(rules::not_empty)]
+        pub dir: Option<PathBuf> = None,
+        /// Limit on the size of the log, at least 64MiB. It must be at least 1.6 times the size of the node's data.
+        /// Otherwise the node continues without a log. Not set: the log stays near 2.5 times the data, and below 3
+        /// times server.cache.max_memory or 256MiB, whichever is more.
+        #[sample = "8GiB"]
+        #[check(rules::log_size)]
+        #[serde(with = "units::optional_size")]
+        pub max_size: Option<u64> = None,
     }
 
     #[derive(Copy)]
@@ -614,6 +640,23 @@ impl Config {
         })
     }
 
+    /// How long a member stays in the ring after it was marked as down.
+    pub fn ring_down_grace(&self) -> Duration {
+        let default = if self.persistence.dir.is_some() {
+            300
+        } else {
+            20
+        };
+        (self.cluster.ring_down_grace).unwrap_or(Duration::from_secs(default))
+    }
+
+    pub fn on_stop(&self) -> OnStop {
+        self.node.on_stop.unwrap_or(match self.persistence.dir {
+            Some(_) => OnStop::Stay,
+            None => OnStop::Leave,
+        })
+    }
+
     /// Threads that serve connections: `server.threads`, or one per core.
     pub fn worker_threads(&self) -> usize {
         if self.server.threads == 0 {
@@ -762,6 +805,14 @@ pub enum OnLoss {
     Auto,
     /// The slots are unavailable until an operator runs `shard-cache cluster accept-losses`.
     Manual,
+}
+
+/// What a node does on SIGTERM.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum OnStop {
+    Leave,
+    Stay,
 }
 
 /// Which requests are traced. The names are those of `OTEL_TRACES_SAMPLER`.

@@ -42,8 +42,8 @@ pub use fields::{
     BackgroundConfig, CacheConfig, ClientConfig, ClusterConfig, Config, DebugConfig, DegradeConfig,
     Eviction, Exposure, GossipConfig, GossipProfile, GrpcConfig, HandoffConfig, HedgingConfig,
     HintsConfig, HttpConfig, LimitsConfig, LinkKind, LogFormat, LogLevel, NodeConfig, OnLoss,
-    PeerConfig, Policy, QuorumConfig, RepairConfig, SecurityConfig, SecurityMode, ServerConfig,
-    TelemetryConfig, TombstonesConfig, TracesConfig, TracesSampler,
+    OnStop, PeerConfig, PersistenceConfig, Policy, QuorumConfig, RepairConfig, SecurityConfig,
+    SecurityMode, ServerConfig, TelemetryConfig, TombstonesConfig, TracesConfig, TracesSampler,
 };
 pub(crate) use forms::parse_boolean;
 #[cfg(any(feature = "fuzzing", all(test, not(feature = "race"))))]

@@ -17,6 +17,8 @@ const SEEDS_MAX: usize = 128;
 pub(super) const DRAIN_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// Lowest value that can be configured as the rate limit for copying records, in bytes per second.
 const COPY_BYTES_PER_SECOND_MIN: usize = 64 * 1024;
+/// Smallest `persistence.max_size`, in bytes. It has room for several values of the largest size.
+const LOG_BYTES_MIN: u64 = 64 << 20;
 
 pub(super) fn positive_duration(duration: &Duration) -> Option<String> {
     duration
@@ -42,6 +44,17 @@ pub(super) fn script_timeout(timeout: &Duration) -> Option<String> {
 
 pub(super) fn positive_size(size: &usize) -> Option<String> {
     (*size == 0).then(|| "must be at least 1B".to_owned())
+}
+
+pub(super) fn log_size(bytes: &Option<u64>) -> Option<String> {
+    let (bytes, least) = (
+        bytes.filter(|it| *it < LOG_BYTES_MIN)?,
+        format_size(LOG_BYTES_MIN),
+    );
+    Some(format!(
+        "{} is too small: the log needs at least {least}",
+        format_size(bytes)
+    ))
 }
 
 pub(super) fn copy_rate(bytes_per_second: &usize) -> Option<String> {

@@ -148,6 +148,28 @@ pub(super) mod optional_size {
     }
 }
 
+/// A duration that may be absent.
+pub(super) mod optional_duration {
+    use super::{Deserialize, Deserializer, Duration, Serialize as _, Serializer, format_duration};
+
+    pub(in super::super) fn serialize<S: Serializer>(
+        duration: &Option<Duration>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        duration.map(format_duration).serialize(serializer)
+    }
+
+    pub(in super::super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Duration>, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(transparent)]
+        struct Present(#[serde(with = "super::duration")] Duration);
+
+        Ok(Option::deserialize(deserializer)?.map(|Present(duration)| duration))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

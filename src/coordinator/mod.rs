@@ -169,7 +169,7 @@ impl OptionalDuration {
 /// Executes clients' requests.
 pub struct Coordinator {
     own: NodeId,
-    boot: Arc<AtomicU64>,
+    process: Arc<AtomicU64>,
     policy: Policy,
     default_ttl: OptionalDuration,
     hedge_after: OptionalDuration,
@@ -263,7 +263,7 @@ impl Coordinator {
         // Fields that every request reads are moved out of the context, which saves an indirection.
         Arc::new_cyclic(|weak_self| Self {
             own: context.own,
-            boot: context.boot,
+            process: context.process,
             policy,
             default_ttl: OptionalDuration::new(tuning.default_ttl),
             hedge_after: OptionalDuration::new(tuning.hedge_after),
@@ -536,7 +536,7 @@ impl Coordinator {
     fn version_at(&self, wall_millis: u64) -> Version {
         Version::new(
             self.hybrid.stamp(wall_millis),
-            self.boot.load(Ordering::Acquire),
+            self.process.load(Ordering::Acquire),
         )
     }
 

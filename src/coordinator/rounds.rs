@@ -143,7 +143,7 @@ impl Coordinator {
             };
             self.metrics.update_retries.inc();
             self.store
-                .end_reservation(key, self.boot.load(Ordering::Acquire));
+                .end_reservation(key, self.process.load(Ordering::Acquire));
             if limit == Tries::Once || preempted >= self.updates.tries_max {
                 return Err(UpdateError::NotApplied(NotUpdated::Contended {
                     tries: preempted,

@@ -3,7 +3,8 @@
 //! `/health` and `/livez` return 200 while the process responds, so that a node without a quorum is not restarted.
 //! `/readyz` returns 200 if clients can use the node. With `?copied`, it returns 200 only if the node has also copied
 //! all data that it must store, which tells a rolling restart that it can continue with the next node. `/startupz`
-//! returns 200 after the node has entered the ring, the set of members that store data.
+//! returns 200 after the node has entered the ring, the set of members that store data. It also returns 200 while
+//! the node recovers its data, because a restart would only begin that again.
 
 use std::sync::Arc;
 
@@ -96,7 +97,11 @@ pub(super) async fn started(
     ConnectInfo(caller): ConnectInfo<Caller>,
 ) -> Response {
     let health = guard.queries.health();
-    probe(&health, health.condition.is_started(), &caller)
+    probe(
+        &health,
+        health.condition.is_started() || health.is_recovering,
+        &caller,
+    )
 }
 
 fn probe(health: &NodeHealth, passes: bool, caller: &Caller) -> Response {

@@ -161,7 +161,7 @@ impl Keyspace {
     fn version_ahead(&self, millis: u64) -> Version {
         let wall_millis = self.context.clock.wall_millis();
         let stamp = self.context.hybrid.stamp(wall_millis + millis);
-        Version::new(stamp, self.context.boot.load(Ordering::Acquire))
+        Version::new(stamp, self.context.process.load(Ordering::Acquire))
     }
 
     /// Makes sure that owners that have not answered learn of the flush.

@@ -93,6 +93,7 @@ impl Keyspace {
         // This node answers its own part first. The requests to peers are sent when the loop below polls `pending`.
         if let Some((owner, indices, survey)) = own {
             let result = context.replica.survey(&survey, context.clock.now());
+            context.wal.write();
             tally.add(owner, OwnerReply { indices, result });
         }
         let left = deadline.saturating_sub(context.clock.monotonic());

@@ -184,7 +184,10 @@ impl NodeStatus {
             let members = ring.members().iter();
             members.copied().find(|member| matches(member.node_id))
         });
-        let Some(member) = in_ring.or_else(|| seen.map(RingMember::of)) else {
+        let phase = self.ring_controller.node_phase.borrow();
+        let mut awaited = phase.recovery.iter().flat_map(|it| it.awaited());
+        let awaited = awaited.find(|member| matches(member.node_id));
+        let Some(member) = in_ring.or(awaited).or_else(|| seen.map(RingMember::of)) else {
             return Err(AdminError::NoMember {
                 node: node.to_owned(),
             });

@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Addresses, Advertised, CoreDependencies, Membership, Node, claim, clocks,
+    Addresses, Advertised, CoreDependencies, Membership, Node, claim, clocks, data_directory,
     departure::Departure,
     duplicate_node::DuplicateWatch,
     millis, owners, parameters, redis_addresses,
@@ -50,7 +50,7 @@ use crate::{
     resp,
     ring::{
         RingMember, Shape,
-        roster::{Roster, RosterConfig},
+        roster::{RECOVERING, Roster, RosterConfig},
         slot::Quorums,
         table::SlotTable,
         zone::ZoneId,
@@ -64,6 +64,7 @@ use crate::{
     telemetry::Metrics,
     transport::{self, PeerTransport, StreamTransport, StreamTransportConfig},
     version::HybridClock,
+    wal::Wal,
 };
 
 /// How long the set of present (alive or suspect) members must stay unchanged before the first ring forms, if
@@ -107,9 +108,10 @@ impl Node {
         let stream = |concern| dependencies.entropy.stream(concern);
         let [mut boots, mut gossip, pull_rng] = ["boot ids", "gossip", "bulk pull"].map(stream);
         let rngs = ["hint delivery", "slot handoff", "repair"].map(stream);
+        let (process_id, directory) = (new_boot(&mut boots), dependencies.directory);
         let own = RingMember {
             node_id: NodeId::of_name(&name),
-            boot_id: new_boot(&mut boots),
+            boot_id: (directory.as_ref().and_then(|it| it.boot_id)).unwrap_or(process_id),
         };
         let (started_millis, metrics) =
             (dependencies.clock.wall_millis(), Arc::new(Metrics::new()));
@@ -121,8 +123,16 @@ impl Node {
             &dependencies.clock,
             &metrics,
         );
-        let record = own_record(config, &name, own, addresses, advertised, started_millis);
-        let setup = membership_setup(config, record, advertised, gossip.next_u64());
+        let mut record = own_record(config, &name, own, addresses, advertised, started_millis);
+        if directory.is_some() {
+            record.attachment = RECOVERING.to_vec();
+        }
+        let setup = membership_setup(
+            config,
+            record,
+            advertised,
+            (process_id.0, gossip.next_u64()),
+        );
         let (membership, targets) = membership(setup)?;
 
         let node_clock = Arc::new(NodeClock::new(dependencies.clock));
@@ -133,7 +143,17 @@ impl Node {
             Arc::new(PeerClocks::default()),
         );
         let memory_limit_bytes = config.memory_limit_bytes();
-        let store = Arc::new(Store::new(store_limits(config, memory_limit_bytes)));
+        let wal = directory.as_ref().map_or_else(Wal::default, |directory| {
+            let identity = data_directory::identity(config, &name, own.boot_id);
+            let limit = data_directory::size_limit(config, memory_limit_bytes);
+            let (disk, clock) = (Arc::clone(&directory.disk), Arc::clone(&clock));
+            Wal::new(disk, (identity, limit), clock, Arc::clone(&metrics))
+        });
+        let store = Store::new(store_limits(config, memory_limit_bytes));
+        let store = Arc::new(store.with_wal(wal.sink()));
+        if wal.is_enabled() {
+            store.hold_tombstones(0);
+        }
         let map = ClusterMap::new(config.cluster.slots);
         let snapshot = || Arc::clone(&map.snapshot);
         let hints = Arc::new(PendingHints::new(
@@ -165,6 +185,7 @@ impl Node {
             hybrid: Arc::clone(&hybrid),
             clocks: Arc::clone(&clocks),
             replica: Arc::clone(&replica),
+            wal: wal.clone(),
             completions: Arc::clone(&in_flight) as Arc<dyn transport::Completions>,
             metrics: Arc::clone(&metrics),
             restarted_peers: restarted_tx,
@@ -174,6 +195,8 @@ impl Node {
         let context = NodeContext {
             own: own.node_id,
             boot,
+            process: Arc::new(AtomicU64::new(process_id.0)),
+            wal,
             clock,
             node_clock,
             hybrid,
@@ -214,6 +237,7 @@ impl Node {
             pull_rng,
             bytes_per_second_max: config.handoff.bytes_per_second_max as u64,
             leaving: departure.leaving.clone(),
+            directory,
         };
         let roster = Roster::new(roster_config(config), own);
         let (ring_controller, controller) =
@@ -338,6 +362,20 @@ impl Node {
         spawn("security files", Box::pin(files));
         let settled = Arc::clone(&status.coordinator).settle_old_promises();
         spawn("old promises", Box::pin(settled));
+        let (
+            slots,
+            NodeContext {
+                wal,
+                store,
+                workers,
+                ..
+            },
+        ) = (Arc::clone(&status.slots), &self.context);
+        wal.run(
+            &**workers,
+            store,
+            Arc::new(move |slot| slots.checkpoint(slot)),
+        );
         spawn("duplicates", Box::pin(duplicates.run()));
         spawn("ring controller", Box::pin(ring_controller.run(targets)));
     }
@@ -349,8 +387,12 @@ async fn expire(context: NodeContext) {
         store,
         hybrid,
         clock,
+        wal,
         ..
     } = context;
+    while wal.is_recovering() {
+        clock.sleep(EXPIRY_INTERVAL).await;
+    }
     loop {
         let now_millis = hybrid.now(clock.wall_millis()).millis();
         let mut budget = EXPIRY_BATCH;
@@ -425,7 +467,7 @@ fn membership_setup(
     config: &Config,
     record: NodeRecord,
     advertised: &Advertised,
-    rng_seed: u64,
+    (process_id, rng_seed): (u64, u64),
 ) -> Setup {
     let profile = match config.server.gossip.profile {
         GossipProfile::Lan => Profile::Lan,
@@ -442,6 +484,7 @@ fn membership_setup(
     Setup {
         config: agent,
         identity,
+        process_id,
         record,
         seeds: config.cluster.seeds.clone(),
         rng_seed,
@@ -487,7 +530,7 @@ fn roster_config(config: &Config) -> RosterConfig {
         } else {
             FORMATION_WAIT + config.server.peer.reconnect_max
         },
-        ring_down_grace: config.cluster.ring_down_grace,
+        ring_down_grace: config.ring_down_grace(),
     }
 }
 

@@ -10,7 +10,9 @@ use tokio_util::sync::CancellationToken;
 #[derive(Clone)]
 pub(super) struct Departure {
     requested: CancellationToken,
-    /// Cancelled when the shutdown begins.
+    /// Cancelled when any shutdown begins.
+    pub(super) stopping: CancellationToken,
+    /// Cancelled when a shutdown begins in which the node leaves the ring.
     pub(super) leaving: CancellationToken,
     progress: Arc<watch::Sender<DrainProgress>>,
 }
@@ -20,6 +22,7 @@ impl Departure {
         let (progress, _receiver) = watch::channel(DrainProgress::default());
         Self {
             requested: CancellationToken::new(),
+            stopping: CancellationToken::new(),
             leaving: CancellationToken::new(),
             progress: Arc::new(progress),
         }

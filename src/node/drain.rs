@@ -22,7 +22,7 @@ const DRAIN_CONNECTIONS_TIMEOUT: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Interval at which the node checks whether its requests have finished, its hints are delivered, and other owners have
 /// copied its slots.
-const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
 /// Part of the drain timeout that is reserved for leaving gossip and closing connections.
 const DRAIN_RESERVE: Duration = LEAVE_LINGER
     .saturating_add(DRAIN_CONNECTIONS_TIMEOUT)
@@ -109,6 +109,9 @@ impl Node {
 
     /// Leaves the cluster. The result lists the work that is unfinished at `settle_deadline`.
     async fn leave(&self, settle_deadline: Monotonic) -> Drained {
+        self.status.departure.stopping.cancel();
+        // Once the other nodes know that this one leaves, they keep no tombstones for it, so its data must not return.
+        self.context.wal.close().await;
         self.status.departure.leaving.cancel();
         self.status.slots.leave();
         self.context
@@ -131,6 +134,12 @@ impl Node {
         }
         let drained = drained(remaining, outcome, self.pending_hints(|_target| true));
         self.report_result(&drained).await;
+        self.close_connections().await;
+        drained
+    }
+
+    /// Closes all connections, and ends all tasks and gossip.
+    pub(super) async fn close_connections(&self) {
         self.stop_peers.cancel();
         self.context.transport.close();
         tokio::select! {
@@ -141,7 +150,6 @@ impl Node {
             }
         }
         self.status.membership.shutdown().await;
-        drained
     }
 
     /// Reports the result to clients that wait for the shutdown, before their connections close.
@@ -238,7 +246,7 @@ impl Node {
         true
     }
 
-    fn hints_for_present(&self) -> usize {
+    pub(super) fn hints_for_present(&self) -> usize {
         let view = self.view();
         self.pending_hints(|target| {
             view.member(target)

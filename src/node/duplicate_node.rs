@@ -1,5 +1,5 @@
-//! Detects other processes with this node's name or address. A *boot id* is a random number that a node chooses when it
-//! starts, and so tells two processes apart.
+//! Detects other processes with this node's name or address. Two processes differ in their boot id or in their
+//! address.
 //!
 //! Before a node joins, it asks its seeds for members that have its name, and then contacts those members. If one of
 //! them answers, the new node does not start, so that the running node is not affected.
@@ -99,7 +99,8 @@ impl OwnIdentity {
         by: &NodeIdentity,
         own: Option<BootId>,
     ) -> Option<DuplicateNode> {
-        if own == Some(by.boot_id) {
+        // A process that runs on a copy of this node's data directory has the same boot id, but another address.
+        if own == Some(by.boot_id) && by.peer_addr() == self.address {
             return None;
         }
         if queried == self.address {

@@ -1,22 +1,29 @@
 //! Push-pull: two nodes exchange their states, which consist of the members, the ring and the operator commands
 //! (`cluster forget` and `cluster accept-losses`).
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{fmt, net::SocketAddr, sync::Arc};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use shard_cache_membership::{
     handle::Handle,
+    identity::{BootId, NodeId},
     inquiry::{self, InquiryResponse},
     record::Phase,
 };
+use shard_cache_proto::peer::{self, recovery::Mark};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     api::AdminError,
     context::NodeContext,
-    ring::{RingMember, operator_commands::OperatorCommands, roster::RosterState},
+    ring::{
+        RingMember,
+        operator_commands::OperatorCommands,
+        roster::{DatedRoster, RosterState},
+    },
     transport::{CallError, PeerTransport, PushPull},
+    wal::{Marks, Wal},
 };
 
 /// Maximum number of concurrent push-pulls. At the limit, the node skips further push-pulls. The membership protocol
@@ -33,6 +40,78 @@ pub(super) struct NodePhase {
     pub(super) refusal: Option<String>,
     /// Number of rings that this node has used.
     pub(super) ring_changes: u64,
+    /// `None` after the node has decided whether it continues the ring in its data directory.
+    pub(super) recovery: Option<RecoveryPhase>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum RecoveryPhase {
+    Loading,
+    /// Contains the members that the node waits for, with their names.
+    Waiting(Vec<(RingMember, String)>),
+}
+
+impl RecoveryPhase {
+    pub(super) fn awaited(&self) -> Vec<RingMember> {
+        match self {
+            Self::Loading => Vec::new(),
+            Self::Waiting(members) => members.iter().map(|it| it.0).collect(),
+        }
+    }
+}
+
+impl fmt::Display for RecoveryPhase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Loading => f.write_str("loading the data directory"),
+            Self::Waiting(members) if members.is_empty() => {
+                f.write_str("waiting for the state of the ring")
+            }
+            Self::Waiting(members) => {
+                let mut names = Vec::from_iter(members.iter().map(|it| it.1.as_str()));
+                names.sort_unstable();
+                write!(
+                    f,
+                    "waiting for a majority of the ring's members; missing: {}. If one will not return, run \
+                     `shard-cache cluster forget NODE`",
+                    names.join(", ")
+                )
+            }
+        }
+    }
+}
+
+/// What a peer has sent about its ring.
+#[derive(Debug)]
+pub(super) struct RingOffer {
+    /// `None` if the peer runs an older release.
+    pub(super) sender: Option<NodeId>,
+    /// The roster that the peer is using.
+    pub(super) live: Option<DatedRoster>,
+    /// The roster that the peer has recovered and does not use yet.
+    pub(super) recovered: Option<DatedRoster>,
+    pub(super) marks: Marks,
+}
+
+impl RingOffer {
+    fn decode(state: &PushPull) -> Result<Self, String> {
+        let recovery = state.recovery.as_ref();
+        let dated = |bytes: &[u8]| {
+            let dated = |state| DatedRoster {
+                state,
+                admitted_millis: recovery.map_or(u64::MAX, |it| it.admitted_millis),
+            };
+            let state = (!bytes.is_empty()).then(|| RosterState::decode(bytes).map(dated));
+            state.transpose().map_err(|error| error.to_string())
+        };
+        let marks = recovery.iter().flat_map(|it| &it.marks);
+        Ok(Self {
+            sender: recovery.map(|it| NodeId(it.sender)),
+            live: dated(&state.ring)?,
+            recovered: dated(recovery.map_or(&[], |it| &it.ring))?,
+            marks: marks.map(|it| (BootId(it.boot), it.position)).collect(),
+        })
+    }
 }
 
 /// Operator commands for the ring controller.
@@ -56,29 +135,34 @@ pub(super) enum CommandEvent {
 #[derive(Clone)]
 pub(super) struct StateExchange {
     membership: Handle,
-    rings: mpsc::Sender<RosterState>,
+    wal: Wal,
+    rings: mpsc::Sender<RingOffer>,
     commands: mpsc::Sender<CommandEvent>,
     /// Encoded state of the roster, which lists the members of the ring. Empty before the first ring.
     pub(super) own_ring: Arc<ArcSwap<Bytes>>,
+    /// The part of the state that recovering nodes need, without the marks. `None` while this node loads.
+    pub(super) own_recovery: Arc<ArcSwapOption<peer::Recovery>>,
     /// All operator commands that this node knows.
     pub(super) known_commands: Arc<ArcSwap<OperatorCommands>>,
 }
 
 /// Receivers for the ring controller.
 pub(super) struct StateReceivers {
-    pub(super) rings: mpsc::Receiver<RosterState>,
+    pub(super) rings: mpsc::Receiver<RingOffer>,
     pub(super) commands: mpsc::Receiver<CommandEvent>,
 }
 
 impl StateExchange {
-    pub(super) fn new(membership: Handle) -> (Self, StateReceivers) {
+    pub(super) fn new(membership: Handle, wal: Wal) -> (Self, StateReceivers) {
         let (rings, ring_receiver) = mpsc::channel(QUEUE_MAX);
         let (commands, command_receiver) = mpsc::channel(QUEUE_MAX);
         let state_exchange = Self {
             membership,
             rings,
             commands,
+            wal,
             own_ring: Arc::default(),
+            own_recovery: Arc::default(),
             known_commands: Arc::default(),
         };
         let receivers = StateReceivers {
@@ -94,7 +178,16 @@ impl StateExchange {
     /// If the membership has stopped.
     pub(super) async fn own_state(&self) -> Result<PushPull, String> {
         let members = self.membership.export_state().await;
+        let mark = |(boot, position): (BootId, u64)| Mark {
+            boot: boot.0,
+            position,
+        };
+        let recovery = self.own_recovery.load_full().map(|it| peer::Recovery {
+            marks: self.wal.marks().into_iter().map(mark).collect(),
+            ..peer::Recovery::clone(&it)
+        });
         Ok(PushPull {
+            recovery,
             members: members.map_err(|error| error.to_string())?.into(),
             ring: Bytes::clone(&self.own_ring.load()),
             commands: self.known_commands.load().encode().into(),
@@ -109,10 +202,13 @@ impl StateExchange {
     pub(super) async fn merge(&self, state: &PushPull) -> Result<(), String> {
         let members = self.membership.merge_state(state.members.to_vec()).await;
         members.map_err(|error| error.to_string())?;
-        if !state.ring.is_empty() {
-            let ring = RosterState::decode(&state.ring).map_err(|error| error.to_string())?;
+        let offer = RingOffer::decode(state)?;
+        for (boot_id, position) in &offer.marks {
+            self.wal.note_mark(*boot_id, *position);
+        }
+        if offer.live.is_some() || (offer.sender.is_some() && self.wal.is_recovering()) {
             // If the queue is full, the ring controller already has rings to adopt, so this one can be dropped.
-            drop(self.rings.try_send(ring));
+            drop(self.rings.try_send(offer));
         }
         let commands =
             OperatorCommands::decode(&state.commands).map_err(|error| error.to_string())?;
@@ -201,6 +297,7 @@ pub(super) async fn inquire(
         members: inquiry::encode_request(cluster_id).into(),
         ring: Bytes::new(),
         commands: Bytes::new(),
+        recovery: None,
     };
     let response = transport.push_pull(address, question).await?;
     let response = inquiry::decode_response(cluster_id, &response.members);

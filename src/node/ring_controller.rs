@@ -3,6 +3,8 @@
 //! which decides which members are in the ring. The glossary in `docs/internals/architecture.md` defines terms such as
 //! boot id and slot configuration.
 
+mod recovery;
+
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -20,10 +22,16 @@ use shard_cache_membership::{
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::push_pull::{CommandEvent, NodePhase, PushPulls, StateExchange, StateReceivers};
+use self::recovery::Startup;
+use super::{
+    data_directory::DataDirectory,
+    push_pull::{
+        CommandEvent, NodePhase, PushPulls, RecoveryPhase, RingOffer, StateExchange, StateReceivers,
+    },
+};
 use crate::{
     api::AdminError,
-    clock::{Clock as _, Monotonic},
+    clock::{Clock as _, Monotonic, node_clock::difference},
     context::NodeContext,
     hints::PendingHints,
     protocol::Feature,
@@ -39,7 +47,8 @@ use crate::{
         slots::Slots,
     },
     transport::PeerTarget,
-    version::Stamp,
+    version::{DRIFT_MAX_MILLIS, Stamp},
+    wal::SavedRing,
 };
 
 /// Maximum interval between two updates of the roster. Each update publishes how long members have been absent, so that
@@ -82,6 +91,7 @@ pub(super) struct RingControllerParts {
     pub(super) bytes_per_second_max: u64,
     /// Cancelled when this node shuts down.
     pub(super) leaving: CancellationToken,
+    pub(super) directory: Option<DataDirectory>,
 }
 
 /// The task that maintains the ring.
@@ -90,6 +100,9 @@ pub(super) struct RingController {
     parts: RingControllerParts,
     roster: Roster,
     own: RingMember,
+    startup: Startup,
+    /// The ring as it was last published, for the write-ahead log and for recovering peers.
+    saved: Option<SavedRing>,
     view: watch::Receiver<Arc<View>>,
     node_phase: watch::Sender<NodePhase>,
     state_exchange: StateExchange,
@@ -143,8 +156,10 @@ impl RingController {
             phase: Phase::Joining,
             refusal: None,
             ring_changes: 0,
+            recovery: parts.directory.as_ref().map(|_| RecoveryPhase::Loading),
         });
-        let (state_exchange, receivers) = StateExchange::new(parts.membership.clone());
+        let (state_exchange, receivers) =
+            StateExchange::new(parts.membership.clone(), context.wal.clone());
         let (pulled_tx, pulled_rx) = mpsc::channel(1);
         let push_pulls =
             PushPulls::new(context.clone(), state_exchange.clone(), node_phase.clone());
@@ -157,6 +172,8 @@ impl RingController {
             parts,
             roster,
             own,
+            startup: Startup::Done,
+            saved: None,
             view,
             node_phase,
             state_exchange,
@@ -176,6 +193,7 @@ impl RingController {
     /// Runs as long as the node. `targets` yields the peers that the membership protocol selects for push-pulls.
     pub(super) async fn run(mut self, mut targets: mpsc::Receiver<SocketAddr>) {
         let mut attempt = 0;
+        self.load(&mut targets).await;
         loop {
             self.step(&mut attempt).await;
             let wait = self.next_pause();
@@ -184,7 +202,7 @@ impl RingController {
                 () = self.parts.leaving.cancelled(), if self.phase() != Phase::Leaving => {
                     self.announce(Phase::Leaving).await;
                 }
-                Some(state) = self.receivers.rings.recv() => self.adopt(&state),
+                Some(offer) = self.receivers.rings.recv() => self.take_offer(offer).await,
                 Some(event) = self.receivers.commands.recv() => self.process_command(event).await,
                 Some(finished) = self.pulled_rx.recv() => self.pulled(finished),
                 Some(address) = targets.recv() => self.push_pulls.start(address),
@@ -217,6 +235,9 @@ impl RingController {
     async fn step(&mut self, attempt: &mut u64) {
         let view = self.view.borrow_and_update().clone();
         self.connect(&view);
+        if self.is_waiting(&view).await {
+            return;
+        }
         let clock = &self.context.clock;
         // If nodes with the same cluster id have formed separate rings and then discover each other, the nodes of the
         // ring that was formed later discard their data. The formation time comes from the system clock. Node time
@@ -230,6 +251,7 @@ impl RingController {
             }
             Some(RosterEffect::Formed { bootstrap }) => {
                 tracing::info!(?bootstrap, "formed the first ring");
+                self.give_up_head_start();
             }
             Some(RosterEffect::Superseded { by }) => {
                 tracing::warn!(%by, "another ring is older: discarding this node's ring and store");
@@ -328,7 +350,8 @@ impl RingController {
         self.parts
             .agreements
             .set_members(peers.map(|it| it.boot_id));
-        let encoded = state.map(|state| state.encode()).unwrap_or_default();
+        let encoded = state.as_ref().map(RosterState::encode).unwrap_or_default();
+        self.save_ring(state);
         self.state_exchange.own_ring.store(Arc::new(encoded.into()));
         let ring = self.roster.ring();
         let published = self.context.map.ring.load_full();
@@ -372,6 +395,8 @@ impl RingController {
         };
         match self.phase() {
             Phase::Leaving | Phase::Active => {}
+            // As an owner, the node must not lose its data by a restart.
+            Phase::Joining if self.has_head_start() && self.context.wal.is_rewriting() => {}
             Phase::Joining
                 if self.roster.is_member(self.own)
                     || self.pull.is_done_for(&ring)
@@ -379,6 +404,7 @@ impl RingController {
             {
                 // Slots that the bulk pull has not copied yet are copied after the node has entered the ring.
                 self.pull_superseded.cancel();
+                self.startup = Startup::Done;
                 self.announce(Phase::Active).await;
                 tracing::info!("this node is active");
                 self.sync_all_members(view);
@@ -444,7 +470,10 @@ impl RingController {
         }
     }
 
-    fn adopt(&mut self, state: &RosterState) {
+    fn adopt(&mut self, offer: &RingOffer) {
+        let Some(state) = offer.live.as_ref().map(|it| &it.state) else {
+            return;
+        };
         // Ignores this ring if another member already announces an older one, because the older ring would replace it.
         let view = self.view.borrow().clone();
         if oldest_announced(&view).is_some_and(|oldest| oldest < state.bootstrap()) {
@@ -460,10 +489,12 @@ impl RingController {
         match self.roster.adopt(state, &view, now) {
             Ok(()) => {
                 tracing::info!(bootstrap = ?state.bootstrap(), "adopted a ring");
-                // Removes any data of a previous ring, including writes that were still in progress when this node
-                // discarded that ring.
-                self.context.store.clear();
-                self.adopt_time();
+                if !self.use_head_start(offer) {
+                    // Removes any data of a previous ring, including writes that were still in progress when this node
+                    // discarded that ring.
+                    self.discard_data();
+                    self.adopt_time(Stamp::default());
+                }
             }
             Err(AdoptError::HaveRing) => {}
             Err(error @ AdoptError::ShapeDiffers { .. }) => {
@@ -474,9 +505,9 @@ impl RingController {
         }
     }
 
-    /// Sets node time to the time of the cluster, as measured from the clocks of the peers. Node time may safely go
-    /// back, because the store was just cleared and so has no records with later versions.
-    fn adopt_time(&self) {
+    /// Sets node time to the time of the cluster, as measured from the clocks of the peers. Node time goes back no
+    /// further than `newest`, the highest stamp in the store, allows.
+    fn adopt_time(&self, newest: Stamp) {
         let NodeContext {
             node_clock,
             clocks,
@@ -491,8 +522,10 @@ impl RingController {
             "this node's clock differs from the cluster's: adopting the time of the cluster, and slewing towards the system \
              clock"
         );
+        let earliest = newest.millis().saturating_sub(DRIFT_MAX_MILLIS);
+        let millis = millis.max(difference(earliest, node_clock.wall_millis()).min(0));
         node_clock.step(millis);
-        hybrid.rewind(Stamp::new(node_clock.wall_millis(), 0));
+        hybrid.rewind(Stamp::new(node_clock.wall_millis(), 0).max(newest));
         clocks.correct(millis, node_clock.monotonic());
     }
 
@@ -523,6 +556,9 @@ impl RingController {
     }
 
     fn may_forget(&self, member: RingMember, name: String) -> Result<(), AdminError> {
+        if matches!(self.startup, Startup::Waiting(_)) {
+            return Ok(());
+        }
         let Some(ring) = self.roster.ring() else {
             return Err(AdminError::NoRing { name });
         };
@@ -542,7 +578,9 @@ impl RingController {
         self.state_exchange
             .known_commands
             .store(Arc::new(self.commands.clone()));
-        if self.commands.is_forgotten(self.own) {
+        self.context.wal.save_commands(&self.commands);
+        self.context.wal.write();
+        if self.is_forgotten() {
             tracing::warn!(
                 "an operator has removed this node from the cluster: discarding its data"
             );
@@ -552,22 +590,35 @@ impl RingController {
 
     /// Discards the ring and the data, and continues as an empty node with a new boot id.
     async fn start_over(&mut self) {
+        self.take_new_boot_id();
+        self.discard_data();
+        self.announce_boot_id().await;
+    }
+
+    /// Resets the ring, the slots and the hints. Keeps the store.
+    fn take_new_boot_id(&mut self) {
         let boot_id = (self.parts.new_boot)();
+        self.own.boot_id = boot_id;
         self.context.map.ring.store(None);
         self.context.boot.store(boot_id.0, Ordering::Release);
-        self.parts.slots.start_over(RingMember {
-            boot_id,
-            ..self.own
-        });
-        self.context.store.clear();
+        self.context.process.store(boot_id.0, Ordering::Release);
+        self.parts.slots.start_over(self.own);
         self.parts.hints.clear();
         self.pull_superseded.cancel();
-        self.own = RingMember {
-            boot_id,
-            ..self.own
-        };
         self.roster.reboot(boot_id);
         self.pull = PullState::NotStarted;
+    }
+
+    /// Empties the store and the write-ahead log, which ends a recovery.
+    fn discard_data(&mut self) {
+        self.context.store.clear();
+        self.context.wal.clear(self.own.boot_id);
+        self.startup = Startup::Done;
+        self.end_recovery();
+    }
+
+    async fn announce_boot_id(&self) {
+        let boot_id = self.own.boot_id;
         if let Err(error) = self.parts.membership.change_boot(boot_id).await {
             tracing::error!(%error, "cannot update the boot id in the membership");
         }
@@ -576,6 +627,8 @@ impl RingController {
 
     /// Announces the phase and the ring of this node to the other members.
     async fn announce(&self, phase: Phase) {
+        // Gossip does not wait for the log.
+        self.context.wal.write();
         let bootstrap = self.roster.bootstrap();
         let attachment = bootstrap
             .map(|bootstrap| bootstrap.to_bytes().to_vec())

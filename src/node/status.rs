@@ -183,6 +183,7 @@ impl ClusterQueries for NodeStatus {
             reason,
             serves,
             has_copied: self.has_copied(),
+            is_recovering: self.ring_controller.node_phase.borrow().recovery.is_some(),
             node: self.name.clone(),
             version: env!("CARGO_PKG_VERSION"),
             members_alive: count(view.present().count()),

@@ -57,7 +57,7 @@ impl Notifications {
 
     fn check_peers(&self, state: &mut State) {
         let (context, now) = (&self.context, self.context.clock.monotonic());
-        let boot = context.boot.load(Ordering::Acquire);
+        let boot = context.process.load(Ordering::Acquire);
         let has_new_boot = std::mem::replace(&mut state.boot, boot) != boot;
         let has_prefixes = !state.prefixes.is_empty();
         let members = if state.peers.is_empty() {
@@ -161,7 +161,7 @@ impl Notifications {
         }
         peer.theirs = Some(seen);
         if known.boot != seen.boot {
-            // Boot ids have no order, so the message may be a late one. The peer must learn that this node forgets it.
+            // Process ids have no order, so the message may be a late one. The peer must learn that this node forgets it.
             self.begin_session(state, node);
         } else if known.number != seen.number {
             self.forget(state, node);

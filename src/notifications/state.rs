@@ -16,7 +16,7 @@ pub(super) struct State {
     pub(super) prefixes: WatchedPrefixes,
     /// The peers with which this node exchanges notices.
     pub(super) peers: BTreeMap<NodeId, Peer>,
-    /// The boot id to which the present sessions belong.
+    /// The process id to which the present sessions belong.
     pub(super) boot: u64,
     /// The number of the newest session with any peer.
     pub(super) sessions: u64,
@@ -31,7 +31,7 @@ impl State {
             keys: WatchedKeys::new(watched_keys_max),
             prefixes: WatchedPrefixes::default(),
             peers: BTreeMap::new(),
-            boot: context.boot.load(Ordering::Acquire),
+            boot: context.process.load(Ordering::Acquire),
             sessions: 0,
             snapshot: context.map.snapshot.load(),
         }

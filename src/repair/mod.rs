@@ -20,6 +20,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use rand::{RngExt as _, rngs::StdRng};
 
 use crate::{
@@ -121,8 +122,11 @@ impl Repair {
                 () = self.context.clock.sleep(TICK) => {}
             }
             self.run_once().await;
-            let agreed = self.agreements.oldest_millis();
-            self.context.store.hold_tombstones(agreed);
+            // A recovering node does not know the other members yet.
+            if !self.context.wal.is_recovering() {
+                let agreed = self.agreements.oldest_millis();
+                self.context.store.hold_tombstones(agreed);
+            }
         }
     }
 
@@ -177,7 +181,15 @@ impl Repair {
             agreed_millis,
             ..SlotComparison::default()
         };
-        if let Err(error) = self.ask(peer, report).await {
+        let reported = async {
+            // After the report, the peer purges tombstones. A power loss must not take them from this node's log.
+            if self.context.wal.is_enabled() {
+                let synced = self.context.wal.sync().map(Ok::<(), CallError>);
+                with_timeout(&*self.context.clock, synced).await?;
+            }
+            self.ask(peer, report).await
+        };
+        if let Err(error) = reported.await {
             tracing::debug!(peer = %peer.node_id, %error, "could not report a completed comparison");
         }
     }

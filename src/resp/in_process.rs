@@ -56,6 +56,7 @@ impl InProcessClient {
             }
             reply => reply,
         };
+        self.route.guard.wal.write();
         self.session.decide(matches!(reply, Reply::Array(_)));
         let mut encoded = BytesMut::new();
         reply.write(self.session.protocol, &mut encoded);

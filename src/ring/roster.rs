@@ -39,16 +39,22 @@ use crate::{
 };
 
 mod following;
+mod recovery;
 mod seeking;
 mod state;
 
 use following::Following;
+pub use recovery::{DatedRoster, Decision, Obsolete, Recovery};
 use seeking::{RingSearch, Seeking};
 pub use state::{RosterState, STATE_BYTES_MAX, StateError};
 
 /// How long a node without a ring waits for a member's ring before it asks the next member. It asks with a push-pull
 /// (an exchange of the complete member lists).
 pub const ADOPT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What a node announces in place of a bootstrap while it loads its data directory, or waits for the other members of its
+/// ring. Older releases treat it as a node without a ring.
+pub const RECOVERING: &[u8] = &[1];
 
 #[derive(Clone, Copy, Debug)]
 pub struct RosterConfig {
@@ -198,6 +204,13 @@ impl Roster {
         }
         self.phase = RosterPhase::Following(Following::adopt(&self.config, state, now));
         Ok(())
+    }
+
+    /// Continues a ring after a restart. If the replication factor has changed, the configured one applies.
+    pub fn resume(&mut self, state: &RosterState, now: Monotonic) {
+        let mut following = Following::adopt(&self.config, state, now);
+        following.is_first &= state.shape == self.config.shape;
+        self.phase = RosterPhase::Following(following);
     }
 
     /// The state that another node can adopt; `None` without a ring.

@@ -36,10 +36,12 @@ use crate::{key::Slot, slot_set::SlotSet};
 mod availability;
 mod moves;
 mod questions;
+mod saved;
 
 pub use availability::Availability;
 pub use moves::Move;
 pub use questions::{EXCHANGE_SLOTS_MAX, Question, Reply, SlotStatus};
+pub use saved::SavedSlot;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct SlotCounts {
@@ -77,6 +79,10 @@ pub struct SlotTable {
     forgotten: BTreeSet<RingMember>,
     /// Slots that have changed since the last published snapshot.
     stale: SlotSet,
+    /// Slots whose state has changed since it was last saved for the write-ahead log.
+    unsaved: SlotSet,
+    /// For each slot, the root of the data that this node has inherited from an earlier boot id. Empty without such data.
+    inherited: Vec<Option<u64>>,
     /// This node is shutting down, and waits until other nodes have copied its slots.
     is_leaving: bool,
     /// Number of rounds so far. In each round, this node asks its peers about some of the slots that are not settled.
@@ -120,6 +126,8 @@ impl SlotTable {
             drops: SlotSet::new(),
             forgotten: BTreeSet::new(),
             stale: SlotSet::all(slots),
+            unsaved: SlotSet::new(),
+            inherited: Vec::new(),
             is_leaving: false,
             round: 0,
             changes: 0,
@@ -202,6 +210,9 @@ impl SlotTable {
 
     /// Replaces the state of a slot, because this node has learned its first configuration or enters another root.
     fn enter(&mut self, slot: Slot, state: SlotState) {
+        if self.is_unknown(slot) {
+            self.check_inherited(slot, state.configuration());
+        }
         let cell = &mut self.cells[slot.index()];
         *cell = Cell {
             number: state.configuration().number(),
@@ -223,6 +234,7 @@ impl SlotTable {
         self.awaited.remove(slot);
         self.unsettled.insert(slot);
         self.stale.insert(slot);
+        self.unsaved.insert(slot);
         self.note_self_full(slot);
     }
 
@@ -272,8 +284,10 @@ impl SlotTable {
         // Checks the slot for a move again, because the next step of a gradual move waits until the slot is settled.
         self.dirty.insert(slot);
         self.stale.insert(slot);
+        self.unsaved.insert(slot);
         match state.settle(configuration, own) {
             OnSettled::Keep => {}
+            OnSettled::DropCopy if self.keeps_inherited(configuration) => {}
             OnSettled::DropCopy => {
                 self.drops.insert(slot);
             }

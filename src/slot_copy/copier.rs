@@ -88,6 +88,9 @@ impl SlotCopy {
         limiter: &mut RateLimiter,
         merge: impl FnOnce(Vec<(Key, Record)>, Now) -> MergeResult,
     ) -> Result<CopiedPage, CopyError> {
+        if let Some(disk) = context.wal.commit() {
+            disk.await;
+        }
         let clock = &context.clock;
         let asked = *self.asked.get_or_insert_with(|| clock.monotonic());
         let request = PageRequest {

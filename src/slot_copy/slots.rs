@@ -32,12 +32,13 @@ use crate::{
         Ring, RingMember,
         operator_commands::OperatorCommands,
         slot::JoinState,
-        table::{Availability, Question, Reply, SlotCounts, SlotStatus, SlotTable},
+        table::{Availability, Question, Reply, SavedSlot, SlotCounts, SlotStatus, SlotTable},
     },
     slot_set::SlotSet,
     store::Store,
     sync::{Mutex, MutexGuard, lock},
     telemetry::Metrics,
+    wal::Wal,
 };
 
 /// The slots to copy from each source, with their state on the source.
@@ -47,6 +48,7 @@ pub struct Slots {
     table: Mutex<SlotTable>,
     map: ClusterMap,
     store: Arc<Store>,
+    wal: Wal,
     hints: Arc<PendingHints>,
     metrics: Arc<Metrics>,
     /// Notified after changes of slots, because this node may have to ask its peers about them.
@@ -78,6 +80,7 @@ impl Slots {
             table: Mutex::new(table),
             map: context.map.clone(),
             store: Arc::clone(&context.store),
+            wal: context.wal.clone(),
             hints,
             metrics: Arc::clone(&context.metrics),
             has_news: Notify::new(),
@@ -135,6 +138,37 @@ impl Slots {
         self.change(|table| table.start_over(own));
     }
 
+    /// Continues the states of the slots after a restart. See [`SlotTable::restore`].
+    pub fn restore(&self, slots: Vec<Option<SavedSlot>>) {
+        self.change(|table| table.restore(slots));
+    }
+
+    /// Keeps data from an earlier boot id of this node. See [`SlotTable::inherit`].
+    pub fn inherit(&self, roots: Vec<Option<u64>>) {
+        lock(&self.table).inherit(roots);
+    }
+
+    /// Appends the state and the data of a slot to the write-ahead log.
+    pub fn checkpoint(&self, slot: Slot) {
+        self.save(&lock(&self.table), slot);
+        self.store.checkpoint(slot);
+    }
+
+    fn save(&self, table: &SlotTable, slot: Slot) {
+        if let Some(saved) = table.saved(slot) {
+            self.wal.append_slot(slot, &saved);
+        }
+    }
+
+    /// Appends the changed states to the write-ahead log. Call this before the changes have any effect.
+    fn save_changes(&self, table: &mut SlotTable) {
+        if self.wal.is_enabled() {
+            for slot in table.take_unsaved().iter() {
+                self.save(table, slot);
+            }
+        }
+    }
+
     pub fn counts(&self) -> SlotCounts {
         lock(&self.table).counts()
     }
@@ -175,6 +209,7 @@ impl Slots {
             .iter()
             .filter_map(|question| table.reply(question))
             .collect();
+        self.save_changes(&mut table);
         let (own, is_changed) = (table.own(), table.changes() != before);
         drop(table);
         if is_changed {
@@ -221,6 +256,7 @@ impl Slots {
             }
             table.apply_moves(moves);
         }
+        self.save_changes(table);
         let drops = table.take_drops();
         if !drops.is_empty() {
             self.store.drop_slots(&drops);
@@ -237,6 +273,7 @@ impl Slots {
 
     /// Publishes a new snapshot if anything has changed. In it, the slots in `closed` reject operations.
     fn publish(&self, table: &mut SlotTable, closed: &SlotSet) {
+        self.save_changes(table);
         let before = self.map.snapshot.load();
         if let Some(snapshot) = table.refresh(&before, closed) {
             self.map.snapshot.publish(snapshot, |snapshot| {

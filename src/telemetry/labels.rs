@@ -164,6 +164,13 @@ macro_rules! labels {
 }
 
 labels! {
+    /// The cause of a write to the write-ahead log.
+    WalSource = "by" {
+        /// Changes of the data and of the cluster.
+        Requests = "requests",
+        Checkpoint = "checkpoint",
+    }
+
     /// The protocol of a client request.
     Api = "api" {
         Grpc = "grpc",

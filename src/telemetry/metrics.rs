@@ -23,7 +23,7 @@ use super::{
     labels::{
         AccessDenial, Api, BreakerState, Code, ConnectionEnd, Direction, Handles, HedgeOutcome,
         HintDropReason, LabelSet, Lookup, Op, OperationOutcome, PeerRefusal, RepairMode,
-        RetryReason, ShedReason,
+        RetryReason, ShedReason, WalSource,
     },
     latencies::{Exemplar, Exemplars, Latencies},
     logs,
@@ -31,6 +31,7 @@ use super::{
     peers::Peers,
     process::ProcessFigures,
     snapshot::{PeerHints, Snapshot},
+    start::StartOutcome,
     striped::{Count, Level},
 };
 
@@ -225,6 +226,24 @@ metrics! {
     slots_lost: Counter,
     /// Retries while this node copied the records of its future slots, before it entered the ring.
     pull_retries: Handles<RetryReason, Counter>,
+    /// Size of this node's write-ahead log on disk. 0 without a data directory.
+    persistence_bytes: Gauge,
+    /// Bytes that this node has written to its log. Checkpoints repeat data from memory, so that older parts of the log
+    /// can be deleted.
+    persistence_written_bytes: Handles<WalSource, Counter>,
+    /// Time to sync the log to the disk.
+    persistence_sync_duration: Latencies = "persistence_sync_duration_seconds",
+    /// Upper bound for the age of the oldest change that is not synced. Above 2 s, writes wait for the disk.
+    persistence_unsynced: Gauge<f64, AtomicU64> = "persistence_unsynced_seconds",
+    /// 1 from a failure of the disk until the node has written a complete log again. A restart meanwhile begins empty.
+    persistence_failed: Gauge,
+    /// Time that this node took to load its log at its start.
+    persistence_load: Gauge<f64, AtomicU64> = "persistence_load_seconds",
+    /// Values and tombstones that this node had after it had loaded its log.
+    persistence_loaded_records: Gauge,
+    /// 1 for the way in which this node started from its data directory. The label memory is same if it continued with
+    /// all data, successor if it used the data as a head start after a power loss, and new if it started empty.
+    persistence_start: Handles<StartOutcome, Gauge>,
     /// Trace spans dropped because the queue was full, the export failed or the collector rejected them.
     otel_spans_dropped: Counter,
     /// 1 after a successful start or reload of the configuration, 0 after a failed reload.

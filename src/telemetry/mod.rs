@@ -14,6 +14,7 @@ pub mod peers;
 pub mod process;
 pub mod reference;
 pub mod snapshot;
+pub mod start;
 pub mod striped;
 pub mod traces;
 
@@ -21,7 +22,7 @@ pub use exposition::Format;
 pub use labels::{
     AccessDenial, Api, BreakerState, Code, ConnectionEnd, Direction, HedgeOutcome, HintDropReason,
     Lookup, Op, OperationOutcome, PeerRefusal, RepairMode, ReplicaOp, ReplicaOutcome, RetryReason,
-    ShedReason,
+    ShedReason, WalSource,
 };
 pub use latencies::{Exemplar, LATENCY_BUCKETS, Latencies};
 pub use log_limiter::LogLimiter;
@@ -30,3 +31,4 @@ pub use metrics::Metrics;
 pub use peers::PeerRequests;
 pub use process::ProcessFigures;
 pub use snapshot::{PeerHints, Snapshot};
+pub use start::StartOutcome;

@@ -40,6 +40,7 @@ pub async fn push_pull(
         ring: Bytes::new(),
         orders: Bytes::new(),
         clock: 0,
+        recovery: None,
     };
     let connection = dialer.dial(address).await?;
     let response = connection.push_pull(request).await.map_err(call_error)?;
@@ -47,6 +48,7 @@ pub async fn push_pull(
         members: response.members,
         ring: response.ring,
         commands: response.orders,
+        recovery: response.recovery,
     };
     Ok((offer, Stamp::from_raw(response.clock)))
 }

@@ -246,7 +246,7 @@ pub enum NotSent {
 }
 
 /// The membership state, the ring and the operator commands that a node knows, encoded.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct PushPull {
     /// Members, in the encoding of the membership crate.
     pub members: Bytes,
@@ -254,6 +254,8 @@ pub struct PushPull {
     pub ring: Bytes,
     /// Commands of operators that apply to the whole cluster, such as `cluster forget`. Empty if there are none.
     pub commands: Bytes,
+    /// `None` from older releases, and while the node loads its data directory.
+    pub recovery: Option<shard_cache_proto::peer::Recovery>,
 }
 
 /// A request for a page of records.

@@ -26,6 +26,7 @@ use crate::{
         wire,
     },
     version::HybridClock,
+    wal::Wal,
 };
 
 /// The address of a peer, and the boot id that is expected there.
@@ -59,6 +60,7 @@ pub struct Outgoing {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) hybrid: Arc<HybridClock>,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) wal: Wal,
     /// This node's boot id.
     pub(super) sender: u64,
 }
@@ -90,6 +92,11 @@ impl Outgoing {
             Drained::Closed => Poll::Ready(None),
             Drained::Empty => Poll::Pending,
             Drained::Batch(queued) => {
+                if self.wal.has_unwritten()
+                    && queued.iter().any(|it| it.operation.kind.relies_on_sender())
+                {
+                    self.wal.write();
+                }
                 self.metrics.link_batches.get(Direction::Sent).inc();
                 let operations = self.metrics.link_operations.get(Direction::Sent);
                 operations.inc_by(queued.len() as u64);

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use dashmap::DashMap;
 use foldhash::fast::FixedState;
 use futures_util::StreamExt as _;
-use shard_cache_membership::identity::NodeId;
+use shard_cache_membership::identity::{BootId, NodeId};
 use shard_cache_proto::peer;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -53,6 +53,7 @@ use crate::{
         wire::{self, Malformed},
     },
     version::{HybridClock, Stamp},
+    wal::Wal,
     workers::{PollOnWake, Workers},
 };
 
@@ -114,6 +115,7 @@ pub struct TransportParts {
     pub clocks: Arc<PeerClocks>,
     /// Executes operations for the node itself.
     pub replica: Arc<Replica>,
+    pub wal: Wal,
     /// Receives the answers to operations.
     pub completions: Arc<dyn Completions>,
     pub metrics: Arc<Metrics>,
@@ -204,6 +206,7 @@ impl StreamTransport {
         Box::pin(async move {
             let target = target?;
             let request = request(&shared, target);
+            shared.node.wal.write();
             let response = shared.call(target.address, |connection| method(connection, request));
             decode(response.await?)
         })
@@ -373,6 +376,7 @@ impl PeerTransport for StreamTransport {
                 members: offer.members,
                 ring: offer.ring,
                 orders: offer.commands,
+                recovery: offer.recovery,
                 clock: shared.hybrid_now(),
             };
             let sent_at = shared.node.clock.monotonic();
@@ -392,6 +396,7 @@ impl PeerTransport for StreamTransport {
                 members: response.members,
                 ring: response.ring,
                 commands: response.orders,
+                recovery: response.recovery,
             })
         })
     }
@@ -646,6 +651,7 @@ impl Shared {
             clock: Arc::clone(&node.clock),
             hybrid: Arc::clone(&node.hybrid),
             metrics: Arc::clone(&node.metrics),
+            wal: node.wal.clone(),
             sender: node.boot.load(Ordering::Acquire),
         }
     }
@@ -660,6 +666,7 @@ impl Shared {
         if batch.sender != peer.target.boot_id.0 {
             self.report_restart(peer.target.address, last_reported);
         }
+        (self.node.wal).note_mark(BootId(batch.sender), batch.durable_mark);
         let handled = self.take_replies(peer, batch);
         if let Err(error) = &handled
             && let Some(suppressed) = self.warnings.due(self.node.clock.monotonic())

@@ -19,6 +19,7 @@ mod cli;
 mod clocks;
 mod closing;
 mod cpu;
+mod data_directory;
 mod deadlines;
 mod drain;
 mod eviction;

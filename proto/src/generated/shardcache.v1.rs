@@ -114,7 +114,7 @@ pub struct NodeReport {
     /// The host:port at which Redis clients reach the node (server.resp.announce). Empty from older releases.
     #[prost(string, tag = "23")]
     pub redis_address: ::prost::alloc::string::String,
-    /// The same for server.resp.cluster_port. Empty if the node has no such port.
+    /// The host:port at which Redis cluster clients reach server.resp.cluster_port. Empty if the node has no such port.
     #[prost(string, tag = "24")]
     pub redis_cluster_address: ::prost::alloc::string::String,
 }

@@ -30,6 +30,9 @@ pub struct RunParameters {
     /// Inject only these kinds of faults. By default, the seed selects the kinds.
     #[arg(long, value_delimiter = ',', value_name = "KIND,...", value_parser = named::<FaultKind>)]
     pub faults: Option<Vec<FaultKind>>,
+    /// Give each node a data directory, and add restarts and disk faults.
+    #[arg(long)]
+    pub disks: bool,
 }
 
 impl RunParameters {
@@ -38,7 +41,12 @@ impl RunParameters {
     }
 
     pub fn options(&self, seed: u64) -> Options {
-        let mut options = Options::of_seed(seed, Duration::from_secs(self.seconds()));
+        let of_seed = if self.disks {
+            Options::with_disks
+        } else {
+            Options::of_seed
+        };
+        let mut options = of_seed(seed, Duration::from_secs(self.seconds()));
         if let Some(only) = &self.faults {
             options.faults = only.iter().copied().collect();
         }

@@ -82,14 +82,14 @@ impl Cluster {
     /// If a node evicts a tombstone, it raises the slot's floor, the version up to which all records of the slot count
     /// as deleted. This may remove values of other keys, so raised floors count as well.
     fn note_evictions(&self, index: u16, node: &Node) {
-        let stats = node.store().stats();
+        let directory = self.directory(index, |it| (it.is_starting, it.evictions));
+        let (false, earlier) = directory.unwrap_or_default() else {
+            return;
+        };
         self.recorder().mark(Event::Evictions {
             node: index.into(),
             boot_id: node.boot_id().0,
-            total: stats.evictions_capacity
-                + stats.evictions_memory
-                + stats.floors_raised
-                + stats.ghosts_forgotten,
+            total: earlier + evictions(node),
         });
     }
 
@@ -132,6 +132,11 @@ impl Cluster {
     pub(crate) fn failures(&self) -> Vec<String> {
         lock(&self.shared.failures).clone()
     }
+}
+
+pub(super) fn evictions(node: &Node) -> u64 {
+    let stats = node.store().stats();
+    stats.evictions_capacity + stats.evictions_memory + stats.floors_raised + stats.ghosts_forgotten
 }
 
 fn held(content: Content, found: &Lookup) -> StoredRecord {

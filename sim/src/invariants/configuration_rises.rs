@@ -6,7 +6,7 @@
 //! **Violation**: a node is in a lower configuration than in its previous sample, and has the same boot id. A *sample*
 //! is the state of a node, read once per simulated second.
 //!
-//! **Not checked**: changes between two samples, and nodes that have restarted.
+//! **Not checked**: changes between two samples, and nodes that have restarted with a new boot id.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -94,6 +94,9 @@ impl InvariantChecks {
             .cluster
             .running_nodes()
             .into_iter()
+            .filter(|(_, node)| !node.wal().is_recovering())
+            // A node may forget a configuration that it has not written, because no other node has seen it.
+            .inspect(|(_, node)| node.wal().write())
             .map(|(index, node)| NodeSample {
                 index,
                 boot: node.boot_id(),

@@ -42,14 +42,15 @@ impl RequestGuard {
     /// Starts inline execution for requests that arrived at `arrived`. `first` is the key of the first request.
     ///
     /// Returns `None` if the requests must take the full path: the key has other owners, the node is shedding requests,
-    /// or the log level is debug, where each request is logged.
+    /// its disk is behind, or the log level is debug, where each request is logged. The caller must write the write-ahead
+    /// log before it sends the replies.
     pub(crate) fn begin_inline(
         &self,
         api: Api,
         arrived: Monotonic,
         first: &Key,
     ) -> Option<InlineRequests<'_>> {
-        if tracing::enabled!(tracing::Level::DEBUG) {
+        if tracing::enabled!(tracing::Level::DEBUG) || self.wal.is_behind() {
             return None;
         }
         let options = self.default_options(arrived).ok()?;
@@ -69,9 +70,11 @@ impl RequestGuard {
     /// Whether Sets that arrived at `arrived` may be executed as a batch.
     ///
     /// False at log level debug, where each request is logged. Also false for `BATCHING_PAUSE` after a batch with
-    /// failures, because another slow or failing Set would delay the results of its whole batch.
+    /// failures and while the disk is behind, because a slow or failing Set would delay the results of its whole batch.
     pub(crate) fn may_batch(&self, arrived: Monotonic) -> bool {
-        !tracing::enabled!(tracing::Level::DEBUG) && self.coordinator.may_batch(arrived)
+        !tracing::enabled!(tracing::Level::DEBUG)
+            && !self.wal.is_behind()
+            && self.coordinator.may_batch(arrived)
     }
 
     /// Checks whether a Set may be part of a batch.
@@ -91,7 +94,8 @@ impl RequestGuard {
             .map_or(Ok(()), |span| Err(Some(span)))
     }
 
-    /// Executes a batch. Returns the results in the order of `sets`.
+    /// Executes a batch. Returns the results in the order of `sets`. The caller must write the write-ahead log before it
+    /// sends them.
     ///
     /// # Errors
     /// Returns `sets` unexecuted if the node cannot admit them as a group. The caller must then execute each Set

@@ -1,6 +1,6 @@
 //! `shard-cache local up`.
 
-use std::{collections::BTreeMap, io, time::Duration};
+use std::{collections::BTreeMap, io, path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
 use shard_cache_launcher::{self as launcher, Ports};
@@ -67,6 +67,9 @@ pub(in crate::cli) struct UpArguments {
     /// Create a secret for the cluster. It encrypts gossip and peer links, and keeps out other nodes.
     #[arg(long)]
     secure: bool,
+    /// Keep the data of each node in DIR/NAME, so that the cluster has it again after `local down` and `local up`.
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     /// Additional flags of `serve` for all nodes, after `--`: `local up -- --log-level debug`.
     #[arg(last = true, value_name = "FLAG")]
     flags: Vec<String>,
@@ -127,7 +130,15 @@ pub(super) fn run(arguments: &UpArguments) -> Result<Exit, Failure> {
     let sentinel = range("sentinel_port", arguments.sentinel_base_port, 26379);
     let cluster = range("cluster_port", arguments.cluster_base_port, 7001);
     let redis_ports = redis_ports::choose(&ports, sentinel, cluster)?;
-    let nodes = nodes(&ports, &redis_ports, &flags, &variables);
+    let mut nodes = nodes(&ports, &redis_ports, &flags, &variables);
+    if let Some(parent) = &arguments.data_dir {
+        let parent = std::path::absolute(parent);
+        let parent = parent.map_err(|error| Failure::system("invalid --data-dir", &error))?;
+        for node in &mut nodes {
+            let directory = parent.join(&node.name);
+            (node.arguments).push(format!("--data-dir={}", directory.display()));
+        }
+    }
     let cluster = LocalCluster::create(directory, nodes)?;
     if let Some(file) = secret {
         let written = Secret::generate().and_then(|secret| secret.write(&file));

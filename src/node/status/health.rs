@@ -33,12 +33,15 @@ impl NodeStatus {
 
     fn own_condition(&self, view: &View, seeds: &str) -> (Condition, String, bool) {
         let node_phase = self.ring_controller.node_phase.borrow().clone();
-        if self.departure.leaving.is_cancelled() {
-            return (
-                Condition::Draining,
-                "this node is leaving the cluster".to_owned(),
-                false,
-            );
+        if self.departure.stopping.is_cancelled() {
+            let reason = match self.departure.leaving.is_cancelled() {
+                true => "this node is leaving the cluster",
+                false => "this node is stopping, and keeps its place in the ring",
+            };
+            return (Condition::Draining, reason.to_owned(), false);
+        }
+        if let Some(recovery) = &node_phase.recovery {
+            return (Condition::Joining, recovery.to_string(), false);
         }
         let Some(ring) = self.context.map.ring.load_full() else {
             let (present, needed) = (

@@ -169,6 +169,7 @@ impl Connection {
 
     /// Writes replies. Ready when all of them are written.
     pub(super) fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.port.guard.wal.write();
         let Transfer { budget, .. } = &mut self.transfer;
         let mut written = 0;
         let outcome = self

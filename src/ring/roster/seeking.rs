@@ -6,7 +6,7 @@
 
 use shard_cache_membership::{identity::NodeId, record::Phase, view::View};
 
-use super::{ADOPT_INTERVAL, RosterConfig, current_record, holders, zoned};
+use super::{ADOPT_INTERVAL, RECOVERING, RosterConfig, current_record, holders, zoned};
 use crate::{
     clock::Monotonic,
     ring::{Bootstrap, RingMember, zone::ZonedMember},
@@ -113,13 +113,14 @@ fn oldest_holders(view: &View, own: NodeId) -> Vec<NodeId> {
 /// The members that a first ring would have: all that are present and not leaving. `None` if no ring may be formed yet:
 /// - This node would not be a member of the ring, for example because it is leaving.
 /// - A present member has not announced its gossip record yet, so this node cannot tell whether it has a ring.
-/// - Another member is joining an existing ring. That ring may still have members with data, which this node has not
-///   seen yet.
+/// - Another member is joining an existing ring, or recovers one from its data directory. That ring may still have members
+///   with data, which this node has not seen yet.
 fn candidates(view: &View, own: RingMember) -> Option<Vec<ZonedMember>> {
     let mut found = Vec::new();
     for member in view.present() {
         let record = current_record(member)?;
-        let knows_a_ring = Bootstrap::from_bytes(&record.attachment).is_some();
+        let knows_a_ring =
+            Bootstrap::from_bytes(&record.attachment).is_some() || record.attachment == RECOVERING;
         if record.phase == Phase::Joining && knows_a_ring && member.node_id != own.node_id {
             return None;
         }

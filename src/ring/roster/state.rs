@@ -72,6 +72,22 @@ impl RosterState {
         self.bootstrap
     }
 
+    /// The members that were not dropped from the ring after their grace period.
+    pub fn kept(&self) -> impl Iterator<Item = RingMember> + '_ {
+        let kept = self.members.iter().filter(|entry| !entry.is_dismissed);
+        kept.map(|entry| entry.member)
+    }
+
+    /// The state for the write-ahead log. It changes only with the members. After a restart, the grace period of absent
+    /// members begins again.
+    #[must_use]
+    pub fn without_durations(mut self) -> Self {
+        for entry in &mut self.members {
+            entry.absent_for_nanos = entry.is_dismissed.then_some(0);
+        }
+        self
+    }
+
     /// Encodes the state in at most [`STATE_BYTES_MAX`] bytes.
     pub fn encode(&self) -> Vec<u8> {
         bincode::serde::encode_to_vec(self, CODEC)

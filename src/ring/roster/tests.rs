@@ -1,3 +1,5 @@
+mod recovery;
+
 use std::net::{Ipv4Addr, SocketAddr};
 
 use proptest::prelude::*;

@@ -46,6 +46,18 @@ struct TransitionState {
     answers: Vec<PullReply>,
 }
 
+/// The part of a [`SlotState`] that survives a restart with a data directory. It lacks the answers to pulls.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SavedState {
+    pub configuration: Configuration,
+    pub is_full: bool,
+    pub is_seen: bool,
+    pub top: Option<Configuration>,
+    pub predecessors: Vec<Configuration>,
+    pub carry: Option<Configuration>,
+    pub covered: Vec<Configuration>,
+}
+
 /// State that a joining node takes over from a node with a configuration (rule 13).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JoinState {
@@ -121,6 +133,36 @@ impl SlotState {
             is_full,
             is_seen: false,
             motion: None,
+        }
+    }
+
+    pub fn saved(&self) -> SavedState {
+        SavedState {
+            configuration: self.configuration.clone(),
+            is_full: self.is_full,
+            is_seen: self.is_seen,
+            top: self.top.clone(),
+            predecessors: self.predecessors().to_vec(),
+            carry: self.motion.as_ref().and_then(|it| it.carry.clone()),
+            covered: self.covered().to_vec(),
+        }
+    }
+
+    /// Continues a saved state. Answers to operations are not logged, so a node that carries a configuration assumes
+    /// that it has given some.
+    pub fn restore(saved: SavedState) -> Self {
+        let motion = TransitionState {
+            predecessors: saved.predecessors,
+            carry: saved.carry,
+            covered: saved.covered,
+            answers: Vec::new(),
+        };
+        Self {
+            configuration: saved.configuration,
+            is_full: saved.is_full,
+            is_seen: saved.is_seen || motion.carry.is_some(),
+            top: saved.top,
+            motion: Some(Box::new(motion)).filter(|motion| !motion.is_empty()),
         }
     }
 

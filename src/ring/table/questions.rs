@@ -222,8 +222,12 @@ impl SlotTable {
             return Some(reply);
         };
         if let (true, Some(status)) = (question.is_pull, &question.status) {
+            let was_seen = state.is_seen();
             let answered = state.answer_pull(status.configuration.id(), own);
             reply.is_answered = answered.is_some();
+            if reply.is_answered && !was_seen {
+                self.unsaved.insert(question.slot);
+            }
         }
         reply.is_settled = !self.unsettled.contains(question.slot);
         let mut grant = state.grant();
@@ -265,6 +269,7 @@ impl SlotTable {
         if state.take_reply(asked, answer, own, quorums) {
             self.awaited.remove(reply.slot);
             self.stale.insert(reply.slot);
+            self.unsaved.insert(reply.slot);
             self.note_self_full(reply.slot);
         }
     }

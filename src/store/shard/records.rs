@@ -40,6 +40,13 @@ impl Stored {
     }
 }
 
+/// Loads the first 160 bytes of a record into the CPU cache. Returns a byte that depends on the loads.
+#[inline(always)]
+pub(in crate::store) fn prefetch(record: &[u8]) -> u8 {
+    let lines = [0, 64, 128, 159].iter();
+    lines.fold(0, |sum, at| sum ^ record.get(*at).unwrap_or(&0))
+}
+
 /// What a shard has for a key.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Found {
@@ -59,6 +66,7 @@ impl Shard {
     pub(super) fn find(&self, probe: &Probe) -> Found {
         let (mut found, position) = (Found::default(), probe.position);
         for location in self.index.candidates(position) {
+            std::hint::black_box(prefetch(self.pages.bytes(location)));
             let head = self.pages.head(location);
             let stored = Some(Stored::new(position, location, head));
             if !head.has(GHOST) && self.pages.contents(location, &head).0 == probe.bytes {
@@ -129,7 +137,8 @@ impl Shard {
     #[inline(always)]
     fn account(&mut self, stored: &Stored, is_added: bool) {
         let (Stored { position, head, .. }, cost) = (*stored, self.cost(stored));
-        let fingerprint = &mut self.state_mut(position.slot()).fingerprint;
+        let span = self.span(position.slot());
+        let fingerprint = &mut self.fingerprints[span];
         match head.has(GHOST) {
             true => fingerprint.ghosts ^= digest::term(position, head.version),
             false => fingerprint.digest ^= digest::term(position, head.version),

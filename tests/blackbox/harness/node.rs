@@ -211,7 +211,7 @@ impl NodeProcess {
         self.process.kill();
     }
 
-    /// Restarts the node after it has ended, with the same name, ports and settings. Its store is empty.
+    /// Restarts the node after it has ended, with the same name, ports and settings.
     pub(crate) async fn restart(&mut self) {
         assert!(
             self.process.still_runs().is_err(),

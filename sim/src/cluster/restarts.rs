@@ -1,0 +1,166 @@
+//! Restarts of nodes with data directories. The history records only those in which a node loses its memory, so the
+//! checker demands that all other restarts lose nothing.
+
+use std::{sync::Arc, time::Duration};
+
+use shard_cache::{node::Node, telemetry::StartOutcome};
+
+use super::{Cluster, lock, ring_member};
+use crate::{
+    disk::SimDisk,
+    history::Event,
+    world::{HostId, HostState},
+};
+
+/// What the simulator knows of a node's directory.
+#[derive(Clone)]
+pub(super) struct Directory {
+    pub(super) disk: SimDisk,
+    /// Whether the directory has all data of a member, so that the node must continue with it.
+    is_intact: bool,
+    is_failing: bool,
+    /// Whether the history still lacks the start of the running process, because its boot id is not certain yet.
+    pub(super) is_starting: bool,
+    /// The evictions of the earlier processes.
+    pub(super) evictions: u64,
+}
+
+impl Directory {
+    pub(super) const fn new(disk: SimDisk) -> Self {
+        Self {
+            disk,
+            is_intact: false,
+            is_failing: false,
+            is_starting: false,
+            evictions: 0,
+        }
+    }
+}
+
+impl Cluster {
+    pub(super) fn directory<T>(
+        &self,
+        index: u16,
+        access: impl FnOnce(&mut Directory) -> T,
+    ) -> Option<T> {
+        lock(&self.shared.directories)
+            .get_mut(usize::from(index))
+            .map(access)
+    }
+
+    pub fn disk(&self, index: u16) -> Option<SimDisk> {
+        self.directory(index, |it| it.disk.clone())
+    }
+
+    /// Declares that a stopped node will not continue with its data, and records the loss.
+    pub fn spoil(&self, index: u16) {
+        if self.directory(index, |it| std::mem::take(&mut it.is_intact)) == Some(true) {
+            self.recorder().mark(Event::Crash { node: index.into() });
+        }
+    }
+
+    /// While a disk fails, a node that restarts may lose its data.
+    pub fn note_disk_fault(&self, index: u16, is_failing: bool) {
+        self.directory(index, |it| it.is_failing = is_failing);
+        if (self.node(index)).is_none_or(|node| node.wal().is_recovering()) {
+            self.spoil(index);
+        }
+    }
+
+    /// Whether all other nodes run, and know that a node has synced its log beyond a position. Otherwise they may accept a
+    /// stale copy, which the guarantees exclude.
+    pub fn is_mark_known(&self, index: u16, position: u64) -> bool {
+        let Some(boot_id) = self.node(index).map(|it| it.boot_id()) else {
+            return false;
+        };
+        let knows = |node: Arc<Node>| node.wal().marks().get(&boot_id) > Some(&position);
+        let mut others =
+            (0..self.options().topology.nodes).filter(|it| *it != index && self.is_member(*it));
+        others.all(|other| self.node(other).is_some_and(knows))
+    }
+
+    /// Call this before the process of a node ends. Returns whether the node will continue with its data.
+    pub(super) fn keeps_data(&self, index: u16) -> bool {
+        let (Some(node), Some(_)) = (self.node(index), self.disk(index)) else {
+            return false;
+        };
+        self.finish_start(index, &node);
+        let is_member =
+            (node.ring()).is_some_and(|it| it.members().contains(&ring_member(index, &node)));
+        let evictions = super::notes::evictions(&node);
+        let keeps = |it: &mut Directory| {
+            let is_undecided = it.is_intact && node.wal().is_recovering();
+            it.is_intact =
+                node.wal().is_complete() && !it.is_failing && (is_member || is_undecided);
+            it.evictions = if it.is_intact {
+                it.evictions + evictions
+            } else {
+                0
+            };
+            it.is_intact
+        };
+        self.directory(index, keeps) == Some(true)
+    }
+
+    /// Call this before a node leaves the ring, which deletes its data.
+    pub(super) fn forget_data(&self, index: u16) {
+        self.keeps_data(index);
+        self.directory(index, |it| (it.is_intact, it.evictions) = (false, 0));
+    }
+
+    /// Stops a node gracefully, so that it keeps its place in the ring. Then its machine reboots.
+    pub async fn stop(&self, index: u16) {
+        self.note_end(index);
+        let keeps_data = self.keeps_data(index);
+        let stopping = self.take_process(index).and_then(Arc::into_inner);
+        if !keeps_data {
+            self.recorder().mark(Event::Crash { node: index.into() });
+        }
+        let stopped = async move { Some(stopping?.stop().await) };
+        let stopped = self.request(index, Duration::from_secs(600), stopped).await;
+        self.world().crash(HostId(index), HostState::Ended);
+        self.disturbance().lose(self.world().now());
+        self.disk(index).iter().for_each(SimDisk::lose_power);
+        if stopped != Ok(Some(shard_cache::node::Drained::Clean)) {
+            self.spoil(index);
+        }
+    }
+
+    /// Waits until a node that has just started has decided what becomes of its data, and checks the decision.
+    pub(super) async fn watch_start(self, index: u16) {
+        let life = self.world().life(HostId(index));
+        while let Some(node) = self
+            .node(index)
+            .filter(|_| self.world().life(HostId(index)) == life)
+        {
+            if !node.wal().is_recovering() {
+                return self.finish_start(index, &node);
+            }
+            drop(node);
+            self.world().sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    fn finish_start(&self, index: u16, node: &Node) {
+        let state = |it: &mut Directory| (std::mem::take(&mut it.is_starting), it.is_intact);
+        let Some((true, is_intact)) = self.directory(index, state) else {
+            return;
+        };
+        let mut outcomes = node.metrics().persistence_start.each();
+        let outcome = outcomes.find(|(_, it)| it.get() == 1).map(|it| it.0);
+        match outcome {
+            _ if !is_intact => self.recorder().mark(Event::Boot {
+                node: index.into(),
+                boot_id: node.boot_id().0,
+            }),
+            None | Some(StartOutcome::Stopped | StartOutcome::Crashed) => {}
+            // Nodes that have lost their memory may form a ring while the others are offline. The checker sees the new
+            // boot id, as after any merge of two rings.
+            Some(StartOutcome::OtherRing)
+                if self.options().min_members() < self.options().first_nodes() => {}
+            Some(outcome) => self.fail(format!(
+                "node-{index} did not continue with its data: {outcome:?}"
+            )),
+        }
+    }
+}

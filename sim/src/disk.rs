@@ -1,0 +1,122 @@
+//! The data directory of a simulated node. It outlives the node's processes.
+
+use std::{
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
+use shard_cache::wal::{self, Disk, File, MemoryDisk};
+
+use crate::{
+    plan::millis,
+    world::{HostId, Nanos, World, nanos},
+};
+
+/// Clones share the same directory.
+#[derive(Clone)]
+pub struct SimDisk {
+    pub files: MemoryDisk,
+    world: World,
+    host: HostId,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    rng: SmallRng,
+    /// No sync or other job ends before this time.
+    stalled_until: Nanos,
+}
+
+impl SimDisk {
+    pub fn new(world: World, host: HostId, seed: u64) -> Self {
+        let state = State {
+            rng: SmallRng::seed_from_u64(seed ^ u64::from(host.0) << 48),
+            stalled_until: 0,
+        };
+        Self {
+            files: MemoryDisk::default(),
+            world,
+            host,
+            state: Arc::new(Mutex::new(state)),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn stall(&self, time: Duration) {
+        self.state().stalled_until = self.world.now() + nanos(time);
+    }
+
+    /// The position at which the log ends.
+    pub fn end(&self) -> u64 {
+        let loaded = wal::inspect(&self.files).ok().flatten();
+        loaded.map_or(0, |it| it.segments.end)
+    }
+
+    /// Keeps none, some or all of the unsynced changes.
+    pub fn lose_power(&self) {
+        let rng = &mut self.state().rng;
+        let share = [0.0, 0.5, 0.9, 1.0][rng.random_range(0..4)];
+        self.files.lose_power(|| rng.random_bool(share));
+    }
+
+    /// Flips one bit of one file.
+    pub fn flip_bit(&self) {
+        let rng = &mut self.state().rng;
+        if let Some(name) = self.list().unwrap_or_default().choose(rng) {
+            self.files.damage(name, |bytes| {
+                let at = rng.random_range(0..bytes.len().max(1));
+                bytes
+                    .get_mut(at)
+                    .into_iter()
+                    .for_each(|it| *it ^= 1 << (at % 8));
+            });
+        }
+    }
+}
+
+impl Disk for SimDisk {
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.files.list()
+    }
+
+    fn read(&self, name: &str, bytes_max: u64, into: &mut Vec<u8>) -> io::Result<()> {
+        self.files.read(name, bytes_max, into)
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        self.files.open(name)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.files.remove(name)
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        self.files.sync_directory()
+    }
+
+    fn machine_boot(&self) -> String {
+        self.files.machine_boot()
+    }
+
+    /// Runs the job in one step, after a random delay.
+    fn start(&self, job: Box<dyn FnOnce() + Send>) {
+        let state = &mut *self.state();
+        let most = if state.rng.random_bool(0.05) { 300 } else { 4 };
+        let due = self.world.now() + nanos(millis(&mut state.rng, 1, most));
+        let delay = self.world.sleep_until(due.max(state.stalled_until));
+        self.world.spawn(self.host, async move {
+            delay.await;
+            job();
+        });
+    }
+
+    fn threads(&self) -> usize {
+        self.files.threads()
+    }
+}

@@ -1,0 +1,95 @@
+//! The faults of nodes with data directories.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
+use shard_cache::wal::{self, DiskFault};
+
+use crate::{
+    cluster::Cluster,
+    fault::{Fault, FaultKind},
+    plan::millis,
+    world::HostState,
+};
+
+/// After this time, the peers of a node have seen a later durable mark than a copy of its directory has.
+const MARK_TIME: Duration = Duration::from_secs(5);
+
+/// Injects a fault, and returns when it is over and all of its nodes run again.
+pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
+    let (world, node) = (cluster.world(), fault.nodes[0]);
+    let rng = &mut SmallRng::seed_from_u64(fault.draws.unwrap_or_default());
+    let Some(disk) = cluster.disk(node) else {
+        return;
+    };
+    let may_kill = || cluster.node(node).is_some() && cluster.has_ring_without(node);
+    match fault.kind {
+        FaultKind::Outage | FaultKind::Reboot => {
+            let most = u64::try_from(fault.lasts.0.as_millis()).unwrap_or(1).max(1);
+            let restarts = fault
+                .nodes
+                .iter()
+                .map(|it| restart(cluster, fault.kind, *it, millis(rng, 1, most)));
+            join_all(Vec::from_iter(restarts)).await;
+        }
+        FaultKind::DiskStall => {
+            disk.stall(fault.lasts.0);
+            world.sleep(fault.lasts.0).await;
+        }
+        FaultKind::DiskError => {
+            let kinds = [DiskFault::Full, DiskFault::ReadOnly, DiskFault::FailingSync];
+            disk.files
+                .set_fault(Some(kinds[rng.random_range(0..kinds.len())]));
+            cluster.note_disk_fault(node, true);
+            world.sleep(fault.lasts.0.max(MARK_TIME)).await;
+            disk.files.set_fault(None);
+            cluster.note_disk_fault(node, false);
+            if rng.random_bool(0.5) && may_kill() {
+                restart(cluster, fault.kind, node, millis(rng, 1, 5_000)).await;
+            }
+        }
+        FaultKind::DiskLost if may_kill() => {
+            cluster.crash(node, HostState::Ended);
+            cluster.spoil(node);
+            match rng.random_range(0..3) {
+                0 => drop(wal::discard(&disk)),
+                1 => disk.flip_bit(),
+                _ => disk.files.set_fault(Some(DiskFault::FailingRead)),
+            }
+            world.sleep(fault.lasts.0).await;
+            start(cluster, node);
+            world.sleep(Duration::from_secs(1)).await;
+            disk.files.set_fault(None);
+        }
+        FaultKind::DiskOld => {
+            let (backup, mark) = (disk.files.backup(), disk.end());
+            world.sleep(fault.lasts.0.max(MARK_TIME)).await;
+            if may_kill() && cluster.is_mark_known(node, mark) {
+                cluster.crash(node, HostState::Ended);
+                cluster.spoil(node);
+                disk.files.restore(backup);
+                start(cluster, node);
+            }
+        }
+        _ => {}
+    }
+}
+
+async fn restart(cluster: &Cluster, kind: FaultKind, node: u16, offline: Duration) {
+    if cluster.node(node).is_none() {
+        return;
+    }
+    match kind {
+        FaultKind::Reboot => cluster.stop(node).await,
+        _ => cluster.crash(node, HostState::Ended),
+    }
+    cluster.world().sleep(offline).await;
+    start(cluster, node);
+}
+
+fn start(cluster: &Cluster, node: u16) {
+    if let Err(error) = cluster.start(node) {
+        cluster.fail(format!("node-{node} does not start: {error}"));
+    }
+}

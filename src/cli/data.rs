@@ -1,0 +1,170 @@
+//! `shard-cache data`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use super::{
+    exit::{Exit, Failure},
+    output::{self, Format, OutputArguments},
+};
+use crate::{
+    ring::RingMember,
+    wal::{self, Directory, DirectoryError, Ending, Loaded, Tail},
+};
+
+/// Examine or empty the data directory of a node that does not run.
+#[derive(Debug, Subcommand)]
+pub(super) enum DataCommand {
+    /// Show whose data a directory has, and what a start would do with it.
+    ///
+    /// Changes nothing.
+    Inspect {
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        #[command(flatten)]
+        output: OutputArguments,
+    },
+    /// Verify all checksums.
+    ///
+    /// Exits with 1 if the log is damaged or incomplete. Changes nothing.
+    Verify {
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
+    /// Delete the log, so that the node starts empty.
+    ///
+    /// Other files in the directory stay.
+    Discard {
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// Confirm the deletion.
+        #[arg(long, required = true)]
+        yes: bool,
+    },
+}
+
+impl From<DirectoryError> for Failure {
+    fn from(error: DirectoryError) -> Self {
+        match error {
+            DirectoryError::InUse(path) => {
+                let message = format!("a node is using the data directory {}", path.display());
+                Self::failed(message).with_hint("stop the node first")
+            }
+            DirectoryError::Unusable(..) => Self::failed(error.to_string()),
+        }
+    }
+}
+
+pub(super) fn run(command: &DataCommand) -> Result<Exit, Failure> {
+    match command {
+        DataCommand::Inspect { directory, output } => inspect(directory, output.format)?,
+        DataCommand::Verify { directory } => verify(directory)?,
+        DataCommand::Discard { directory, .. } => {
+            let discarded = wal::discard(&Directory::open(directory)?.locked()?);
+            discarded.map_err(|error| Failure::system("cannot delete the log", &error))?;
+            output::write_line(&format!("deleted the log in {}", directory.display()))?;
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+/// `None` if the directory has no log.
+fn read(directory: &Path) -> Result<Option<Loaded>, Failure> {
+    wal::inspect(&Directory::open(directory)?).map_err(|error| {
+        Failure::new(Exit::Failed, "DAMAGED", error.to_string()).with_hint(
+            "a node starts empty with this directory, and copies its slots from other nodes",
+        )
+    })
+}
+
+fn verify(directory: &Path) -> Result<(), Failure> {
+    let Some(loaded) = read(directory)? else {
+        return output::write_line(&format!("{} has no log", directory.display()));
+    };
+    if !loaded.is_complete() {
+        return Err(Failure::new(
+            Exit::Failed,
+            "DAMAGED",
+            "the log lacks some slots: segments are missing",
+        ));
+    }
+    let segments = &loaded.segments;
+    let (bytes, count) = (segments.end - segments.start(), segments.headers.len());
+    let tail = match segments.tail {
+        Tail::None => "",
+        Tail::CutOff | Tail::Torn => "; an unfinished write follows, which a start removes",
+    };
+    output::write_line(&format!("ok: {bytes} bytes in {count} segments{tail}"))
+}
+
+fn inspect(directory: &Path, format: Format) -> Result<(), Failure> {
+    let fields = match read(directory)? {
+        Some(loaded) => describe(&loaded),
+        None => vec![("start", json!("empty: the directory has no log"))],
+    };
+    if format != Format::Table {
+        let document = fields
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value));
+        return output::write_line(&Value::Object(document.collect()).to_string());
+    }
+    fields.iter().try_for_each(|(name, value)| {
+        let text = |value: &Value| {
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned)
+        };
+        let text = match value {
+            Value::Array(all) => Vec::from_iter(all.iter().map(text)).join(", "),
+            _ => text(value),
+        };
+        output::write_line(&format!("{name:15} {}", text.escape_debug()))
+    })
+}
+
+fn describe(loaded: &Loaded) -> Vec<(&'static str, Value)> {
+    let (segments, header) = (&loaded.segments, &loaded.segments.last().1);
+    let identity = &header.identity;
+    let name = |member: RingMember| match &loaded.ring {
+        _ if member.boot_id == identity.boot_id => identity.node_name.clone(),
+        Some(ring) if ring.peers.contains_key(&member.node_id) => {
+            ring.peers[&member.node_id].name.clone()
+        }
+        Some(_) | None => member.node_id.to_string(),
+    };
+    let members = loaded.ring.iter().flat_map(|it| it.roster.state.kept());
+    let mut members = Vec::from_iter(members.map(name));
+    members.sort_unstable();
+    let full = loaded.slots.iter().flatten().filter(|it| it.state.is_full);
+    let ending = match loaded.ending {
+        Ending::Stopped => "stopped",
+        Ending::Crashed => "crashed or running",
+        Ending::PowerLoss => "power loss",
+    };
+    let start = match loaded.ending {
+        _ if !loaded.is_complete() => "empty: the log lacks some slots",
+        _ if loaded.ring.is_none() => "empty: the node was in no ring",
+        Ending::Stopped | Ending::Crashed => {
+            "continues with all data, unless other nodes know that it is outdated"
+        }
+        Ending::PowerLoss => {
+            "joins again and copies the differences, if other nodes continue the ring"
+        }
+    };
+    vec![
+        ("cluster", json!(identity.cluster_id)),
+        ("node", json!(identity.node_name)),
+        ("boot_id", json!(identity.boot_id.to_string())),
+        ("format_version", json!(header.format_version)),
+        ("segments", json!(segments.headers.len())),
+        ("bytes", json!(segments.end - segments.start())),
+        ("logged_records", json!(loaded.records)),
+        ("ring", json!(members)),
+        ("slots", json!(identity.slots)),
+        ("full_slots", json!(full.count())),
+        ("ending", json!(ending)),
+        ("start", json!(start)),
+    ]
+}

@@ -1,0 +1,381 @@
+//! The start of a node from its data directory: loads the write-ahead log (WAL), and decides what becomes of its data.
+//!
+//! - If the WAL has all that the node has written, the node continues under its boot id. To the other nodes, this looks
+//!   like a pause.
+//! - After a power loss, the node takes a new boot id. It keeps the data as a *head start*, and copies the differences.
+//! - In all other cases the node starts empty, because the data could bring deleted values back.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::Arc,
+};
+
+use shard_cache_membership::{record::Phase, view::View};
+use shard_cache_proto::peer;
+use tokio::sync::mpsc;
+
+use super::{DRIFT_MAX_MILLIS, RecoveryPhase, RingController, RingOffer, difference};
+use crate::{
+    clock::{Clock as _, Monotonic},
+    ring::{
+        RingMember,
+        roster::{ADOPT_INTERVAL, DatedRoster, Decision, Obsolete, Recovery, RosterState},
+    },
+    telemetry::StartOutcome,
+    wal::{self, Ending, Loaded, SavedPeer, SavedRing},
+};
+
+/// Largest number of members that a waiting node asks at a time.
+const ASKED_MAX: usize = 4;
+
+pub(super) enum Startup {
+    Done,
+    Waiting(Box<Waiting>),
+    /// The node has not adopted a ring yet, and has the data of an earlier boot id.
+    HeadStart(Box<Loaded>),
+    /// The node joins with the data that it had as this member.
+    Succeeding(RingMember),
+}
+
+pub(super) struct Waiting {
+    loaded: Loaded,
+    recovery: Recovery,
+    /// When the node next asks other members, and how many it has asked.
+    asks_at: Monotonic,
+    asked: usize,
+}
+
+impl RingController {
+    /// Loads the data directory, if there is one. Takes part in push-pulls meanwhile.
+    pub(super) async fn load(&mut self, targets: &mut mpsc::Receiver<SocketAddr>) {
+        let Some(directory) = self.parts.directory.take() else {
+            return;
+        };
+        let (context, was_used) = (self.context.clone(), wal::was_used(&*directory.disk));
+        let began = context.clock.monotonic();
+        let mut loading = std::pin::pin!(wal::load(&directory.disk, &context.store));
+        let loaded = loop {
+            tokio::select! {
+                biased;
+                loaded = &mut loading => break loaded,
+                () = self.parts.leaving.cancelled(), if self.phase() != Phase::Leaving => {
+                    self.announce(Phase::Leaving).await;
+                }
+                Some(address) = targets.recv() => self.push_pulls.start(address),
+                Some(_outdated_by_the_end) = self.receivers.rings.recv() => {}
+            }
+        };
+        let (stats, took) = (context.store.stats(), context.clock.monotonic() - began);
+        let records = stats.entries + stats.tombstones;
+        context.metrics.persistence_load.set(took.as_secs_f64());
+        context
+            .metrics
+            .persistence_loaded_records
+            .set(records as i64);
+        let outcome = match loaded {
+            _ if self.phase() == Phase::Leaving => return self.discard_data(),
+            Ok(Some(loaded)) if loaded.segments.last().1.identity.boot_id != self.own.boot_id => {
+                StartOutcome::Damaged
+            }
+            Ok(Some(loaded)) if !loaded.is_complete() => StartOutcome::Incomplete,
+            Ok(Some(loaded)) if loaded.ring.is_none() => StartOutcome::NotMember,
+            Ok(Some(loaded)) => {
+                tracing::info!(records, ?took, ending = ?loaded.ending, "loaded the data directory");
+                return self.keep(loaded).await;
+            }
+            Ok(None) if was_used => StartOutcome::Missing,
+            Ok(None) => StartOutcome::First,
+            Err(error) => {
+                tracing::error!(%error, "cannot load the data directory");
+                StartOutcome::Damaged
+            }
+        };
+        if directory.boot_id.is_some() {
+            return self.start_empty(outcome).await;
+        }
+        self.note_start(outcome);
+        self.discard_data();
+        self.announce(Phase::Joining).await;
+    }
+
+    /// Keeps the loaded data until the other nodes show whether it may be used.
+    async fn keep(&mut self, loaded: Loaded) {
+        let (clock, own) = (&self.context.node_clock, self.own);
+        let newest = loaded.newest.millis().saturating_sub(DRIFT_MAX_MILLIS);
+        let millis = difference(newest.max(loaded.clock_millis), clock.wall_millis());
+        if millis > 0 {
+            tracing::warn!(
+                millis,
+                "the system clock is behind the log: continuing at the time of the log"
+            );
+            clock.step(millis);
+        }
+        let _within_bounds = (self.context.hybrid).observe(loaded.newest, clock.wall_millis());
+        self.commands.merge(&loaded.commands);
+        if loaded.ending == Ending::PowerLoss {
+            self.take_new_boot_id();
+            self.node_phase.send_modify(|it| it.recovery = None);
+            let peers = loaded.ring.iter().flat_map(|it| it.peers.values());
+            peers.for_each(|it| self.push_pulls.start(it.address));
+            self.startup = Startup::HeadStart(Box::new(loaded));
+            self.announce_boot_id().await;
+        } else if self.context.wal.resume(&loaded).await
+            && let Some(ring) = loaded.ring.clone()
+        {
+            let now = self.context.clock.monotonic();
+            self.context.wal.save_ring(&ring);
+            self.startup = Startup::Waiting(Box::new(Waiting {
+                recovery: Recovery::new(own, ring.roster.clone(), now),
+                loaded,
+                asks_at: now,
+                asked: 0,
+            }));
+            self.saved = Some(ring);
+        } else {
+            return self.start_empty(StartOutcome::Unwritable).await;
+        }
+        self.apply_commands().await;
+    }
+
+    async fn start_empty(&mut self, outcome: StartOutcome) {
+        self.note_start(outcome);
+        self.start_over().await;
+    }
+
+    fn note_start(&self, outcome: StartOutcome) {
+        self.context.metrics.persistence_start.get(outcome).set(1);
+        match outcome.describe() {
+            ("same", reason, why) => {
+                tracing::info!(reason, "this node continues with its data: {why}")
+            }
+            ("successor", reason, why) => {
+                tracing::warn!(
+                    reason,
+                    "this node joins again, and copies what its data lacks: {why}"
+                );
+            }
+            (_, reason @ "first", why) => tracing::info!(reason, "this node starts empty: {why}"),
+            (_, reason, why) => tracing::warn!(reason, "this node starts empty: {why}"),
+        }
+    }
+
+    pub(super) fn end_recovery(&self) {
+        self.context.wal.end_recovery();
+        self.node_phase
+            .send_if_modified(|it| it.recovery.take().is_some());
+    }
+
+    pub(super) async fn take_offer(&mut self, offer: RingOffer) {
+        let Startup::Waiting(waiting) = &mut self.startup else {
+            return self.adopt(&offer);
+        };
+        if offer.marks.get(&self.own.boot_id) > Some(&waiting.loaded.segments.end) {
+            return self.start_empty(StartOutcome::Stale).await;
+        }
+        if let Some(sender) = offer.sender {
+            let roster = offer.live.as_ref().or(offer.recovered.as_ref());
+            waiting.recovery.note_answer(sender, roster);
+        }
+        offer
+            .live
+            .into_iter()
+            .for_each(|it| waiting.recovery.note_live(it));
+    }
+
+    /// Whether the node still waits for other members before it continues its ring.
+    pub(super) async fn is_waiting(&mut self, view: &View) -> bool {
+        let Startup::Waiting(waiting) = &self.startup else {
+            return false;
+        };
+        let now = self.context.clock.monotonic();
+        match waiting.recovery.decide(view, &self.commands, now) {
+            _ if self.phase() == Phase::Leaving => self.discard_data(),
+            Decision::Resume(_) if self.context.clocks.awaits_exact_sample(now) => {
+                self.wait_for(view, &[])
+            }
+            Decision::Resume(roster) => self.resume(roster),
+            Decision::Wait(missing) => self.wait_for(view, &missing),
+            Decision::StartEmpty(Obsolete::NotMember) => {
+                self.start_empty(StartOutcome::NotMember).await
+            }
+            Decision::StartEmpty(Obsolete::OtherRing) => {
+                self.start_empty(StartOutcome::OtherRing).await
+            }
+        }
+        matches!(self.startup, Startup::Waiting(_))
+    }
+
+    fn wait_for(&mut self, view: &View, missing: &[RingMember]) {
+        let (Startup::Waiting(waiting), Some(saved)) = (&mut self.startup, &self.saved) else {
+            return;
+        };
+        let roster = waiting.recovery.roster();
+        self.state_exchange
+            .own_recovery
+            .store(Some(Arc::new(peer::Recovery {
+                sender: self.own.node_id.0,
+                ring: roster.state.encode().into(),
+                admitted_millis: roster.admitted_millis,
+                marks: Vec::new(),
+            })));
+        let name = |member: &RingMember| match saved.peers.get(&member.node_id) {
+            Some(peer) => peer.name.clone(),
+            None => view.name_of(member.node_id),
+        };
+        let phase = RecoveryPhase::Waiting(missing.iter().map(|it| (*it, name(it))).collect());
+        if self.node_phase.borrow().recovery.as_ref() != Some(&phase) {
+            tracing::info!("{phase}");
+            self.node_phase.send_modify(|it| it.recovery = Some(phase));
+        }
+        let now = self.context.clock.monotonic();
+        if now < waiting.asks_at {
+            return;
+        }
+        // The seeds may all be offline, so the node also asks members at their last addresses.
+        let present = view.present().filter(|it| it.node_id != view.own);
+        let addresses = present
+            .map(|it| it.peer_addr)
+            .chain(saved.peers.values().map(|it| it.address));
+        let addresses = BTreeSet::from_iter(addresses);
+        let turn = addresses
+            .iter()
+            .cycle()
+            .skip(waiting.asked % addresses.len().max(1));
+        for address in turn.take(ASKED_MAX.min(addresses.len())) {
+            self.push_pulls.start(*address);
+        }
+        (waiting.asks_at, waiting.asked) = (now + ADOPT_INTERVAL / 2, waiting.asked + ASKED_MAX);
+    }
+
+    fn resume(&mut self, roster: DatedRoster) {
+        let Startup::Waiting(waiting) = std::mem::replace(&mut self.startup, Startup::Done) else {
+            return;
+        };
+        let Loaded {
+            slots,
+            ending,
+            newest,
+            ..
+        } = waiting.loaded;
+        self.note_start(match ending {
+            Ending::Stopped => StartOutcome::Stopped,
+            Ending::Crashed | Ending::PowerLoss => StartOutcome::Crashed,
+        });
+        self.adopt_time(newest);
+        self.roster
+            .resume(&roster.state, self.context.clock.monotonic());
+        let peers = roster.state.lives().filter(|it| *it != self.own);
+        self.parts
+            .agreements
+            .set_members(peers.map(|it| it.boot_id));
+        self.parts.slots.restore(slots);
+        self.end_recovery();
+    }
+
+    pub(super) const fn has_head_start(&self) -> bool {
+        matches!(self.startup, Startup::Succeeding(_))
+    }
+
+    /// Whether an operator has removed this node, or the member whose data it uses as a head start.
+    pub(super) fn is_forgotten(&self) -> bool {
+        let is_forgotten = |member| self.commands.is_forgotten(member);
+        is_forgotten(self.own)
+            || matches!(self.startup, Startup::Succeeding(it) if is_forgotten(it))
+    }
+
+    /// Keeps the data of an earlier boot id if it belongs to the ring that this node has just adopted. Returns whether it
+    /// did.
+    pub(super) fn use_head_start(&mut self, offer: &RingOffer) -> bool {
+        let (Startup::HeadStart(loaded), Some(live)) = (&self.startup, &offer.live) else {
+            return false;
+        };
+        let predecessor = RingMember {
+            boot_id: loaded.segments.last().1.identity.boot_id,
+            ..self.own
+        };
+        let bootstrap = loaded.ring.as_ref().map(|it| it.roster.state.bootstrap());
+        // The ring's members keep tombstones for the boot ids that it lists.
+        let outcome = if bootstrap != Some(live.state.bootstrap()) {
+            StartOutcome::OtherRing
+        } else if !live.lists(predecessor) {
+            StartOutcome::NotMember
+        } else if offer.marks.get(&predecessor.boot_id) > Some(&loaded.segments.end) {
+            StartOutcome::Stale
+        } else {
+            StartOutcome::HeadStart
+        };
+        self.note_start(outcome);
+        if outcome != StartOutcome::HeadStart {
+            return false;
+        }
+        let roots =
+            (loaded.slots.iter()).map(|it| Some(it.as_ref()?.state.configuration.id().root));
+        self.parts.slots.inherit(roots.collect());
+        self.adopt_time(loaded.newest);
+        self.parts
+            .agreements
+            .set_members(live.state.lives().map(|it| it.boot_id));
+        self.context.wal.rewrite(self.own.boot_id);
+        self.startup = Startup::Succeeding(predecessor);
+        self.end_recovery();
+        true
+    }
+
+    /// Discards the data of an earlier boot id, because this node has formed a new ring.
+    pub(super) fn give_up_head_start(&mut self) {
+        if matches!(self.startup, Startup::HeadStart(_) | Startup::Succeeding(_)) {
+            self.note_start(StartOutcome::PowerLoss);
+            self.discard_data();
+        }
+    }
+
+    /// Keeps the roster in the WAL, and offers the time of its last admission to recovering nodes.
+    pub(super) fn save_ring(&mut self, state: Option<RosterState>) {
+        let (before, view) = (self.saved.take(), self.view.borrow().clone());
+        self.saved = state.map(|state| {
+            let known = before.iter().flat_map(|it| it.roster.state.lives());
+            let known = BTreeSet::from_iter(known);
+            let admitted_millis = match &before {
+                Some(before) if state.lives().all(|it| known.contains(&it)) => {
+                    before.roster.admitted_millis
+                }
+                Some(_) | None => self.context.clock.wall_millis(),
+            };
+            let mut earlier = before.map_or_else(BTreeMap::new, |it| it.peers);
+            let peer = |member: RingMember| {
+                let seen = view.member(member.node_id).filter(|it| it.record.is_some());
+                let seen = seen.map(|it| SavedPeer {
+                    name: view.name_of(it.node_id),
+                    address: it.peer_addr,
+                });
+                Some((
+                    member.node_id,
+                    seen.or_else(|| earlier.remove(&member.node_id))?,
+                ))
+            };
+            let is_saved =
+                |it: &RingMember| self.context.wal.is_enabled() && it.node_id != view.own;
+            SavedRing {
+                peers: state.lives().filter(is_saved).filter_map(peer).collect(),
+                roster: DatedRoster {
+                    state: state.without_durations(),
+                    admitted_millis,
+                },
+            }
+        });
+        self.saved
+            .iter()
+            .for_each(|it| self.context.wal.save_ring(it));
+        self.state_exchange
+            .own_recovery
+            .store(Some(Arc::new(peer::Recovery {
+                sender: self.own.node_id.0,
+                admitted_millis: self
+                    .saved
+                    .as_ref()
+                    .map_or(0, |it| it.roster.admitted_millis),
+                ..peer::Recovery::default()
+            })));
+    }
+}

@@ -1,0 +1,156 @@
+//! Decides whether a node continues the ring that it has recovered from its data directory. A pure state machine.
+//!
+//! The first case that applies is used:
+//!
+//! 1. Other nodes are active in that ring. The node continues if the ring still lists its boot id.
+//! 2. More than half of the ring's nodes are present and in no other ring. The node continues.
+//! 3. At least half of them are in another ring, or none is present and other nodes have a ring. The node starts empty.
+//! 4. Otherwise the node waits. If it continued alone, its old ring could replace a newer ring that has live data.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use shard_cache_membership::{identity::NodeId, view::View};
+
+use super::{RosterState, current_record, holders};
+use crate::{
+    clock::Monotonic,
+    protocol::Feature,
+    ring::{Bootstrap, RingMember, operator_commands::OperatorCommands},
+};
+
+/// How long the node looks for the other nodes of its ring before it gives the ring up.
+const SEARCH_TIME: Duration = Duration::from_secs(3);
+
+/// A roster with the time of its last admission.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DatedRoster {
+    pub state: RosterState,
+    /// When the roster last got a new boot id, in milliseconds since the Unix epoch. `u64::MAX` if the roster comes from an
+    /// older release, which does not record this.
+    pub admitted_millis: u64,
+}
+
+impl DatedRoster {
+    pub fn lists(&self, member: RingMember) -> bool {
+        self.state.lives().any(|it| it == member)
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Decision {
+    Resume(DatedRoster),
+    StartEmpty(Obsolete),
+    /// Contains the members that the node waits for.
+    Wait(Vec<RingMember>),
+}
+
+/// Why recovered data must not be used.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Obsolete {
+    /// The ring does not list the boot id, so no node has kept tombstones for it.
+    NotMember,
+    /// The cluster has formed another ring.
+    OtherRing,
+}
+
+#[derive(Debug)]
+pub struct Recovery {
+    own: RingMember,
+    /// The roster with the latest admission among those of this ring.
+    newest: DatedRoster,
+    /// The last roster that an active node of this ring has sent.
+    live: Option<DatedRoster>,
+    /// The nodes that have answered after loading their own data, each with the ring that it knows.
+    answered: BTreeMap<NodeId, Option<Bootstrap>>,
+    since: Monotonic,
+}
+
+impl Recovery {
+    pub const fn new(own: RingMember, recovered: DatedRoster, now: Monotonic) -> Self {
+        Self {
+            own,
+            newest: recovered,
+            live: None,
+            answered: BTreeMap::new(),
+            since: now,
+        }
+    }
+
+    pub const fn roster(&self) -> &DatedRoster {
+        &self.newest
+    }
+
+    /// Notes the answer of a node, with the roster that it has recovered or is using.
+    pub fn note_answer(&mut self, node: NodeId, roster: Option<&DatedRoster>) {
+        (self.answered).insert(node, roster.map(|it| it.state.bootstrap));
+        let is_newer = |it: &&DatedRoster| it.admitted_millis > self.newest.admitted_millis;
+        if let Some(newer) = roster.filter(|it| self.is_same_ring(it)).filter(is_newer) {
+            self.newest = newer.clone();
+        }
+    }
+
+    /// Notes a roster that another node is using.
+    pub fn note_live(&mut self, roster: DatedRoster) {
+        if self.is_same_ring(&roster) {
+            self.live = Some(roster);
+        }
+    }
+
+    fn is_same_ring(&self, other: &DatedRoster) -> bool {
+        other.state.bootstrap == self.newest.state.bootstrap
+    }
+
+    pub fn decide(&self, view: &View, commands: &OperatorCommands, now: Monotonic) -> Decision {
+        let bootstrap = self.newest.state.bootstrap;
+        let active: BTreeMap<_, _> = holders(view, self.own.node_id)
+            .map(|(ring, node)| (node, ring))
+            .collect();
+        if active.values().any(|ring| *ring == bootstrap) {
+            return match &self.live {
+                Some(live) if live.lists(self.own) => Decision::Resume(live.clone()),
+                // The sender may have missed the admission of this node.
+                Some(live) if live.admitted_millis < self.newest.admitted_millis => self.resume(),
+                Some(_) => Decision::StartEmpty(Obsolete::NotMember),
+                None => Decision::Wait(Vec::new()),
+            };
+        }
+        let (mut members, mut elsewhere, mut missing) = (0, 0, Vec::new());
+        let mut is_any_present = false;
+        for member in self.newest.state.kept() {
+            let node = member.node_id;
+            let seen = view.member(node).filter(|it| it.liveness.is_present());
+            let answer = seen.and_then(|seen| {
+                // Older releases do not say who answers.
+                let is_old =
+                    seen.protocol_max < (Feature::Restarts as u8) && current_record(seen).is_some();
+                let answer = self.answered.get(&node).copied();
+                let active = active.get(&node).copied().map(Some);
+                active.or(answer).or(is_old.then_some(None))
+            });
+            match answer {
+                _ if commands.is_forgotten(member) => continue,
+                _ if node == self.own.node_id => {}
+                Some(Some(ring)) if ring != bootstrap => elsewhere += 1,
+                Some(_) => {}
+                None => missing.push(member),
+            }
+            members += 1;
+            is_any_present |= seen.is_some() && node != self.own.node_id;
+        }
+        let is_replaced = 2 * elsewhere >= members || (!is_any_present && !active.is_empty());
+        if 2 * (elsewhere + missing.len()) < members {
+            self.resume()
+        } else if is_replaced && now >= self.since + SEARCH_TIME {
+            Decision::StartEmpty(Obsolete::OtherRing)
+        } else {
+            Decision::Wait(missing)
+        }
+    }
+
+    fn resume(&self) -> Decision {
+        match self.newest.lists(self.own) {
+            true => Decision::Resume(self.newest.clone()),
+            false => Decision::StartEmpty(Obsolete::NotMember),
+        }
+    }
+}

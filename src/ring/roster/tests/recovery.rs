@@ -1,0 +1,100 @@
+//! The decision of a node that has recovered its roster.
+
+use super::*;
+use crate::{
+    protocol::Feature,
+    ring::{operator_commands::OperatorCommands, roster::recovery::*},
+};
+
+/// What node 1 sees of another member of its ring.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Peer {
+    Offline,
+    Loading,
+    /// It has recovered the same roster.
+    Waiting,
+    Empty,
+    /// It is active in a ring that was formed later.
+    Elsewhere,
+}
+
+fn dated(count: u64, admitted_millis: u64) -> DatedRoster {
+    DatedRoster {
+        state: formed(count).0.state(WAIT).expect("a ring"),
+        admitted_millis,
+    }
+}
+
+fn supporting_restarts(members: &[ViewMember]) -> View {
+    let mut view = view(members);
+    (view.members.iter_mut()).for_each(|it| it.protocol_max = Feature::Restarts as u8);
+    view
+}
+
+/// The decision of node 1. `peers` are the nodes from 2 on.
+fn decide(peers: &[Peer], commands: &OperatorCommands, now: Monotonic) -> Decision {
+    let roster = dated(peers.len() as u64 + 1, WALL);
+    let mut recovery = Recovery::new(me(1), roster.clone(), Duration::ZERO);
+    let mut members = vec![joining(1)];
+    for (node, peer) in (2..).zip(peers) {
+        match peer {
+            Peer::Waiting => recovery.note_answer(NodeId(node), Some(&roster)),
+            Peer::Empty => recovery.note_answer(NodeId(node), None),
+            Peer::Offline | Peer::Loading | Peer::Elsewhere => {}
+        }
+        members.push(match peer {
+            Peer::Offline => joining(node).is(Liveness::Down),
+            Peer::Elsewhere => active(node, formed_at(WALL + 1, 99)),
+            Peer::Loading | Peer::Waiting | Peer::Empty => joining(node),
+        });
+    }
+    recovery.decide(&supporting_restarts(&members), commands, now)
+}
+
+#[test]
+fn a_node_waits_for_a_majority_and_names_the_missing_members() {
+    let (peers, mut commands) = ([Peer::Offline, Peer::Loading], OperatorCommands::default());
+    let missing = Decision::Wait(vec![me(2), me(3)]);
+    assert_eq!(decide(&peers, &commands, seconds(3600)), missing);
+    commands.forget(me(2), WALL);
+    commands.forget(me(3), WALL);
+    let resumed = Decision::Resume(dated(3, WALL));
+    assert_eq!(decide(&peers, &commands, seconds(0)), resumed);
+}
+
+#[test]
+fn a_live_ring_decides_whether_the_node_is_a_member() {
+    let view = supporting_restarts(&[active(1, formed_at(WALL, 1)), joining(3)]);
+    let decide = |live: Option<DatedRoster>| {
+        let mut recovery = Recovery::new(me(3), dated(3, WALL), Duration::ZERO);
+        live.into_iter().for_each(|it| recovery.note_live(it));
+        recovery.decide(&view, &OperatorCommands::default(), seconds(60))
+    };
+    assert_eq!(decide(None), Decision::Wait(Vec::new()));
+    let grown = dated(4, WALL + 1);
+    assert_eq!(decide(Some(grown.clone())), Decision::Resume(grown));
+    let removed = Decision::StartEmpty(Obsolete::NotMember);
+    assert_eq!(decide(Some(dated(2, WALL))), removed);
+    // This roster precedes the admission of node 3.
+    let resumed = Decision::Resume(dated(3, WALL));
+    assert_eq!(decide(Some(dated(2, WALL - 1))), resumed);
+}
+
+proptest! {
+    #[test]
+    fn an_old_ring_continues_exactly_if_a_majority_is_available(
+        peers in prop::collection::vec(
+            prop::sample::select(&[Peer::Offline, Peer::Loading, Peer::Waiting, Peer::Empty, Peer::Elsewhere][..]),
+            0..7,
+        ),
+        waited in 0..10_u64,
+    ) {
+        let count = |kind| peers.iter().filter(|it| **it == kind).count();
+        let (members, available) = (peers.len() + 1, 1 + count(Peer::Waiting) + count(Peer::Empty));
+        let decision = decide(&peers, &OperatorCommands::default(), seconds(waited));
+        prop_assert_eq!(matches!(decision, Decision::Resume(_)), 2 * available > members);
+        // A node gives its data up only if its ring can never have a majority again.
+        let is_replaced = 2 * count(Peer::Elsewhere) >= members;
+        prop_assert_eq!(matches!(decision, Decision::StartEmpty(_)), is_replaced && waited >= 3);
+    }
+}

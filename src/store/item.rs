@@ -1,0 +1,82 @@
+//! The changes of a store, as *items* of the write-ahead log (WAL).
+//!
+//! The store appends an item under the lock under which it makes the change, so the items of a slot have the order of its
+//! changes. Two removals have no item, because a restore repeats them: dropping the oldest ghost, and sweeping records
+//! below a floor or a flush.
+
+use super::{Form, MissCause};
+use crate::{
+    key::{Database, Slot},
+    version::Version,
+};
+
+/// One change of a store. Keys are in their stored form.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Item<'a> {
+    Value(ValueItem<'a>),
+    Tombstone(&'a [u8], Version),
+    /// Replaces the records of a position up to a version.
+    Ghost(GhostItem),
+    Promise(&'a [u8], Version),
+    /// The key's record was removed without a ghost.
+    Discard(&'a [u8]),
+    Bound(Bound, Slot, Version),
+    DropSlot(Slot),
+    Flush(Database, Version),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ValueItem<'a> {
+    pub key: &'a [u8],
+    pub version: Version,
+    /// In hybrid milliseconds.
+    pub expires_at: Option<u64>,
+    pub form: Form,
+    /// Whether an atomic update has made the value.
+    pub is_updated: bool,
+    pub bytes: &'a [u8],
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct GhostItem {
+    /// The slot and the upper bits of the key's hash.
+    pub position: u64,
+    pub version: Version,
+    pub cause: MissCause,
+    /// Whether the value was removed on this node.
+    pub is_own: bool,
+}
+
+/// A version that applies to a whole slot, and only rises.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Bound {
+    Floor,
+    UnknownBelow,
+    /// The highest version that was ever promised for a key.
+    Promised,
+}
+
+impl Item<'_> {
+    pub const fn version(&self) -> Option<Version> {
+        match *self {
+            Self::Value(ValueItem { version, .. })
+            | Self::Ghost(GhostItem { version, .. })
+            | Self::Tombstone(_, version)
+            | Self::Promise(_, version)
+            | Self::Bound(_, _, version)
+            | Self::Flush(_, version) => Some(version),
+            Self::Discard(_) | Self::DropSlot(_) => None,
+        }
+    }
+}
+
+/// Receives the items of a store. The store holds a shard's lock during most calls, so the methods must not use the store.
+pub trait ItemSink: Send + Sync + 'static {
+    fn append(&self, item: Item<'_>);
+
+    /// Appends a large value that replaces the value `base`. The sink may keep only their difference.
+    fn append_change(&self, value: ValueItem<'_>, base: (Version, &[u8]));
+
+    /// Appends items that repeat what the store holds.
+    fn append_checkpoint(&self, items: &[Item<'_>]);
+}

@@ -1,0 +1,189 @@
+//! Rebuilds a store from the items of its write-ahead log.
+//!
+//! Items are applied in their order and without a comparison of versions, because memory had the same order. They are
+//! not logged again. Values that no longer fit are evicted, and these evictions are logged.
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::{
+    PREFETCHED_KEYS, Store, Value,
+    entry::{Entry, Position, Probe, Separate},
+    item::{Bound, GhostItem, Item, ValueItem},
+    shard::{Shard, Warmth},
+    totals::{Amount, Lack},
+};
+use crate::{key::key_hash, store::MissCause, sync::lock, version::Version};
+
+/// During a restore, the store may exceed its limits by this fraction of them, because the threads are at different
+/// points of the log.
+const EXCESS_DIVISOR: usize = 16;
+
+/// Applies those items that belong to one of several threads. Each thread must see all items.
+pub struct Restorer<'s, 'i> {
+    store: &'s Store,
+    thread: usize,
+    threads: usize,
+    /// Items whose records are prefetched together.
+    batch: SmallVec<[(Position, Item<'i>); PREFETCHED_KEYS]>,
+}
+
+impl<'s, 'i> Restorer<'s, 'i> {
+    pub fn new(store: &'s Store, thread: usize, threads: usize) -> Self {
+        Self {
+            store,
+            thread,
+            threads,
+            batch: SmallVec::new(),
+        }
+    }
+
+    /// Applies an item, at the latest in [`Self::apply_batch`].
+    pub fn push(&mut self, item: Item<'i>) {
+        let position = match item {
+            Item::Value(ValueItem { key, .. })
+            | Item::Tombstone(key, _)
+            | Item::Promise(key, _)
+            | Item::Discard(key) => self.position(key),
+            Item::Ghost(ghost) => Position(ghost.position),
+            Item::Bound(_, slot, _) | Item::DropSlot(slot) => Position::first(slot),
+            Item::Flush(database, version) => {
+                let shards = self.store.shards.iter().skip(self.thread);
+                for shard in shards.step_by(self.threads) {
+                    lock(shard).flush(&[(database, version)]);
+                }
+                return;
+            }
+        };
+        if self.is_own(position) {
+            self.batch.push((position, item));
+            if self.batch.len() == PREFETCHED_KEYS {
+                self.apply_batch();
+            }
+        }
+    }
+
+    /// Applies a value whose bytes `patch` computes from the key's value with the version `base`.
+    ///
+    /// If that value is missing, leaves a ghost. This happens if it did not fit, or if it precedes the beginning of the log.
+    /// In the second case, a checkpoint with the whole value follows.
+    pub fn push_change(
+        &mut self,
+        value: ValueItem<'_>,
+        base: Version,
+        patch: impl FnOnce(&[u8]) -> Option<Vec<u8>>,
+    ) {
+        let (position, bytes) = (self.position(value.key), value.key);
+        if !self.is_own(position) {
+            return;
+        }
+        self.apply_batch();
+        let shard = self.store.shard(position.slot());
+        let base = lock(shard).value_at(&Probe { position, bytes }, base);
+        let patched = base.and_then(|base| patch(&base));
+        let item = match &patched {
+            Some(bytes) => Item::Value(ValueItem { bytes, ..value }),
+            None => Item::Ghost(GhostItem {
+                position: position.0,
+                version: value.version,
+                cause: MissCause::Evicted,
+                is_own: true,
+            }),
+        };
+        self.store.restore(position, item);
+    }
+
+    pub fn apply_batch(&mut self) {
+        let positions = self.batch.iter().map(|(position, _)| *position);
+        self.store.prefetch_positions(positions);
+        for (position, item) in self.batch.drain(..) {
+            self.store.restore(position, item);
+        }
+    }
+
+    fn position(&self, key: &[u8]) -> Position {
+        Position::of(key_hash(key), self.store.limits.slots)
+    }
+
+    fn is_own(&self, position: Position) -> bool {
+        let slot = position.slot();
+        slot.0 < self.store.limits.slots && self.store.home(slot) % self.threads == self.thread
+    }
+}
+
+impl Store {
+    fn restore(&self, position: Position, item: Item<'_>) {
+        let shard = &mut *lock(self.shard(position.slot()));
+        let probe = |bytes| Probe { position, bytes };
+        let wal = shard.wal.take();
+        match item {
+            Item::Value(value) => self.restore_value(shard, &probe(value.key), &value),
+            Item::Tombstone(key, version) => {
+                if Some(version) > shard.floor_of(position.slot()) {
+                    self.change(shard, |it| it.add_tombstone(&probe(key), version));
+                }
+            }
+            Item::Ghost(ghost) => self.change(shard, |it| it.restore_ghost(ghost)),
+            Item::Promise(key, version) => shard.adopt_promise(&probe(key), version),
+            Item::Discard(key) => self.change(shard, |it| it.drop_key(&probe(key))),
+            Item::Bound(Bound::Floor, slot, version) => {
+                self.change(shard, |it| it.restore_floor(slot, version));
+            }
+            Item::Bound(Bound::UnknownBelow, slot, version) => {
+                shard.raise_unknown_below(slot, version);
+            }
+            Item::Bound(Bound::Promised, slot, version) => shard.raise_promised(slot, version),
+            Item::DropSlot(slot) => self.change(shard, |it| it.drop_slot(slot)),
+            Item::Flush(..) => {}
+        }
+        shard.wal = wal;
+        let Amount { entries, bytes } = self.capacity();
+        let tolerated = Amount {
+            entries: entries.saturating_add(entries / EXCESS_DIVISOR),
+            bytes: bytes.saturating_add(bytes / EXCESS_DIVISOR),
+        };
+        while self.evict_above(shard, tolerated) {}
+    }
+
+    fn restore_value(&self, shard: &mut Shard, probe: &Probe, item: &ValueItem<'_>) {
+        let value = Value {
+            bytes: Bytes::copy_from_slice(item.bytes),
+            form: item.form,
+        };
+        let entry = Entry {
+            value: &value,
+            version: item.version,
+            expires_at: item.expires_at,
+            is_updated: item.is_updated,
+            separate: Separate::of(probe.bytes, item.bytes),
+        };
+        let (state, after) = (
+            shard.key_state(probe, item.version, 0),
+            Amount::one(entry.cost(probe)),
+        );
+        let tombstone = shard.put((probe, &state), entry, Warmth::Hot);
+        self.totals.values.add(after.without(state.held));
+        self.totals.values.sub(state.held.without(after));
+        self.totals.tombstones.sub(tombstone);
+    }
+
+    /// Evicts one value of a shard if the store exceeds `limit`. Returns whether it did.
+    fn evict_above(&self, shard: &mut Shard, limit: Amount) -> bool {
+        let held = self.totals.values.get();
+        if held.fits(limit) || self.change(shard, |it| it.evict(None)).is_none() {
+            return false;
+        }
+        self.totals.evicted(match held.entries > limit.entries {
+            true => Lack::Entries,
+            false => Lack::Bytes,
+        });
+        true
+    }
+
+    /// Enforces the limits after all items have been applied.
+    pub fn finish_restore(&self) {
+        let evict = |shard| self.evict_above(&mut lock(shard), self.capacity());
+        while self.shards.iter().filter(|shard| evict(shard)).count() > 0 {}
+        self.trim_tombstones(0);
+    }
+}

@@ -1,0 +1,126 @@
+//! A data directory in the file system.
+
+use std::{
+    fs::{self, DirBuilder, OpenOptions, TryLockError},
+    io::{self, Read as _, Write as _},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use super::disk::{Disk, File};
+use crate::workers;
+
+/// Linux gives each boot of the machine a random id. Containers see that of their host.
+const MACHINE_BOOT_FILE: &str = "/proc/sys/kernel/random/boot_id";
+/// Each thread of a restore reads the whole WAL, so more threads than this gain little.
+const THREADS_MAX: usize = 8;
+
+pub struct Directory {
+    path: PathBuf,
+    /// Holds the lock until the process ends.
+    handle: fs::File,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum DirectoryError {
+    #[error("another process uses the data directory {0}: give each node its own directory")]
+    InUse(PathBuf),
+    #[error("cannot open the data directory {0}: {1}")]
+    Unusable(PathBuf, io::Error),
+}
+
+impl Directory {
+    /// Opens a directory without locking it.
+    ///
+    /// # Errors
+    /// [`DirectoryError::Unusable`]
+    pub fn open(path: &Path) -> Result<Self, DirectoryError> {
+        let handle = fs::read_dir(path).and_then(|_| fs::File::open(path));
+        Ok(Self {
+            handle: handle.map_err(|error| DirectoryError::Unusable(path.into(), error))?,
+            path: path.into(),
+        })
+    }
+
+    /// Like [`Self::open`], but first creates the directory if it does not exist. Only its owner can then read it.
+    ///
+    /// # Errors
+    /// [`DirectoryError::Unusable`]
+    pub fn create(path: &Path) -> Result<Self, DirectoryError> {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        created.map_err(|error| DirectoryError::Unusable(path.into(), error))?;
+        Self::open(path)
+    }
+
+    /// Keeps other processes from locking the directory while this value exists.
+    ///
+    /// # Errors
+    /// [`DirectoryError`]
+    pub fn locked(self) -> Result<Self, DirectoryError> {
+        match self.handle.try_lock() {
+            Ok(()) => Ok(self),
+            Err(TryLockError::WouldBlock) => Err(DirectoryError::InUse(self.path)),
+            Err(TryLockError::Error(error)) => Err(DirectoryError::Unusable(self.path, error)),
+        }
+    }
+}
+
+impl Disk for Directory {
+    fn list(&self) -> io::Result<Vec<String>> {
+        let entries = fs::read_dir(&self.path)?;
+        let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
+        entries.map(|entry| entry.map(name)).collect()
+    }
+
+    fn read(&self, name: &str, bytes_max: u64, into: &mut Vec<u8>) -> io::Result<()> {
+        let file = fs::File::open(self.path.join(name))?;
+        into.clear();
+        into.reserve_exact(usize::try_from(file.metadata()?.len().min(bytes_max)).unwrap_or(0));
+        file.take(bytes_max).read_to_end(into).map(drop)
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        let mut options = OpenOptions::new();
+        options.append(true).create(true).mode(0o600);
+        Ok(Arc::new(options.open(self.path.join(name))?))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        match fs::remove_file(self.path.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        self.handle.sync_all()
+    }
+
+    fn machine_boot(&self) -> String {
+        let text = fs::read_to_string(MACHINE_BOOT_FILE).unwrap_or_default();
+        text.trim().to_owned()
+    }
+
+    fn start(&self, job: Box<dyn FnOnce() + Send>) {
+        workers::start_blocking(job);
+    }
+
+    fn threads(&self) -> usize {
+        std::thread::available_parallelism().map_or(1, |cores| cores.get().min(THREADS_MAX))
+    }
+}
+
+impl File for fs::File {
+    fn append(&self, bytes: &[u8]) -> io::Result<()> {
+        (&*self).write_all(bytes)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.sync_data()
+    }
+
+    fn truncate(&self, bytes: u64) -> io::Result<()> {
+        self.set_len(bytes)
+    }
+}

@@ -1,0 +1,192 @@
+//! The segments of the WAL that a node is writing.
+
+use std::{collections::VecDeque, io, sync::Arc};
+
+use super::{
+    disk::{Disk, File},
+    reader::{Segments, segment_starts},
+    schedule::Schedule,
+    segment::{self, Header},
+};
+
+/// A file that shows that a node has used the directory. Without it, a node that starts empty has lost nothing.
+const USED: &str = "used";
+
+pub(super) struct Files {
+    /// The position and the time of creation of each segment that is not obsolete, the oldest first. Not empty.
+    segments: VecDeque<(u64, u64)>,
+    /// The position of the oldest segment on the disk.
+    pub(super) start: u64,
+    pub(super) end: u64,
+    pub(super) synced: u64,
+    pub(super) schedule: Schedule,
+    /// The segments with unsynced bytes. The last one is appended to.
+    open: Vec<Arc<dyn File>>,
+    has_new_segment: bool,
+}
+
+/// The blocking part of a sync, which runs without a lock.
+pub(super) struct SyncJob {
+    files: Vec<Arc<dyn File>>,
+    has_new_segment: bool,
+    /// Segments that no part needs after the sync.
+    obsolete: Vec<u64>,
+    /// The first position and the end of the WAL after the job.
+    pub(super) kept: std::ops::Range<u64>,
+}
+
+pub fn was_used(disk: &dyn Disk) -> bool {
+    disk.list()
+        .is_ok_and(|it| it.iter().any(|name| name == USED))
+}
+
+/// Removes the segments, the oldest first, so that a rest is recognised as incomplete.
+pub(super) fn remove_segments(disk: &dyn Disk) -> io::Result<()> {
+    for start in segment_starts(disk)? {
+        disk.remove(&segment::name_of(start))?;
+    }
+    Ok(())
+}
+
+/// Removes all that a node has written. Other files stay.
+///
+/// # Errors
+/// If a file cannot be removed.
+pub fn discard(disk: &dyn Disk) -> io::Result<()> {
+    remove_segments(disk)?;
+    disk.remove(USED)?;
+    disk.sync_directory()
+}
+
+impl Files {
+    /// Replaces all segments by a new WAL that begins at `start`.
+    pub(super) fn create(disk: &dyn Disk, header: &Header, start: u64) -> io::Result<Self> {
+        remove_segments(disk)?;
+        disk.open(USED)?;
+        disk.sync_directory()?;
+        let origin = if header.starts_empty { start } else { 0 };
+        let schedule = Schedule::new(header.identity.slots, |_| origin);
+        let mut files = Self::without_segments(start..start, schedule);
+        files.begin_segment(disk, header)?;
+        Ok(files)
+    }
+
+    /// Continues a WAL that was read, in a new segment. Removes the tail.
+    pub(super) fn resume(
+        disk: &dyn Disk,
+        header: &Header,
+        (segments, schedule): (&Segments, Schedule),
+    ) -> io::Result<Self> {
+        let last = segments.last().0;
+        for start in segment_starts(disk)? {
+            let name = segment::name_of(start);
+            if start > last {
+                disk.remove(&name)?;
+                continue;
+            }
+            let file = disk.open(&name)?;
+            if start == last {
+                file.truncate(segments.end - last)?;
+            }
+            // This also reports write errors that the previous process has not seen.
+            file.sync()?;
+        }
+        let mut files = Self::without_segments(segments.start()..segments.end, schedule);
+        let headers = segments.headers.iter();
+        (files.segments).extend(headers.map(|(start, it)| (*start, it.created_millis)));
+        files.begin_segment(disk, header)?;
+        // After a power loss, the WAL must not seem to end with the graceful stop of the previous process.
+        files.begin_sync(0).run(disk)?;
+        files.synced = files.end;
+        Ok(files)
+    }
+
+    fn without_segments(positions: std::ops::Range<u64>, schedule: Schedule) -> Self {
+        Self {
+            segments: VecDeque::new(),
+            start: positions.start,
+            end: positions.end,
+            synced: positions.end,
+            schedule,
+            open: Vec::new(),
+            has_new_segment: false,
+        }
+    }
+
+    pub(super) fn begin_segment(&mut self, disk: &dyn Disk, header: &Header) -> io::Result<()> {
+        let (file, bytes) = (
+            disk.open(&segment::name_of(self.end))?,
+            header.encode(self.end),
+        );
+        file.append(&bytes)?;
+        self.segments.push_back((self.end, header.created_millis));
+        self.end += bytes.len() as u64;
+        self.open.push(file);
+        self.has_new_segment = true;
+        Ok(())
+    }
+
+    /// Appends a frame, whose header is still to be filled in.
+    pub(super) fn append(&mut self, frame: &mut [u8]) -> io::Result<()> {
+        segment::seal_frame(frame, self.end, self.synced);
+        self.open[self.open.len() - 1].append(frame)?;
+        self.end += frame.len() as u64;
+        Ok(())
+    }
+
+    /// The position of the segment that is appended to.
+    pub(super) fn last_start(&self) -> u64 {
+        self.segments[self.segments.len() - 1].0
+    }
+
+    pub(super) fn oldest_millis(&self) -> u64 {
+        self.segments[0].1
+    }
+
+    /// Whether the WAL has all parts.
+    pub(super) fn is_complete(&self) -> bool {
+        self.schedule.needed_from() > 0
+    }
+
+    pub(super) fn has_obsolete_segment(&self, needed_from: u64) -> bool {
+        self.segments
+            .get(1)
+            .is_some_and(|next| next.0 <= needed_from)
+    }
+
+    /// Whether a sync that deletes segments is in progress.
+    pub(super) fn is_deleting(&self) -> bool {
+        self.start < self.segments[0].0
+    }
+
+    /// The checkpoints that have made the items before `needed_from` obsolete must have been written.
+    pub(super) fn begin_sync(&mut self, needed_from: u64) -> SyncJob {
+        let mut obsolete = Vec::new();
+        while self.has_obsolete_segment(needed_from) {
+            obsolete.extend(self.segments.pop_front().map(|it| it.0));
+        }
+        let files = self.open.clone();
+        self.open.drain(..files.len() - 1);
+        SyncJob {
+            files,
+            has_new_segment: std::mem::take(&mut self.has_new_segment),
+            obsolete,
+            kept: self.segments[0].0..self.end,
+        }
+    }
+}
+
+impl SyncJob {
+    pub(super) fn run(&self, disk: &dyn Disk) -> io::Result<()> {
+        self.files.iter().try_for_each(|file| file.sync())?;
+        if self.has_new_segment {
+            disk.sync_directory()?;
+        }
+        for start in &self.obsolete {
+            disk.remove(&segment::name_of(*start))?;
+            // Otherwise a power loss could bring back a segment without its successor.
+            disk.sync_directory()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,203 @@
+//! The format of the items in a frame: a kind of one byte, a length of four bytes, and a body. `docs/internals/wal.md`
+//! lists the bodies.
+
+use bytes::BufMut as _;
+
+use super::fields::{Fields, put_bytes, put_version};
+use crate::{
+    key::{Database, Slot},
+    store::{Bound, Form, GhostItem, Item, MissCause, ValueItem},
+    version::Version,
+};
+
+const VALUE: u8 = 1;
+const PATCH: u8 = 2;
+const TOMBSTONE: u8 = 3;
+const GHOST: u8 = 4;
+const PROMISE: u8 = 5;
+const DISCARD: u8 = 6;
+const BOUND: u8 = 7;
+const DROP_SLOT: u8 = 8;
+const FLUSH: u8 = 9;
+pub(super) const SLOT_STATE: u8 = 10;
+const CHECKPOINT: u8 = 11;
+pub(super) const ROSTER: u8 = 12;
+pub(super) const COMMANDS: u8 = 13;
+pub(super) const MARKS: u8 = 14;
+const CLOCK: u8 = 15;
+const END: u8 = 16;
+/// A reader skips unknown kinds from this one on.
+const OPTIONAL: u8 = 128;
+
+/// The flags of a value.
+const TEXT: u8 = 1;
+const UPDATED: u8 = 1 << 1;
+const EXPIRES: u8 = 1 << 2;
+/// Bounds and causes, by their numbers in the format.
+const BOUNDS: [Bound; 3] = [Bound::Floor, Bound::UnknownBelow, Bound::Promised];
+const CAUSES: [MissCause; 4] = [
+    MissCause::Evicted,
+    MissCause::Expired,
+    MissCause::Deleted,
+    MissCause::GoneElsewhere,
+];
+
+/// The size of an item beyond its key and value, in bytes.
+pub(super) const VALUE_OVERHEAD_BYTES: u64 = 34;
+pub(super) const TOMBSTONE_OVERHEAD_BYTES: u64 = 21;
+pub(super) const GHOST_BYTES: u64 = 31;
+
+pub(super) enum Decoded<'a> {
+    Store(Item<'a>),
+    /// A value whose bytes are the difference to the key's value with this version.
+    Patch(ValueItem<'a>, Version),
+    /// An item for `super::state` to decode: its kind and its body.
+    State(u8, &'a [u8]),
+    /// The WAL has all of a part from this position on. See `super::schedule`.
+    Checkpoint {
+        part: u16,
+        from: u64,
+    },
+    /// Node time in milliseconds.
+    Clock(u64),
+    /// The node has stopped gracefully.
+    End,
+    Skipped,
+}
+
+/// Appends an item whose body `put_body` writes.
+#[inline]
+pub(super) fn put(out: &mut Vec<u8>, kind: u8, put_body: impl FnOnce(&mut Vec<u8>)) {
+    out.extend_from_slice(&[kind, 0, 0, 0, 0]);
+    let body = out.len();
+    put_body(out);
+    let length = (out.len() - body) as u32;
+    out[body - 4..body].copy_from_slice(&length.to_le_bytes());
+}
+
+#[inline]
+fn put_value(out: &mut Vec<u8>, value: &ValueItem<'_>) {
+    let flag = |is_set: bool, flag: u8| u8::from(is_set) * flag;
+    out.push(
+        flag(value.form == Form::Text, TEXT)
+            | flag(value.is_updated, UPDATED)
+            | flag(value.expires_at.is_some(), EXPIRES),
+    );
+    put_version(out, value.version);
+    out.put_u64_le(value.expires_at.unwrap_or(0));
+    put_bytes(out, value.key);
+    out.extend_from_slice(value.bytes);
+}
+
+#[inline]
+pub(super) fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
+    let keyed = |out: &mut Vec<u8>, kind, key, version| {
+        put(out, kind, |out| {
+            put_version(out, version);
+            out.extend_from_slice(key);
+        });
+    };
+    match *item {
+        Item::Value(value) => put(out, VALUE, |out| put_value(out, &value)),
+        Item::Tombstone(key, version) => keyed(out, TOMBSTONE, key, version),
+        Item::Promise(key, version) => keyed(out, PROMISE, key, version),
+        Item::Discard(key) => put(out, DISCARD, |out| out.extend_from_slice(key)),
+        Item::Ghost(ghost) => put(out, GHOST, |out| {
+            put_version(out, ghost.version);
+            out.put_u64_le(ghost.position);
+            out.extend([number_of(&CAUSES, ghost.cause), ghost.is_own.into()]);
+        }),
+        Item::Bound(bound, slot, version) => put(out, BOUND, |out| {
+            out.push(number_of(&BOUNDS, bound));
+            out.put_u16_le(slot.0);
+            put_version(out, version);
+        }),
+        Item::DropSlot(slot) => put(out, DROP_SLOT, |out| out.put_u16_le(slot.0)),
+        Item::Flush(database, version) => put(out, FLUSH, |out| {
+            out.push(database.number());
+            put_version(out, version);
+        }),
+    }
+}
+
+fn number_of<T: PartialEq>(all: &[T], one: T) -> u8 {
+    all.iter().position(|it| *it == one).unwrap_or(0) as u8
+}
+
+pub(super) fn put_patch(out: &mut Vec<u8>, patch: &ValueItem<'_>, base: Version) {
+    put(out, PATCH, |out| {
+        put_version(out, base);
+        put_value(out, patch);
+    });
+}
+
+pub(super) fn put_checkpoint(out: &mut Vec<u8>, part: u16, from: u64) {
+    put(out, CHECKPOINT, |out| {
+        out.put_u16_le(part);
+        out.put_u64_le(from);
+    });
+}
+
+pub(super) fn put_clock(out: &mut Vec<u8>, millis: u64) {
+    put(out, CLOCK, |out| out.put_u64_le(millis));
+}
+
+pub(super) fn put_end(out: &mut Vec<u8>) {
+    put(out, END, |_| {});
+}
+
+/// Decodes the next item. `None` if it is malformed or has an unknown kind.
+#[inline]
+pub(super) fn next<'a>(items: &mut Fields<'a>) -> Option<Decoded<'a>> {
+    let (kind, mut body) = (items.u8()?, Fields(items.bytes()?));
+    let item = match kind {
+        VALUE => Item::Value(value(body)?),
+        TOMBSTONE | PROMISE => {
+            let version = body.version()?;
+            match kind {
+                TOMBSTONE => Item::Tombstone(body.0, version),
+                _ => Item::Promise(body.0, version),
+            }
+        }
+        DISCARD => Item::Discard(body.0),
+        GHOST => Item::Ghost(GhostItem {
+            version: body.version()?,
+            position: body.u64()?,
+            cause: *CAUSES.get(usize::from(body.u8()?))?,
+            is_own: body.u8()? != 0,
+        }),
+        BOUND => {
+            let bound = *BOUNDS.get(usize::from(body.u8()?))?;
+            Item::Bound(bound, Slot(body.u16()?), body.version()?)
+        }
+        DROP_SLOT => Item::DropSlot(Slot(body.u16()?)),
+        FLUSH => Item::Flush(Database::new(body.u8()?)?, body.version()?),
+        PATCH => {
+            let base = body.version()?;
+            return Some(Decoded::Patch(value(body)?, base));
+        }
+        SLOT_STATE | ROSTER | COMMANDS | MARKS => return Some(Decoded::State(kind, body.0)),
+        CHECKPOINT => {
+            let (part, from) = (body.u16()?, body.u64()?);
+            return Some(Decoded::Checkpoint { part, from });
+        }
+        CLOCK => return body.u64().map(Decoded::Clock),
+        END => return Some(Decoded::End),
+        OPTIONAL.. => return Some(Decoded::Skipped),
+        _ => return None,
+    };
+    Some(Decoded::Store(item))
+}
+
+#[inline]
+fn value(mut body: Fields<'_>) -> Option<ValueItem<'_>> {
+    let (flags, version, expiry) = (body.u8()?, body.version()?, body.u64()?);
+    Some(ValueItem {
+        version,
+        expires_at: (flags & EXPIRES != 0).then_some(expiry),
+        form: [Form::Bytes, Form::Text][usize::from(flags & TEXT != 0)],
+        is_updated: flags & UPDATED != 0,
+        key: body.bytes()?,
+        bytes: body.0,
+    })
+}

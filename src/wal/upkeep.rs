@@ -1,0 +1,224 @@
+//! The background tasks of the WAL: syncs, checkpoints, and new attempts after a failure.
+
+use std::{
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
+
+use super::{
+    Shared,
+    buffer::lock,
+    disk, items,
+    writer::{Output, State},
+};
+use crate::{
+    key::Slot,
+    store::{ENTRY_OVERHEAD_BYTES, Item, ItemSink as _, Store, TOMBSTONE_OVERHEAD_BYTES},
+};
+
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// If items have waited this long for a sync, the replies to writes wait for it too.
+const UNSYNCED_MAX: Duration = Duration::from_secs(2);
+/// Interval of the checks whether a checkpoint is due, or a sync is late.
+const TICK: Duration = Duration::from_millis(100);
+/// Checkpoints are written in slices of about this many bytes or parts, with a pause in between.
+const SLICE_BYTES: u64 = 256 << 10;
+const SLICE_PARTS: usize = 256;
+const SLICE_PAUSE: Duration = Duration::from_millis(1);
+/// Time from a failure to the next attempt to write a WAL.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// If the oldest segment has this age, the WAL is rewritten, so that deleted data leaves the disk within a day.
+const SEGMENT_AGE_MAX_MILLIS: u64 = 23 * 3600 * 1000;
+/// The usual size of the state, the bounds and the checkpoint item of a slot, in bytes.
+const SLOT_BYTES: u64 = 128;
+
+/// Appends the state and the data of a slot.
+pub type CheckpointSlot = Arc<dyn Fn(Slot) + Send + Sync>;
+
+impl Shared {
+    pub(super) async fn sync_regularly(self: Arc<Self>) {
+        let writer = &self.writer;
+        let mut next = writer.clock.monotonic();
+        loop {
+            tokio::select! {
+                biased;
+                () = writer.sync_wanted.notified() => {}
+                () = writer.clock.sleep(next.saturating_sub(writer.clock.monotonic())) => {}
+            }
+            let began = writer.clock.monotonic();
+            next = began + SYNC_INTERVAL;
+            if writer.synced.load(SeqCst) < writer.buffer.appended()
+                || writer.is_crowded.load(SeqCst)
+            {
+                self.sync_now().await;
+                let took = writer.clock.monotonic().saturating_sub(began);
+                writer.metrics.persistence_sync_duration.observe(took);
+            }
+            *lock(&self.synced_at) = began;
+        }
+    }
+
+    /// Adds the node time and the marks of the peers, and syncs. They are written only together with other items, so that
+    /// an idle node does not use its disk.
+    pub(super) async fn sync_now(self: &Arc<Self>) {
+        if !self.is_recovering.load(SeqCst) {
+            let now_millis = self.writer.clock.wall_millis();
+            self.writer
+                .buffer
+                .append(|out| items::put_clock(out, now_millis));
+            self.save_marks();
+        }
+        let writer = Arc::clone(&self.writer);
+        disk::run(&*self.writer.disk, move || writer.sync()).await;
+    }
+
+    /// Makes writes wait while syncs are late. Never blocks, so that the metric is current even if the disk hangs.
+    pub(super) async fn watch_syncs(self: Arc<Self>) {
+        let writer = &self.writer;
+        loop {
+            writer.clock.sleep(TICK).await;
+            let now = writer.clock.monotonic();
+            let is_synced = writer.synced.load(SeqCst) >= writer.buffer.appended();
+            let unsynced = match is_synced || self.is_recovering.load(SeqCst) {
+                true => Duration::ZERO,
+                false => now.saturating_sub(*lock(&self.synced_at)),
+            };
+            self.is_late.store(unsynced > UNSYNCED_MAX, SeqCst);
+            let metrics = &writer.metrics;
+            metrics.persistence_unsynced.set(unsynced.as_secs_f64());
+            if let Some(output) = writer.idle_output() {
+                let bytes = match &output.state {
+                    State::Open(files) => files.end - files.start,
+                    State::Loading { .. } | State::Failed(_) | State::Closed => 0,
+                };
+                metrics.persistence_bytes.set(bytes.cast_signed());
+            }
+        }
+    }
+
+    pub(super) async fn write_checkpoints(
+        self: Arc<Self>,
+        store: Arc<Store>,
+        slot: CheckpointSlot,
+    ) {
+        let writer = &self.writer;
+        loop {
+            let (this, store, slot) = (Arc::clone(&self), Arc::clone(&store), Arc::clone(&slot));
+            let pause = disk::run(&*writer.disk, move || this.write_slice(&store, &*slot)).await;
+            if !pause.is_zero() {
+                tokio::select! {
+                    biased;
+                    () = writer.checkpoint_wanted.notified() => {}
+                    () = writer.clock.sleep(pause) => {}
+                }
+            }
+        }
+    }
+
+    /// Writes some checkpoints if they are due. Returns the pause before the next call.
+    pub(super) fn write_slice(&self, store: &Store, slot: &dyn Fn(Slot)) -> Duration {
+        let (writer, live) = (&self.writer, self.live_bytes(store));
+        writer.write();
+        let is_due = !self.is_recovering.load(SeqCst) && self.plan(&mut writer.output(), live);
+        let until = writer.buffer.appended() + SLICE_BYTES.min(writer.limit.segment_bytes(live));
+        for _ in (0..SLICE_PARTS).take_while(|_| is_due && writer.buffer.appended() < until) {
+            self.write_checkpoint(store, slot);
+        }
+        writer.write();
+        match (is_due, writer.is_crowded.load(SeqCst)) {
+            (true, true) => Duration::ZERO,
+            (true, false) | (false, true) => SLICE_PAUSE,
+            (false, false) => TICK,
+        }
+    }
+
+    /// Updates the state of the WAL for data of `live` bytes. Returns whether a checkpoint is due.
+    fn plan(&self, output: &mut Output, live: u64) -> bool {
+        let (writer, limit) = (&self.writer, self.writer.limit);
+        let now = writer.clock.now();
+        match output.state {
+            State::Open(_) if !limit.fits(live) => {
+                writer.fail(output, &writer.too_small(live / 2 * 3))
+            }
+            State::Failed(since) if now.monotonic >= since + RETRY_INTERVAL && limit.fits(live) => {
+                writer.begin(output, false);
+            }
+            _ => {}
+        }
+        output.segment_bytes = limit.segment_bytes(live);
+        let State::Open(files) = &mut output.state else {
+            return false;
+        };
+        let needed_from = files.schedule.needed_from();
+        let has_obsolete = files.has_obsolete_segment(needed_from);
+        let is_old = now.wall_millis > files.oldest_millis() + SEGMENT_AGE_MAX_MILLIS;
+        if is_old && !has_obsolete && !files.schedule.is_rewriting() {
+            files.schedule.rewrite_before(files.end);
+            let header = writer.header(&output.identity, false);
+            if let Err(error) = files.begin_segment(&*writer.disk, &header) {
+                writer.fail(output, &error);
+                return false;
+            }
+        }
+        if files.is_complete() && writer.metrics.persistence_failed.set(0) == 1 {
+            tracing::info!("the log is complete again");
+        }
+        let size = files.end - files.start;
+        let is_crowded = size.max(files.schedule.peak(files.end, live)) > limit.crowded();
+        if writer.is_crowded.swap(is_crowded, SeqCst) && !is_crowded {
+            writer.progress.notify_waiters();
+        }
+        // Only a sync deletes segments.
+        let is_large = size + output.segment_bytes > limit.target(live).min(limit.crowded());
+        if has_obsolete && is_large {
+            writer.sync_wanted.notify_one();
+        }
+        let awaits_deletion = size > limit.crowded() && (has_obsolete || files.is_deleting());
+        !awaits_deletion && files.schedule.is_due(files.end, live, limit)
+    }
+
+    fn write_checkpoint(&self, store: &Store, slot: &dyn Fn(Slot)) {
+        let writer = &self.writer;
+        let output = writer.output();
+        let State::Open(files) = &output.state else {
+            return;
+        };
+        let (generation, part, from) = (output.generation, files.schedule.next(), files.end);
+        let is_slot = part < output.identity.slots;
+        drop(output);
+        if is_slot {
+            slot(Slot(part));
+        } else {
+            let flushed = store.flushed().into_iter();
+            flushed.for_each(|(database, version)| writer.append(Item::Flush(database, version)));
+            self.repeat_state();
+        }
+        let mut output = writer.output();
+        let is_current = output.generation == generation;
+        if let (State::Open(files), true) = (&mut output.state, is_current) {
+            (writer.buffer).append(|out| items::put_checkpoint(out, part, from));
+            files.schedule.complete(from);
+        }
+    }
+
+    /// The size of a checkpoint of all parts.
+    fn live_bytes(&self, store: &Store) -> u64 {
+        let stats = store.stats();
+        let items = |count: usize, bytes: usize, in_memory: usize, in_log: u64| {
+            bytes.saturating_sub(count * in_memory) as u64 + count as u64 * in_log
+        };
+        let (entries, tombstones) = (stats.entries, stats.tombstones);
+        items(
+            entries,
+            stats.memory_bytes,
+            ENTRY_OVERHEAD_BYTES,
+            items::VALUE_OVERHEAD_BYTES,
+        ) + items(
+            tombstones,
+            stats.tombstone_bytes,
+            TOMBSTONE_OVERHEAD_BYTES,
+            items::TOMBSTONE_OVERHEAD_BYTES,
+        ) + store.ghosts() as u64 * items::GHOST_BYTES
+            + u64::from(self.slots) * SLOT_BYTES
+    }
+}

@@ -1,0 +1,309 @@
+//! Writes the buffer to the segments, and gives the WAL up if the disk fails.
+//!
+//! The thread that is about to send a reply calls `write` itself, for all items so far. A separate writer thread would
+//! cost each reply two context switches, which take longer than a write to the page cache.
+//!
+//! Locks are taken in this order: the slot table, a shard of the store, `syncing`, `output`, the buffer.
+
+use std::{
+    io,
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+};
+
+use tokio::sync::Notify;
+
+use super::{
+    buffer::{Buffer, lock},
+    disk::Disk,
+    files::{self, Files},
+    items,
+    schedule::SizeLimit,
+    segment::{FORMAT_VERSION, FRAME_HEADER_BYTES, Header, Identity},
+};
+use crate::{
+    clock::{Clock, Monotonic},
+    patch,
+    store::{Item, ItemSink, ValueItem},
+    telemetry::{Metrics, WalSource},
+    version::Version,
+};
+
+/// An append that leaves more bytes in the buffer writes it.
+const BUFFER_BYTES_MAX: usize = 1 << 20;
+/// The evictions of a restore wait in the buffer. If they have more bytes, the node rewrites the WAL instead.
+const RESTORE_BYTES_MAX: usize = 64 << 20;
+
+pub(super) enum State {
+    /// The files are still those of the previous process. `is_outdated` means that items were dropped.
+    Loading {
+        is_outdated: bool,
+    },
+    Open(Files),
+    /// The WAL was given up at this time. The node continues in memory.
+    Failed(Monotonic),
+    /// The node leaves the cluster.
+    Closed,
+}
+
+pub(super) struct Output {
+    pub(super) state: State,
+    pub(super) identity: Identity,
+    /// Counts the WALs of this process. A job that began with an earlier WAL must not change the present one.
+    pub(super) generation: u64,
+    pub(super) segment_bytes: u64,
+    spare: Vec<u8>,
+}
+
+pub(super) struct Writer {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) limit: SizeLimit,
+    machine_boot: String,
+    pub(super) buffer: Buffer,
+    output: Mutex<Output>,
+    syncing: Mutex<()>,
+    /// The appended bytes that need no further write, and those that need no further sync.
+    pub(super) written: AtomicU64,
+    pub(super) synced: AtomicU64,
+    /// The appended bytes of checkpoints, as far as the metrics do not have them yet.
+    checkpoint_bytes: AtomicU64,
+    /// The synced position. It never falls, and exceeds the end of each WAL that was given up.
+    pub(super) durable_mark: AtomicU64,
+    /// Whether writes must wait, because the WAL is near its limit.
+    pub(super) is_crowded: AtomicBool,
+    /// Notifies the tasks that wait for a sync or for room.
+    pub(super) progress: Notify,
+    pub(super) sync_wanted: Notify,
+    pub(super) checkpoint_wanted: Notify,
+}
+
+impl Writer {
+    pub(super) fn new(
+        disk: Arc<dyn Disk>,
+        (identity, limit): (Identity, SizeLimit),
+        clock: Arc<dyn Clock>,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        Self {
+            machine_boot: disk.machine_boot(),
+            disk,
+            clock,
+            metrics,
+            limit,
+            buffer: Buffer::new(),
+            output: Mutex::new(Output {
+                state: State::Loading { is_outdated: false },
+                identity,
+                generation: 0,
+                segment_bytes: limit.segment_bytes(0),
+                spare: Vec::new(),
+            }),
+            syncing: Mutex::default(),
+            written: AtomicU64::new(0),
+            synced: AtomicU64::new(0),
+            checkpoint_bytes: AtomicU64::new(0),
+            durable_mark: AtomicU64::new(0),
+            is_crowded: AtomicBool::new(false),
+            progress: Notify::new(),
+            sync_wanted: Notify::new(),
+            checkpoint_wanted: Notify::new(),
+        }
+    }
+
+    pub(super) fn output(&self) -> MutexGuard<'_, Output> {
+        lock(&self.output)
+    }
+
+    /// The output, unless another thread is writing.
+    pub(super) fn idle_output(&self) -> Option<MutexGuard<'_, Output>> {
+        self.output.try_lock().ok()
+    }
+
+    #[inline]
+    pub(super) fn put(&self, put: impl FnOnce(&mut Vec<u8>)) {
+        if self.buffer.append(put) > BUFFER_BYTES_MAX {
+            self.write();
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_unwritten(&self) -> bool {
+        self.written.load(SeqCst) < self.buffer.appended()
+    }
+
+    /// Returns when all items that were appended before the call are written, or the WAL was given up.
+    pub(super) fn write(&self) {
+        let wanted = self.buffer.appended();
+        if self.written.load(SeqCst) < wanted {
+            let mut output = self.output();
+            if self.written.load(SeqCst) < wanted {
+                self.write_buffer(&mut output);
+            }
+        }
+    }
+
+    pub(super) fn write_buffer(&self, output: &mut Output) {
+        if let State::Loading { is_outdated } = &mut output.state {
+            *is_outdated |= self.buffer.len() > RESTORE_BYTES_MAX;
+            if !*is_outdated {
+                return;
+            }
+        }
+        let appended = self.buffer.take(&mut output.spare);
+        if let Err(error) = self.write_frame(output) {
+            self.fail(output, &error);
+        }
+        if !matches!(output.state, State::Open(_)) {
+            self.synced.fetch_max(appended, SeqCst);
+        }
+        self.written.store(appended, SeqCst);
+    }
+
+    fn write_frame(&self, output: &mut Output) -> io::Result<()> {
+        let (State::Open(files), frame) = (&mut output.state, &mut output.spare) else {
+            return Ok(());
+        };
+        if frame.len() == FRAME_HEADER_BYTES {
+            return Ok(());
+        }
+        let bytes = frame.len() as u64;
+        let size = files.end - files.start + bytes;
+        if size + super::segment::HEADER_BYTES_MAX > self.limit.max {
+            return Err(self.too_small(size));
+        }
+        if size > self.limit.crowded() && !self.is_crowded.swap(true, SeqCst) {
+            self.checkpoint_wanted.notify_one();
+        }
+        if files.end - files.last_start() >= output.segment_bytes {
+            files.begin_segment(&*self.disk, &self.header(&output.identity, false))?;
+        }
+        files.append(frame)?;
+        let checkpoints = self.checkpoint_bytes.load(SeqCst).min(bytes);
+        let written = &self.metrics.persistence_written_bytes;
+        if checkpoints > 0 {
+            self.checkpoint_bytes.fetch_sub(checkpoints, SeqCst);
+            written.get(WalSource::Checkpoint).inc_by(checkpoints);
+        }
+        written.get(WalSource::Requests).inc_by(bytes - checkpoints);
+        Ok(())
+    }
+
+    pub(super) fn too_small(&self, needed: u64) -> io::Error {
+        let max = self.limit.max;
+        io::Error::other(format!(
+            "the log needs more than {needed} bytes, and persistence.max_size allows {max}"
+        ))
+    }
+
+    pub(super) fn header(&self, identity: &Identity, starts_empty: bool) -> Header {
+        Header {
+            format_version: FORMAT_VERSION,
+            identity: identity.clone(),
+            machine_boot: self.machine_boot.clone(),
+            created_millis: self.clock.wall_millis(),
+            starts_empty,
+        }
+    }
+
+    /// Writes and syncs all items, and deletes obsolete segments.
+    pub(super) fn sync(&self) {
+        let _syncing = lock(&self.syncing);
+        let mut output = self.output();
+        self.write_buffer(&mut output);
+        let (generation, written) = (output.generation, self.written.load(SeqCst));
+        let State::Open(files) = &mut output.state else {
+            return;
+        };
+        let job = files.begin_sync(files.schedule.needed_from());
+        drop(output);
+        let result = job.run(&*self.disk);
+        let mut output = self.output();
+        let is_current = output.generation == generation;
+        if let (State::Open(files), true) = (&mut output.state, is_current) {
+            match result {
+                Ok(()) => {
+                    (files.start, files.synced) = (job.kept.start, job.kept.end);
+                    self.durable_mark.fetch_max(files.synced, SeqCst);
+                }
+                // Linux drops the pages that it could not write, and the next sync succeeds (Rebello et al., "Can
+                // applications recover from fsync failures?", ATC 2020). So the WAL must not be used again.
+                Err(error) => self.fail(&mut output, &error),
+            }
+        }
+        self.synced.fetch_max(written, SeqCst);
+        self.progress.notify_waiters();
+    }
+
+    /// Ends the present WAL without touching its files. Peers learn from the durable mark that they are outdated.
+    pub(super) fn end(&self, output: &mut Output, next: State) {
+        if let State::Open(files) = std::mem::replace(&mut output.state, next) {
+            self.durable_mark.fetch_max(files.end + 1, SeqCst);
+        }
+        output.generation += 1;
+        self.is_crowded.store(false, SeqCst);
+        self.synced.fetch_max(self.buffer.appended(), SeqCst);
+        self.progress.notify_waiters();
+    }
+
+    /// Gives the WAL up, and deletes it if possible.
+    pub(super) fn fail(&self, output: &mut Output, error: &io::Error) {
+        self.end(output, State::Failed(self.clock.monotonic()));
+        let is_deleted = files::remove_segments(&*self.disk).is_ok();
+        if self.metrics.persistence_failed.set(1) == 0 {
+            tracing::error!(
+                %error,
+                is_deleted,
+                "cannot write the log: continuing in memory, and a restart would begin empty"
+            );
+        }
+    }
+
+    /// Replaces the WAL by a new one. Unless the node has no data, it is incomplete until each part has a checkpoint.
+    pub(super) fn begin(&self, output: &mut Output, starts_empty: bool) {
+        if matches!(output.state, State::Closed) {
+            return;
+        }
+        self.end(output, State::Loading { is_outdated: true });
+        self.write_buffer(output);
+        let header = self.header(&output.identity, starts_empty);
+        let start = self.durable_mark.load(SeqCst).max(1);
+        match Files::create(&*self.disk, &header, start) {
+            Ok(files) => output.state = State::Open(files),
+            Err(error) => self.fail(output, &error),
+        }
+        self.checkpoint_wanted.notify_one();
+    }
+}
+
+impl ItemSink for Writer {
+    fn append(&self, item: Item<'_>) {
+        self.put(|out| items::put_item(out, &item));
+    }
+
+    fn append_change(&self, value: ValueItem<'_>, (version, base): (Version, &[u8])) {
+        match patch::difference(base, value.bytes).as_deref() {
+            Some(bytes) => {
+                self.put(|out| items::put_patch(out, &ValueItem { bytes, ..value }, version))
+            }
+            None => self.append(Item::Value(value)),
+        }
+    }
+
+    fn append_checkpoint(&self, all: &[Item<'_>]) {
+        // Requests wait for the buffer's lock, so it is released now and then.
+        for some in all.chunks(64) {
+            self.buffer.append(|out| {
+                let before = out.len();
+                some.iter().for_each(|item| items::put_item(out, item));
+                (self.checkpoint_bytes).fetch_add((out.len() - before) as u64, SeqCst);
+            });
+        }
+        if self.buffer.len() > BUFFER_BYTES_MAX {
+            self.write();
+        }
+    }
+}
