@@ -26,8 +26,8 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 .DEFAULT_GOAL := help
 .PHONY: help build run-local quick stop-local docker deb deb-installed installed containers chaos-smoke chaos \
 	chaos-pods chaos-mutants planted soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
-	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-scale sim-mutants model bench \
-	bench-memory bench-hits steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
+	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-scale sim-mutants model bench \
+	bench-memory bench-hits bench-restart steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
 	profiles prometheus redis external engine ci clean
 
 help: ## Show this help
@@ -107,6 +107,7 @@ chaos-interrupted: docker ## Interrupt the smoke test at different times, and ch
 
 chaos-processes: build ## Inject faults into local processes under load, and check that no acknowledged write is lost
 	chaos/processes
+	chaos/processes --data-dirs rolling-restart kills scale split pause away-overflow
 
 figures: build ## Measure slot reconfiguration, and update the table in chaos/reconfiguration-figures.md
 	chaos/figures --write chaos/reconfiguration-figures.md
@@ -161,6 +162,9 @@ fuzz: ## Fuzz the parsers of untrusted input, ten minutes each (MINUTES=1 FUZZED
 sim: ## Simulate 300 clusters for five minutes each with random faults, and check the consistency guarantees
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --seeds 300 --minutes 5 --jobs 2 --twice-every 30 --gate
 
+sim-disks: ## Like `sim`, with data directories, disk faults, and crashes of all nodes at once
+	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --disks --seeds 300 --minutes 5 --jobs 2 --twice-every 30
+
 LOAD ?=
 bench-load: build ## Compare clusters with redis, memcached, etcd and a minimal server, and write bench/RESULTS.md (LOAD="--quick")
 	$(CARGO) run --release --locked --package shard-cache-bench-load --bin shard-cache-bench-load -- $(LOAD)
@@ -192,6 +196,9 @@ bench-memory: build ## Check memory per entry, the store's CPU time, and residen
 TRACES ?=
 bench-hits: build ## Check misses at equal memory relative to redis and memcached, on seeded workloads or TRACES=DIR
 	@$(PYTHON) bench/hits $(if $(TRACES),--traces "$(TRACES)") $(OR_SKIPPED)
+
+bench-restart: build ## Check the time of a restart from a data directory, and what the directory costs in CPU time and latency
+	$(PYTHON) bench/restart
 
 steady: build ## Check errors and latency (p50 1 ms, p95 5 ms, p99 10 ms) of one node at 10000 requests/s and three at 30000 for a minute
 	bench/steady

@@ -72,14 +72,16 @@ def become_ready(addresses: list[str], seconds: int) -> bool:
 
 
 @contextlib.contextmanager
-def local_nodes(binary: str, directory: str, *settings: str, count: int = 3) -> Iterator[list[dict]]:
+def local_nodes(binary: str, directory: str, *settings: str, count: int = 3,
+                data_dir: str | None = None) -> Iterator[list[dict]]:
     """What `local status` says of nodes that remember themselves in this directory. `settings` are of the form FIELD=VALUE.
     They are ended by leaving the `with`."""
     def local(verb: str, *more: str) -> list[str]:
         return [binary, "local", verb, "--dir", directory, *more]
 
     flags = [f"--set={setting}" for setting in settings]
-    subprocess.run(local("up", "-n", str(count), "--ports", "auto", "--", *flags), check=True, stdout=subprocess.DEVNULL)
+    own = ["--data-dir", data_dir] if data_dir else []
+    subprocess.run(local("up", "-n", str(count), "--ports", "auto", *own, "--", *flags), check=True, stdout=subprocess.DEVNULL)
     try:
         status = subprocess.run(local("status", "-o", "json"), check=True, capture_output=True, text=True).stdout
         yield json.loads(status)

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Tests rolling upgrades and downgrades between released versions and the current one under load. No acknowledged write may
-be lost. The scenarios are `upgrade` and `upgrade-kills` in chaos/README.md.
+be lost. The scenarios are `upgrade` and `upgrade-kills` in chaos/README.md. Each runs without and with data directories.
 
     upgrade.py [--binary PATH] [COMMIT...]
 
@@ -10,6 +10,7 @@ lacks a released commit, for example in a shallow clone.
 """
 
 import argparse
+import itertools
 import os
 import pathlib
 import shutil
@@ -26,6 +27,7 @@ RELEASED = [
     "93cfa4fc8c07b7d19c180589cafc191a20b1ae99",
     "2a8bb4c25156958b30f74715764b49ccb407e011",
     "956c9686b5254a45dffad9d9025b484fb5818c73",
+    "a5552cca0e5b00d11bd0e33baf159498270b1c29",
 ]
 SCENARIOS = ["upgrade", "upgrade-kills"]
 # A low load and long timeouts, because the nodes are unoptimised and the machine may be busy.
@@ -82,11 +84,12 @@ def main() -> int:
         programs = ["--bin", "shard-cache", "--bin", "shard-cache-chaos"]
         subprocess.run([run.CARGO, "build", *run.BUILD, *programs], cwd=run.ROOT, check=True)
     failed = False
-    for commit in available:
-        command = [run.binary("shard-cache-chaos"), "processes", *SCENARIOS, *LOAD, "--released", released(commit),
+    for commit, options in itertools.product(available, ([], ["--data-dirs"])):
+        command = [run.binary("shard-cache-chaos"), "processes", *SCENARIOS, *LOAD, *options, "--released", released(commit),
                    "--binary", arguments.binary or run.binary()]
         code = subprocess.run(command, check=False).returncode
-        print(f"upgrade from {commit[:7]} and back: {f'FAILED, exit code {code}' if code else 'passed'}", flush=True)
+        result = f"FAILED, exit code {code}" if code else "passed"
+        print(f"upgrade from {commit[:7]} and back{' with data directories' if options else ''}: {result}", flush=True)
         failed |= code != 0
     if failed:
         return 1

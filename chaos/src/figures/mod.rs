@@ -110,6 +110,7 @@ async fn start(
         first,
         settings: settings.into_iter().chain(special).collect(),
         logs: nodes::log_directory(arguments.logs.as_deref(), name)?,
+        has_data_dirs: false,
     };
     let mut nodes = Nodes::new(&planned, namespaces)?;
     nodes.start(first, arguments.settle).await?;

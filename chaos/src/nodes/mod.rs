@@ -44,6 +44,8 @@ pub(crate) struct ClusterSpec {
     pub(crate) first: usize,
     pub(crate) settings: Vec<(&'static str, String)>,
     pub(crate) logs: PathBuf,
+    /// Whether each node gets a data directory beside its log. Its earlier contents are deleted.
+    pub(crate) has_data_dirs: bool,
 }
 
 /// How long the nodes took to agree.
@@ -92,6 +94,11 @@ impl Nodes {
                     .collect(),
                 addresses,
                 namespace: namespaces.as_ref().map(|all| all.namespace(index)),
+                data_dir: planned.has_data_dirs.then(|| {
+                    let directory = planned.logs.join(format!("{name}-data"));
+                    std::fs::remove_dir_all(&directory).ok();
+                    directory
+                }),
                 log: planned.logs.join(format!("{name}.log")),
                 name,
                 process: None,

@@ -21,6 +21,8 @@ pub(crate) struct NodeProcess {
     pub(crate) addresses: Addresses,
     /// The network namespace of the process. `None` for the namespace of this process.
     pub(super) namespace: Option<String>,
+    /// The data directory, which the node gets if its release supports one.
+    pub(super) data_dir: Option<PathBuf>,
     /// Log file. Every start appends to it.
     pub(super) log: PathBuf,
     /// `None` before the first start, and after this tool stopped the process.
@@ -32,7 +34,7 @@ impl NodeProcess {
         self.process.is_some()
     }
 
-    /// Starts the process with empty memory and its fixed addresses.
+    /// Starts the process with its fixed addresses.
     pub(crate) fn spawn(&mut self) -> anyhow::Result<()> {
         let mut command = match &self.namespace {
             Some(namespace) => {
@@ -46,8 +48,21 @@ impl NodeProcess {
         // The node gets its own process group, so that Ctrl-C at the terminal reaches only this tool, which then stops
         // the nodes.
         command.args(&self.arguments).process_group(0);
+        if let Some(directory) = &self.data_dir
+            && self.supports_data_dir()?
+        {
+            command.arg("--data-dir").arg(directory);
+        }
         self.process = Some(Process::start(&self.name, command, &self.log)?);
         Ok(())
+    }
+
+    fn supports_data_dir(&self) -> anyhow::Result<bool> {
+        let help = launcher::command(&self.binary)
+            .args(["serve", "--help"])
+            .output();
+        let help = help.with_context(|| format!("cannot run {}", self.binary.display()))?;
+        Ok(String::from_utf8_lossy(&help.stdout).contains("--data-dir"))
     }
 
     /// Waits until the process responds.

@@ -17,8 +17,10 @@ a tool or a privilege and all others passed, 130 interrupted.";
 pub(crate) enum Scenario {
     /// Five nodes. Each is stopped gracefully and restarted, one after another.
     RollingRestart,
-    /// Five nodes. Each is killed and restarted with empty memory, one after another.
+    /// Five nodes. Each is killed and restarted, one after another.
     Kills,
+    /// Three nodes with data directories. All are killed at the same moment and restarted, ten times.
+    Outages,
     /// Three nodes are scaled to six and back to three.
     Scale,
     /// Five nodes, partitioned into two and three.
@@ -60,6 +62,7 @@ impl Scenario {
         match self {
             Self::RollingRestart
             | Self::Kills
+            | Self::Outages
             | Self::Scale
             | Self::Split
             | Self::EvenSplit
@@ -88,6 +91,9 @@ pub(crate) struct ProcessArguments {
     /// The node's binary of an earlier release, for scenarios with mixed releases.
     #[arg(long, value_name = "FILE")]
     pub(crate) released: Option<PathBuf>,
+    /// Give each node a data directory.
+    #[arg(long)]
+    data_dirs: bool,
     /// Number of concurrent writers.
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) writers: u16,
@@ -137,6 +143,10 @@ impl ProcessArguments {
         } else {
             self.scenarios.clone()
         }
+    }
+
+    pub(crate) fn has_data_dirs(&self, scenario: Scenario) -> bool {
+        self.data_dirs || scenario == Scenario::Outages
     }
 
     /// The file for a scenario's history, if histories are kept.

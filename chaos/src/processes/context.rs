@@ -97,7 +97,9 @@ impl<'a> ScenarioContext<'a> {
             | Scenario::UpgradeKills => (5, 5),
             Scenario::EvenSplit => (4, 4),
             Scenario::Scale => (3, 6),
-            Scenario::Away | Scenario::AwayOverflow | Scenario::Upgrade => (3, 3),
+            Scenario::Outages | Scenario::Away | Scenario::AwayOverflow | Scenario::Upgrade => {
+                (3, 3)
+            }
         };
         let namespaces = scenario.needs_namespaces();
         let namespaces = namespaces.then(|| Namespaces::new(most)).transpose()?;
@@ -107,6 +109,7 @@ impl<'a> ScenarioContext<'a> {
             first,
             settings: settings(scenario),
             logs: logs.to_path_buf(),
+            has_data_dirs: arguments.has_data_dirs(scenario),
         };
         let nodes = Nodes::new(&planned, namespaces)?;
         let name = format!("{}-{:x}", scenario.name(), std::process::id());
@@ -261,6 +264,9 @@ fn settings(scenario: Scenario) -> Vec<(&'static str, String)> {
     }
     if matches!(scenario, Scenario::Away | Scenario::AwayOverflow) {
         settings.push(("cluster.slots", SLOTS.to_string()));
+    }
+    if scenario == Scenario::Scale {
+        settings.push(("node.on_stop", "leave".to_owned()));
     }
     if scenario == Scenario::AwayOverflow {
         let bytes = OVERFLOWING_HINT_BYTES.to_string();

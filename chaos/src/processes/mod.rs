@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! arguments ─► mod (one scenario after the other) ─► context (load, faults, read back) ─► verdict ─► report, checks
-//!                                                      └─► restarts, scale, split, pause, away, upgrade (what is done)
+//!                                                      └─► restarts, outages, scale, split, pause, away, upgrade
 //! ```
 
 mod arguments;
 mod away;
 mod context;
 mod digests;
+mod outages;
 mod pause;
 mod restarts;
 mod scale;
@@ -163,6 +164,7 @@ async fn change(context: &mut ScenarioContext<'_>, scenario: Scenario) -> anyhow
     match scenario {
         Scenario::RollingRestart => restarts::rolling(context).await,
         Scenario::Kills => restarts::kills(context).await,
+        Scenario::Outages => outages::outages(context).await,
         Scenario::Scale => scale::scale(context).await,
         Scenario::Split => split::split(context, &[vec![0, 1], vec![2, 3, 4]]).await,
         Scenario::EvenSplit => split::split(context, &[vec![0, 1], vec![2, 3]]).await,

@@ -1,4 +1,4 @@
-//! Restarts every node once with empty memory, after a graceful stop or a kill.
+//! Restarts every node once, after a graceful stop or a kill.
 
 use std::time::Duration;
 

@@ -80,12 +80,17 @@ pub(super) fn cast(
 pub(super) async fn rolling(context: &mut ScenarioContext<'_>) -> anyhow::Result<()> {
     let indices = context.nodes.running();
     let mut ordered = 0;
-    for release in [Release::Todays, Release::Earlier] {
+    let mut releases = vec![Release::Todays, Release::Earlier];
+    if context.arguments.has_data_dirs(Scenario::Upgrade) {
+        // The second upgrade finds directories that the earlier release may have left outdated.
+        releases.push(Release::Todays);
+    }
+    for release in &releases {
         for index in &indices {
-            ordered += usize::from(leave(context, *index, release).await?);
+            ordered += usize::from(leave(context, *index, *release).await?);
         }
     }
-    restarts::check_order(context, ordered, 2 * indices.len());
+    restarts::check_order(context, ordered, releases.len() * indices.len());
     check_understood(context);
     Ok(())
 }
@@ -99,6 +104,13 @@ pub(super) async fn kills(context: &mut ScenarioContext<'_>) -> anyhow::Result<(
     let first = |index: &usize| Release::at_first(Scenario::UpgradeKills, *index);
     let (earlier, todays): (Vec<_>, Vec<_>) =
         (context.nodes.running().into_iter()).partition(|index| first(index) == Release::Earlier);
+    if context.arguments.has_data_dirs(Scenario::UpgradeKills) {
+        // Nodes of the earlier release must accept a node that returns with its boot id.
+        for index in &todays {
+            let fault = format!("kill {}", context.nodes.node(*index).name);
+            restarts::kill(context, *index, &fault).await?;
+        }
+    }
     for index in earlier {
         kill(context, index, Release::Todays).await?;
     }
