@@ -3,6 +3,8 @@
 # Works with docker-compose and `docker compose`. The ports are published on 127.0.0.1. To change them, set the
 # variables SHARD_CACHE_NODE1_GRPC_PORT, _HTTP_PORT, _SENTINEL_PORT, _CLUSTER_PORT and so on.
 #
+# To keep the data across restarts, add deploy/persistent.compose.yaml.
+#
 # The nodes announce their published ports to Redis Sentinel and cluster clients (docs/redis-failover.md). If these
 # clients run in the Compose network, remove SHARD_CACHE__SERVER__RESP__ANNOUNCE.
 #

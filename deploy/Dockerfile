@@ -5,7 +5,7 @@ FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN make build \
-    && mkdir -p /root-of-image/tmp /root-of-image/etc \
+    && mkdir -p /root-of-image/tmp /root-of-image/etc /empty \
     && chmod 1777 /root-of-image/tmp \
     && strip --strip-debug -o /root-of-image/shard-cache shard-cache \
     && echo 'nonroot:x:65532:65532::/tmp:/shard-cache' >/root-of-image/etc/passwd \
@@ -13,6 +13,7 @@ RUN make build \
 
 FROM scratch
 COPY --from=build /root-of-image/ /
+COPY --from=build --chown=65532:65532 /empty /data
 USER 65532:65532
 ENV SHARD_CACHE_BIND=::
 EXPOSE 8080/tcp 8081/tcp 7946/tcp 7946/udp

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the image shard-cache:latest from the static binary ./shard-cache of `make build`. Also tags it with the version.
-# The image is FROM scratch, so no image is pulled. It contains the binary, /tmp, and an unprivileged user.
+# The image is FROM scratch, so no image is pulled. It contains the binary, /tmp, /data, and an unprivileged user.
 #   SHARD_CACHE_IMAGE   name of the image (default shard-cache:latest)
 #   SHARD_CACHE_BINARY  path of the binary (default ./shard-cache)
 set -euo pipefail
@@ -25,7 +25,7 @@ fi
 
 stage=$(mktemp -d "${TMPDIR:-/tmp}/shard-cache-image.XXXXXX")
 trap 'rm -rf "$stage"' EXIT
-mkdir -p "$stage/root/tmp" "$stage/root/etc"
+mkdir -p "$stage/root/tmp" "$stage/root/etc" "$stage/data"
 # Keep the symbol table for profilers. Remove the debug information, which would double the size of the image.
 strip --strip-debug -o "$stage/root/shard-cache" "$binary"
 echo 'nonroot:x:65532:65532::/tmp:/shard-cache' >"$stage/root/etc/passwd"
@@ -36,8 +36,11 @@ chmod 1777 "$stage/root/tmp"
 # A tar archive preserves the file modes. Fixed times and owners make it reproducible.
 tar --create --file "$stage/root.tar" --directory "$stage/root" --sort=name --owner=0 --group=0 --numeric-owner \
     --mtime=@0 .
+# A new volume at /data gets the owner and mode of this directory.
+tar --append --file "$stage/root.tar" --directory "$stage" --owner=65532 --group=65532 --numeric-owner --mode=700 \
+    --mtime=@0 ./data
 cp deploy/prebuilt.Dockerfile "$stage/Dockerfile"
-rm -rf "$stage/root"
+rm -rf "$stage/root" "$stage/data"
 docker build --quiet --tag "$image" "$stage" >/dev/null
 # Add a version tag for Kubernetes: it always tries to pull images with the tag "latest", even if they are loaded locally.
 [ "$image" != shard-cache:latest ] || docker tag "$image" "shard-cache:$("$binary" --version | awk '{ print $2 }')"

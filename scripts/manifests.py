@@ -88,6 +88,9 @@ def problems_of(objects: list[Object]) -> list[str]:
     limit, max_memory = size(node["resources"]["limits"]["memory"]), size(config["server"]["cache"]["max_memory"])
     if max_memory * 1.05 + (64 << 20) > limit:
         problems.append(f"max_memory {max_memory} is too high for the container's memory limit of {limit} bytes")
+    for claim in find(objects, "StatefulSet")["spec"].get("volumeClaimTemplates", []):
+        if (storage := size(claim["spec"]["resources"]["requests"]["storage"])) < 3 * max_memory:
+            problems.append(f"the volume has {storage} bytes, but the log can reach 3 times max_memory, which is {max_memory}")
     grace = pod["terminationGracePeriodSeconds"]
     variables = {it["name"]: it.get("value") for it in node["env"]}
     if variables["SHARD_CACHE__NODE__STOP_GRACE_PERIOD"] != str(grace):
@@ -136,7 +139,7 @@ def check() -> int:
         rendered |= {f"{overlay.name} with {name}": with_component(overlay, name) for name in ("clients", "secret")}
         for name, objects in rendered.items():
             problems = problems_of(objects)
-            if overlay.name == "production" and not has_anti_affinity(find(objects, "StatefulSet")):
+            if overlay.name != "local" and not has_anti_affinity(find(objects, "StatefulSet")):
                 problems.append("two pods can run on one machine, so its failure could affect two owners of a key")
             for problem in problems:
                 print(f"{name}: {problem}", file=sys.stderr)

@@ -140,6 +140,24 @@ def check_stop() -> None:
     assert code == 0, f"a node that was stopped in order exited with {code}"
 
 
+def check_warm_restart(compose: list[str]) -> None:
+    def node(number: int, *words: str) -> str:
+        return output("docker", "exec", containers()[NODES[number]], "/shard-cache", *words).strip()
+
+    persistent = [*compose, "-f", "docker-compose.yml", "-f", "deploy/persistent.compose.yaml"]
+    try:
+        output(*persistent, "up", "-d")
+        await_healthy()
+        for ending in ("kill", "down"):
+            node(0, "set", "ending", ending)
+            output(*persistent, ending)
+            output(*persistent, "up", "-d")
+            await_healthy()
+            assert (found := node(1, "get", "ending")) == ending, f"after {ending}, the value is {found!r}"
+    finally:
+        output(*persistent, "down", "--volumes")
+
+
 def check_nothing_left() -> None:
     label = f"label=com.docker.compose.project={PROJECT}"
     left = output("docker", "ps", "--all", "--quiet", "--filter", label)
@@ -186,6 +204,7 @@ def main() -> int:
             check("a node that is stopped in order exits with 0", check_stop)
     finally:
         check("down", check_down, compose)
+        check("with volumes, the data survives kill and down", check_warm_restart, compose)
         check("nothing is left", check_nothing_left)
     print(f"{passed} passed, {failed} failed")
     return 1 if failed else 0

@@ -577,3 +577,71 @@ tests:
               summary: "n1:8081 has a certificate that expires within two weeks"
               description: "After that, clients reject connections to the node."
               runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#certificateexpires
+  # PersistenceFailed
+  - interval: 1m
+    input_series:
+      - series: 'shardcache_persistence_failed{job="shard-cache", instance="n1:8081"}'
+        values: '0 0 1x5'
+    alert_rule_test:
+      - alertname: PersistenceFailed
+        eval_time: 2m
+        exp_alerts: []
+      - alertname: PersistenceFailed
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "shard-cache"
+              instance: "n1:8081"
+            exp_annotations:
+              summary: "n1:8081 cannot write its log"
+              description: The node continues in memory. After a restart, it would be empty.
+              runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#persistencefailed
+  # PersistenceUnsynced
+  - interval: 1m
+    input_series:
+      - series: 'shardcache_persistence_unsynced_seconds{job="shard-cache", instance="n1:8081"}'
+        values: '1 4 9x5'
+    alert_rule_test:
+      - alertname: PersistenceUnsynced
+        eval_time: 2m
+        exp_alerts: []
+      - alertname: PersistenceUnsynced
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "shard-cache"
+              instance: "n1:8081"
+            exp_annotations:
+              summary: "n1:8081 has changes that were not synced for more than 5 s"
+              description: The disk is slow or hangs. Writes on this node wait for it.
+              runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#persistenceunsynced
+  # StartedEmpty
+  - interval: 1m
+    input_series:
+      - series: 'shardcache_persistence_start{job="shard-cache", instance="n1:8081", memory="new", reason="damaged"}'
+        values: '1x70'
+      - series: 'shardcache_persistence_start{job="shard-cache", instance="n2:8081", memory="new", reason="first"}'
+        values: '1x70'
+      - series: 'process_start_time_seconds{job="shard-cache", instance="n1:8081"}'
+        values: '0x70'
+      - series: 'process_start_time_seconds{job="shard-cache", instance="n2:8081"}'
+        values: '0x70'
+    alert_rule_test:
+      - alertname: StartedEmpty
+        eval_time: 65m
+        exp_alerts: []
+      - alertname: StartedEmpty
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels:
+              severity: "ticket"
+              job: "shard-cache"
+              instance: "n1:8081"
+              memory: "new"
+              reason: "damaged"
+            exp_annotations:
+              summary: "n1:8081 could not use its data directory (damaged)"
+              description: The node has started empty, and copies its slots from other owners.
+              runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#startedempty
