@@ -31,7 +31,9 @@ def main(scripts: list[str]) -> int:
     checks = {
         "shellcheck": ["shellcheck", *scripts],
         "yamllint": ["yamllint", "--strict", "-d", "{extends: default, rules: {line-length: {max: 120},"
-                     " document-start: disable, comments: {min-spaces-from-content: 1}}}", *files("*.yaml", "*.yml")],
+                     " document-start: disable, comments: {min-spaces-from-content: 1},"
+                     # The example has a section whose fields are all comments.
+                     " comments-indentation: {ignore: deploy/example.config.yaml}}}", *files("*.yaml", "*.yml")],
         "ruff": ["ruff", "check", "--quiet"],
         "oxlint": ["oxlint", "--quiet", "--deny-warnings", *files("*.js")],
         "mypy": ["mypy", "--no-error-summary"],

@@ -90,7 +90,7 @@ def problems_of(objects: list[Object]) -> list[str]:
         problems.append(f"max_memory {max_memory} is too high for the container's memory limit of {limit} bytes")
     for claim in find(objects, "StatefulSet")["spec"].get("volumeClaimTemplates", []):
         if (storage := size(claim["spec"]["resources"]["requests"]["storage"])) < 3 * max_memory:
-            problems.append(f"the volume has {storage} bytes, but the log can reach 3 times max_memory, which is {max_memory}")
+            problems.append(f"the volume has {storage} bytes, but the log can reach {3 * max_memory}")
     grace = pod["terminationGracePeriodSeconds"]
     variables = {it["name"]: it.get("value") for it in node["env"]}
     if variables["SHARD_CACHE__NODE__STOP_GRACE_PERIOD"] != str(grace):

@@ -252,3 +252,33 @@ spec:
             summary: "{{ $labels.instance }} has a certificate that expires within two weeks"
             description: After that, clients reject connections to the node.
             runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#certificateexpires
+
+    - name: shardcache-persistence
+      rules:
+        - alert: PersistenceFailed
+          expr: shardcache_persistence_failed == 1
+          for: 1m
+          labels: {severity: ticket}
+          annotations:
+            summary: "{{ $labels.instance }} cannot write its log"
+            description: The node continues in memory. After a restart, it would be empty.
+            runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#persistencefailed
+
+        - alert: PersistenceUnsynced
+          expr: shardcache_persistence_unsynced_seconds > 5
+          for: 1m
+          labels: {severity: ticket}
+          annotations:
+            summary: "{{ $labels.instance }} has changes that were not synced for more than 5 s"
+            description: The disk is slow or hangs. Writes on this node wait for it.
+            runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#persistenceunsynced
+
+        - alert: StartedEmpty
+          expr: >-
+            shardcache_persistence_start{memory="new", reason!="first"} == 1
+            and on (job, namespace, cluster, instance) time() - process_start_time_seconds < 3600
+          labels: {severity: ticket}
+          annotations:
+            summary: "{{ $labels.instance }} could not use its data directory ({{ $labels.reason }})"
+            description: The node has started empty, and copies its slots from other owners.
+            runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#startedempty
