@@ -254,7 +254,7 @@ persistence:
   # creates it if it does not exist. Not set: the node writes nothing to disk,
   # and restarts empty.
   # dir: /var/lib/shard-cache
-  # Limit on the size of the log, at least 64MiB. It must be at least 1.6 times
+  # Limit on the size of the log, at least 256MiB. It must be at least 1.6 times
   # the size of the node's data. Otherwise the node continues without a log. Not
   # set: the log stays near 2.5 times the data, and below 3 times
   # server.cache.max_memory or 256MiB, whichever is more.

@@ -82,7 +82,7 @@ use crate::{
     store::Store,
     telemetry::{Allocator, LogLimiter, Machine, Metrics},
     transport::{DialingIntroducer, GrpcDialer, dial::Dialer, inquiry::ClusterIdentity},
-    wal::{Directory, DirectoryError, Wal},
+    wal::{DirectoryError, Wal},
     workers::{IoThreads, TaskRegistry, TokioWorkers, Workers},
 };
 
@@ -183,7 +183,7 @@ impl Node {
     pub async fn start(mut config: Config, dependencies: Dependencies) -> Result<Self, StartError> {
         let mut directory = None;
         if let Some(path) = &config.persistence.dir {
-            let disk = Arc::new(Directory::create(path)?.locked()?);
+            let disk = Arc::new(data_directory::lock(path, &*dependencies.clock).await?);
             directory = Some(DataDirectory::open(disk, &mut config)?);
         }
         let security = Security::of(&config.cluster.id, &config.security)?;

@@ -401,7 +401,7 @@ sections! {
         #[sample = "/var/lib/shard-cache"]
         #[check(rules::not_empty)]
         pub dir: Option<PathBuf> = None,
-        /// Limit on the size of the log, at least 64MiB. It must be at least 1.6 times the size of the node's data.
+        /// Limit on the size of the log, at least 256MiB. It must be at least 1.6 times the size of the node's data.
         /// Otherwise the node continues without a log. Not set: the log stays near 2.5 times the data, and below 3
         /// times server.cache.max_memory or 256MiB, whichever is more.
         #[sample = "8GiB"]

@@ -1,19 +1,36 @@
 //! Opens the data directory of a node, and checks that it belongs to the node.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc, time::Duration};
 
 use shard_cache_membership::identity::BootId;
 
 use super::owners;
 use crate::{
+    clock::Clock,
     config::Config,
     ring::slot::Quorums,
-    wal::{self, Disk, Identity, SizeLimit},
+    wal::{self, Directory, DirectoryError, Disk, Identity, SizeLimit},
 };
 
 /// Without `persistence.max_size`, the log may have this multiple of the memory limit, and at least `LOG_BYTES_MIN`.
 const LOG_MEMORY_MULTIPLE: u64 = 3;
 const LOG_BYTES_MIN: u64 = 256 << 20;
+
+/// How long a node waits for the lock. A killed process holds it until the system has freed its memory.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Creates the directory if it does not exist, and locks it.
+pub(super) async fn lock(path: &Path, clock: &dyn Clock) -> Result<Directory, DirectoryError> {
+    let deadline = clock.monotonic() + LOCK_TIMEOUT;
+    loop {
+        match Directory::create(path)?.locked() {
+            Err(DirectoryError::InUse(_)) if clock.monotonic() < deadline => {
+                clock.sleep(LOCK_TIMEOUT / 250).await;
+            }
+            locked => return locked,
+        }
+    }
+}
 
 #[derive(Clone)]
 pub struct DataDirectory {

@@ -39,6 +39,9 @@ pub enum Ending {
 pub struct Loaded {
     pub segments: Segments,
     pub ending: Ending,
+    /// The end of the WAL, without the segments of recoveries that were interrupted. If a peer knows of a higher durable
+    /// mark, the WAL is stale.
+    pub served_end: u64,
     pub ring: Option<SavedRing>,
     pub commands: OperatorCommands,
     pub marks: Marks,
@@ -69,6 +72,8 @@ struct Latest {
     clock_millis: u64,
     records: u64,
     has_ended: bool,
+    /// The number of segments at the end whose recoveries were interrupted.
+    interrupted: usize,
 }
 
 /// Loads a WAL into an empty store, on all threads of the disk. After an error, the store has an arbitrary part of it.
@@ -103,9 +108,10 @@ fn read(
     target: Option<(&Store, usize, usize)>,
 ) -> Result<Option<Loaded>, ReadError> {
     let mut latest = Latest::default();
-    let visit = |_: &Header, frames: &[&[u8]]| {
+    let visit = |header: &Header, frames: &[&[u8]]| {
         let mut restorer = target.map(|(store, at, of)| Restorer::new(store, at, of));
         latest.has_ended = false;
+        latest.interrupted = (latest.interrupted + 1) * usize::from(header.is_recovering);
         for frame in frames {
             let mut items = Fields(frame);
             while !items.0.is_empty() {
@@ -164,7 +170,7 @@ impl Latest {
             }
             Decoded::State(kind, body) => drop(self.states.insert((kind, 0), body.to_vec())),
             Decoded::Checkpoint { part, from } => drop(self.checkpoints.insert(part, from)),
-            Decoded::Clock(millis) => self.clock_millis = millis,
+            Decoded::Clock(millis) => (self.clock_millis, self.interrupted) = (millis, 0),
             Decoded::End | Decoded::Skipped => {}
         }
         Some(())
@@ -187,6 +193,10 @@ impl Latest {
             newest: self.newest,
             clock_millis: self.clock_millis,
             records: self.records,
+            served_end: (segments
+                .headers
+                .get(segments.headers.len() - self.interrupted))
+            .map_or(segments.end, |(start, _)| *start),
             segments,
             ending,
         })

@@ -167,7 +167,14 @@ impl Wal {
     }
 
     pub fn end_recovery(&self) {
-        (self.0.iter()).for_each(|it| it.is_recovering.store(false, SeqCst));
+        let Some(shared) = &self.0 else { return };
+        let mut output = shared.writer.output();
+        if std::mem::take(&mut output.is_resuming) {
+            let now_millis = shared.writer.clock.wall_millis();
+            (shared.writer.buffer).append(|out| items::put_clock(out, now_millis));
+            shared.writer.write_buffer(&mut output);
+        }
+        shared.is_recovering.store(false, SeqCst);
     }
 
     /// Whether a restart would find all data of the node.
@@ -202,7 +209,11 @@ impl Wal {
             let State::Loading { is_outdated } = output.state else {
                 return false;
             };
-            let header = writer.header(&output.identity, false);
+            let header = Header {
+                is_recovering: true,
+                ..writer.header(&output.identity, false)
+            };
+            output.is_resuming = true;
             let resumed = Files::resume(disk, &header, (&segments, schedule));
             let synced = resumed.as_ref().map(|it| it.synced);
             // A failed attempt may have added the header of a segment.
@@ -249,6 +260,7 @@ impl Wal {
         shared.sync_now().await;
         let writer = Arc::clone(&shared.writer);
         let end = move || {
+            writer.output().has_stopped = true;
             writer.buffer.append(items::put_end);
             writer.sync();
         };

@@ -12,7 +12,9 @@ const HEADROOM_DIVISOR: u64 = 5;
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 4 << 10..=16 << 20;
 const SEGMENTS: u64 = 64;
 /// Without `persistence.max_size`, a smaller WAL needs no checkpoints, in bytes.
-const TARGET_BYTES_MIN: u64 = 32 << 20;
+const TARGET_BYTES_MIN: u64 = 128 << 20;
+/// The peak size is estimated from at most about this many parts.
+const SAMPLED_PARTS: usize = 256;
 
 /// The configured size of a WAL, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -106,10 +108,14 @@ impl Schedule {
     /// The largest size that the WAL reaches if checkpoints of all parts are written now.
     pub(super) fn peak(&self, end: u64, live: u64) -> u64 {
         let count = self.parts.len() as u64;
-        let sizes = (1..).zip(&self.parts).filter(|(_, (_, from))| *from > 0);
         let (each, rest) = (live / count, live % count);
-        let sizes = sizes.map(|(done, (_, from))| (end + done * each + rest).saturating_sub(*from));
-        sizes.max().unwrap_or(0)
+        let step = self.parts.len().div_ceil(SAMPLED_PARTS);
+        let size = |first: usize| {
+            let (from, done) = (self.parts[first].1, (first + step) as u64);
+            (from > 0).then(|| (end + done * each + rest).saturating_sub(from))
+        };
+        let groups = (0..self.parts.len()).step_by(step);
+        groups.filter_map(size).max().unwrap_or(0)
     }
 }
 

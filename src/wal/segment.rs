@@ -48,6 +48,8 @@ pub struct Header {
     pub created_millis: u64,
     /// Whether the node had no data before this segment.
     pub starts_empty: bool,
+    /// Whether the node had not decided yet if it uses its data. An item with the node time marks the decision.
+    pub is_recovering: bool,
 }
 
 /// Why bytes are no header or frame.
@@ -64,7 +66,7 @@ impl Header {
     pub(super) fn encode(&self, start: u64) -> Vec<u8> {
         let (identity, mut body) = (&self.identity, Vec::new());
         body.put_u64_le(self.created_millis);
-        body.put_u8(self.starts_empty.into());
+        body.put_u8(u8::from(self.starts_empty) | u8::from(self.is_recovering) << 1);
         body.put_u64_le(identity.boot_id.0);
         body.put_u16_le(identity.slots);
         body.extend([identity.replication_factor, identity.write_quorum]);
@@ -105,10 +107,12 @@ impl Header {
     }
 
     fn decode_body(format_version: u16, body: &mut Fields<'_>) -> Option<Self> {
+        let (created_millis, flags) = (body.u64()?, body.u8()?);
         Some(Self {
             format_version,
-            created_millis: body.u64()?,
-            starts_empty: body.u8()? != 0,
+            created_millis,
+            starts_empty: flags & 1 != 0,
+            is_recovering: flags & 2 != 0,
             identity: Identity {
                 boot_id: BootId(body.u64()?),
                 slots: body.u16()?,

@@ -222,6 +222,8 @@ async fn a_graceful_stop_survives_a_reboot() {
     let node = Node::new(LIMITS, AMPLE);
     node.set(1);
     node.wal.stop().await;
+    // Background tasks run until the process ends.
+    node.set(3);
     node.disk.lose_power(|| false);
     let (next, ending) = node.restarted(LIMITS).await;
     assert_eq!((ending, next.records()), (Ending::Stopped, node.records()));

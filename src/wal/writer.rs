@@ -54,6 +54,10 @@ pub(super) struct Output {
     /// Counts the WALs of this process. A job that began with an earlier WAL must not change the present one.
     pub(super) generation: u64,
     pub(super) segment_bytes: u64,
+    /// Whether the last segment was begun by a recovery that has not ended yet.
+    pub(super) is_resuming: bool,
+    /// Whether the node has recorded its graceful stop. Each later frame repeats that record, and is synced at once.
+    pub(super) has_stopped: bool,
     spare: Vec<u8>,
 }
 
@@ -100,6 +104,8 @@ impl Writer {
                 identity,
                 generation: 0,
                 segment_bytes: limit.segment_bytes(0),
+                is_resuming: false,
+                has_stopped: false,
                 spare: Vec::new(),
             }),
             syncing: Mutex::default(),
@@ -170,6 +176,9 @@ impl Writer {
         if frame.len() == FRAME_HEADER_BYTES {
             return Ok(());
         }
+        if output.has_stopped {
+            items::put_end(frame);
+        }
         let bytes = frame.len() as u64;
         let size = files.end - files.start + bytes;
         if size + super::segment::HEADER_BYTES_MAX > self.limit.max {
@@ -178,10 +187,13 @@ impl Writer {
         if size > self.limit.crowded() && !self.is_crowded.swap(true, SeqCst) {
             self.checkpoint_wanted.notify_one();
         }
-        if files.end - files.last_start() >= output.segment_bytes {
+        if files.end - files.last_start() >= output.segment_bytes && !output.is_resuming {
             files.begin_segment(&*self.disk, &self.header(&output.identity, false))?;
         }
         files.append(frame)?;
+        if output.has_stopped {
+            files.begin_sync(0).run(&*self.disk)?;
+        }
         let checkpoints = self.checkpoint_bytes.load(SeqCst).min(bytes);
         let written = &self.metrics.persistence_written_bytes;
         if checkpoints > 0 {
@@ -206,6 +218,7 @@ impl Writer {
             machine_boot: self.machine_boot.clone(),
             created_millis: self.clock.wall_millis(),
             starts_empty,
+            is_recovering: false,
         }
     }
 

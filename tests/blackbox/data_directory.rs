@@ -236,7 +236,7 @@ async fn a_node_serves_from_memory_if_its_directory_fails() {
     let mut cluster = scratch.cluster(&["n1"]).await;
     fs::remove_dir_all(scratch.of("n1")).expect("a directory");
     // These values need a new segment.
-    let large = "v".repeat(20_000);
+    let large = "v".repeat(40_000);
     set(&cluster[0], KEYS, &large).await;
     until_metric(&cluster[0], "failed", &[]).await;
     assert_values(&cluster[0], KEYS, Some(&large)).await;

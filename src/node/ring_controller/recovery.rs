@@ -170,7 +170,7 @@ impl RingController {
         let Startup::Waiting(waiting) = &mut self.startup else {
             return self.adopt(&offer);
         };
-        if offer.marks.get(&self.own.boot_id) > Some(&waiting.loaded.segments.end) {
+        if offer.marks.get(&self.own.boot_id) > Some(&waiting.loaded.served_end) {
             return self.start_empty(StartOutcome::Stale).await;
         }
         if let Some(sender) = offer.sender {
@@ -300,7 +300,7 @@ impl RingController {
             StartOutcome::OtherRing
         } else if !live.lists(predecessor) {
             StartOutcome::NotMember
-        } else if offer.marks.get(&predecessor.boot_id) > Some(&loaded.segments.end) {
+        } else if offer.marks.get(&predecessor.boot_id) > Some(&loaded.served_end) {
             StartOutcome::Stale
         } else {
             StartOutcome::HeadStart

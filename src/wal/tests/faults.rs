@@ -115,6 +115,23 @@ async fn a_failing_disk_ends_the_log_until_a_new_one_is_complete() {
     }
 }
 
+#[tokio::test]
+async fn interrupted_recoveries_do_not_hide_that_a_log_is_stale() {
+    let (node, _) = with_five_values();
+    node.disk.set_fault(Some(DiskFault::ReadOnly));
+    node.set(6);
+    node.disk.set_fault(None);
+    for _ in 0..3 {
+        let next = Node::on(&node.disk, LIMITS, AMPLE);
+        let loaded = next.load().await.unwrap().expect("a log");
+        assert!(loaded.served_end < node.wal.durable_mark());
+        assert!(next.wal.resume(&loaded).await);
+    }
+    let (active, _) = node.restarted(LIMITS).await;
+    let loaded = inspect(&node.disk).unwrap().expect("a log");
+    assert!(loaded.served_end >= active.wal.durable_mark());
+}
+
 #[test]
 fn data_that_outgrows_the_limit_ends_the_log() {
     const LOG_BYTES: u64 = 64 << 10;
