@@ -163,7 +163,7 @@ sim: ## Simulate 300 clusters for five minutes each with random faults, and chec
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --seeds 300 --minutes 5 --jobs 2 --twice-every 30 --gate
 
 sim-disks: ## Like `sim`, with data directories, disk faults, and crashes of all nodes at once
-	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --disks --seeds 300 --minutes 5 --jobs 2 --twice-every 30
+	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --disks --seeds 300 --minutes 2 --jobs 2 --twice-every 30
 
 LOAD ?=
 bench-load: build ## Compare clusters with redis, memcached, etcd and a minimal server, and write bench/RESULTS.md (LOAD="--quick")

@@ -30,6 +30,12 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
             let restarts = fault
                 .nodes
                 .iter()
+                // Nodes that lose their data together could form a second ring, which the guarantees exclude.
+                .filter(|it| {
+                    cluster
+                        .node(**it)
+                        .is_some_and(|node| node.wal().is_complete())
+                })
                 .map(|it| restart(cluster, fault.kind, *it, millis(rng, 1, most)));
             join_all(Vec::from_iter(restarts)).await;
         }
@@ -51,7 +57,7 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
         }
         FaultKind::DiskLost if may_kill() => {
             cluster.crash(node, HostState::Ended);
-            cluster.spoil(node);
+            cluster.note_disk_fault(node, true);
             match rng.random_range(0..3) {
                 0 => drop(wal::discard(&disk)),
                 1 => disk.flip_bit(),
@@ -61,6 +67,7 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
             start(cluster, node);
             world.sleep(Duration::from_secs(1)).await;
             disk.files.set_fault(None);
+            cluster.note_disk_fault(node, false);
         }
         FaultKind::DiskOld => {
             let (backup, mark) = (disk.files.backup(), disk.end());

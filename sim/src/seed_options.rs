@@ -54,6 +54,12 @@ impl Options {
             .filter(|it| it.needs_disks());
         (options.faults)
             .extend(kinds.filter(|it| *it == FaultKind::Outage || rng.random_bool(0.5)));
+        // If all nodes restart with wrong system clocks, they cannot know how long they were offline.
+        let excluded = match rng.random_bool(0.15) {
+            true => [FaultKind::Outage, FaultKind::Reboot],
+            false => [FaultKind::ClockJump, FaultKind::Setback],
+        };
+        options.faults.retain(|it| !excluded.contains(it));
         let Self { topology, load, .. } = &mut options;
         if rng.random_bool(0.3) {
             topology.capacity_entries = 50;
@@ -61,9 +67,9 @@ impl Options {
         if rng.random_bool(0.3) {
             load.flushed = 12;
         }
-        // Small enough that each slot gets several checkpoints.
+        // Small enough for many checkpoints, with room for the states that all slots pass when the ring changes.
         let data =
-            usize::from(topology.slots) * 128 + load.keys as usize * load.value_bytes + (32 << 10);
+            usize::from(topology.slots) * 1536 + load.keys as usize * load.value_bytes + (32 << 10);
         topology.log_bytes = Some((3 * data + 8 * load.huge_value_bytes()) as u64);
         options
     }

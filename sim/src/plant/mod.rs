@@ -42,7 +42,7 @@ pub enum PlantedBug {
     NoTombstone,
     /// Nodes purge tombstones after one second, while older writes may still arrive, and keep no ghosts.
     TombstonePurgedEarly,
-    /// A node adopts the time of peers whose clocks are far ahead.
+    /// A node adopts the time of its system clock or of a peer, even if that is far ahead.
     DriftMerged,
     /// An owner acknowledges a write although it holds a newer version.
     NewerIgnored,

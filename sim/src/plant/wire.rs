@@ -32,9 +32,8 @@ pub(crate) fn handle_batch(
         return;
     };
     if plant == PlantedBug::DriftMerged {
-        let stamp = Stamp::from_raw(batch.clock);
-        // Passes the peer's timestamp as the current time as well, so that the hybrid clock never rejects it as too far
-        // ahead.
+        let stamp = Stamp::from_raw(batch.clock).max(Stamp::new(parts.clock.system_millis(), 0));
+        // Passes the timestamp as the current time as well, so that the hybrid clock never rejects it as too far ahead.
         let _merged = parts.hybrid.observe(stamp, stamp.millis());
     }
     let (sender, clock) = (batch.sender, batch.clock);
