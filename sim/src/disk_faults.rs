@@ -50,6 +50,8 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
             cluster.note_disk_fault(node, true);
             world.sleep(fault.lasts.0.max(MARK_TIME)).await;
             disk.files.set_fault(None);
+            // The node deletes a log that it could not delete during the fault.
+            world.sleep(Duration::from_millis(300)).await;
             cluster.note_disk_fault(node, false);
             if rng.random_bool(0.5) && may_kill() {
                 restart(cluster, fault.kind, node, millis(rng, 1, 5_000)).await;

@@ -21,6 +21,7 @@ pub(super) enum DataCommand {
     ///
     /// Changes nothing.
     Inspect {
+        /// The data directory.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
         #[command(flatten)]
@@ -30,6 +31,7 @@ pub(super) enum DataCommand {
     ///
     /// Exits with 1 if the log is damaged or incomplete. Changes nothing.
     Verify {
+        /// The data directory.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
@@ -37,6 +39,7 @@ pub(super) enum DataCommand {
     ///
     /// Other files in the directory stay.
     Discard {
+        /// The data directory.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
         /// Confirm the deletion.

@@ -124,7 +124,10 @@ impl Store {
                 }
             }
             Item::Ghost(ghost) => self.change(shard, |it| it.restore_ghost(ghost)),
-            Item::Promise(key, version) => shard.adopt_promise(&probe(key), version),
+            Item::Promise(key, version) => {
+                shard.adopt_promise(&probe(key), version);
+                shard.raise_promised(position.slot(), version);
+            }
             Item::Discard(key) => self.change(shard, |it| it.drop_key(&probe(key))),
             Item::Bound(Bound::Floor, slot, version) => {
                 self.change(shard, |it| it.restore_floor(slot, version));

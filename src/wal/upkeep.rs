@@ -8,7 +8,7 @@ use std::{
 use super::{
     Shared,
     buffer::lock,
-    disk, items,
+    disk, files, items,
     writer::{Output, State},
 };
 use crate::{
@@ -143,6 +143,8 @@ impl Shared {
             State::Failed(since) if now.monotonic >= since + RETRY_INTERVAL && limit.fits(live) => {
                 writer.begin(output, false);
             }
+            // The disk may have been read-only at the failure. Until the old WAL is deleted, only peers can reject it.
+            State::Failed(_) => drop(files::remove_segments(&*writer.disk)),
             _ => {}
         }
         output.segment_bytes = limit.segment_bytes(live);

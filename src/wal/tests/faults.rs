@@ -107,7 +107,7 @@ async fn a_failing_disk_ends_the_log_until_a_new_one_is_complete() {
         node.disk.set_fault(None);
         node.set(7);
         node.upkeep();
-        assert!(!node.wal.is_complete());
+        assert!(!node.wal.is_complete() && node.segments().is_empty());
         node.clock.sleep(Duration::from_secs(30)).await;
         (0..3).for_each(|_| node.upkeep());
         assert_eq!(node.metrics.persistence_failed.get(), 0, "{fault:?}");
