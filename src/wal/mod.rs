@@ -16,7 +16,8 @@ mod reader;
 mod schedule;
 mod segment;
 mod state;
-#[cfg(all(test, not(feature = "race")))]
+#[cfg(test)]
+#[cfg(not(feature = "race"))]
 mod tests;
 mod upkeep;
 mod writer;

@@ -1,6 +1,6 @@
 //! Kills all nodes at the same moment, and restarts them from their data directories.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use rustix::process::Signal;
@@ -17,10 +17,10 @@ const STAGGER: Duration = Duration::from_secs(1);
 /// Number of concurrent readers after an outage.
 const READERS: usize = 32;
 
-/// After each outage, reads all keys, so that no later write can hide a loss.
+/// After each outage, reads the keys that are new since the previous one. All keys are read again at the end of the run.
 pub(super) async fn outages(context: &mut ScenarioContext<'_>) -> anyhow::Result<()> {
     let mut indices = context.nodes.running();
-    let mut unread = 0;
+    let (mut unread, mut known) = (0, BTreeSet::new());
     for outage in 1..=OUTAGES {
         let fault = format!("outage {outage}");
         context.begin(&fault);
@@ -41,7 +41,9 @@ pub(super) async fn outages(context: &mut ScenarioContext<'_>) -> anyhow::Result
                 .await?;
         }
         context.ended_settled(&fault).await?;
-        unread += read_all(context, indices[0]).await;
+        let mut keys = context.recorder.keys();
+        keys.retain(|key| known.insert(key.clone()));
+        unread += read(context, indices[0], keys).await;
     }
     context.check(
         unread == 0,
@@ -50,8 +52,8 @@ pub(super) async fn outages(context: &mut ScenarioContext<'_>) -> anyhow::Result
     Ok(())
 }
 
-/// Reads all keys at one node, and returns the number that it could not read. The checker judges the values after the run.
-async fn read_all(context: &ScenarioContext<'_>, index: usize) -> usize {
+/// Reads keys at one node, and returns the number that it could not read. The checker judges the values after the run.
+async fn read(context: &ScenarioContext<'_>, index: usize, keys: Vec<String>) -> usize {
     let session = &context.session.for_purpose(Purpose::Probe);
     let fails = async |key: String| {
         for attempt in 1..=5 {
@@ -66,7 +68,7 @@ async fn read_all(context: &ScenarioContext<'_>, index: usize) -> usize {
         }
         1
     };
-    let failures = stream::iter(context.recorder.keys()).map(fails);
+    let failures = stream::iter(keys).map(fails);
     let failures = failures.buffer_unordered(READERS);
     failures.fold(0, async |sum, one| sum + one).await
 }
