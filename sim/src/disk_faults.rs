@@ -53,7 +53,10 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
             // The node deletes a log that it could not delete during the fault.
             world.sleep(Duration::from_millis(300)).await;
             cluster.note_disk_fault(node, false);
-            if rng.random_bool(0.5) && may_kill() {
+            // If the old log is still there and no peer knows better, the guarantees exclude a restart.
+            let is_safe =
+                wal::last_header(&disk).is_none() || cluster.is_mark_known(node, disk.end());
+            if rng.random_bool(0.5) && is_safe && may_kill() {
                 restart(cluster, fault.kind, node, millis(rng, 1, 5_000)).await;
             }
         }

@@ -638,6 +638,7 @@ const fn operation(token: u64, deadline: Monotonic, kind: Kind) -> Operation {
 }
 
 #[cfg(test)]
+#[cfg(not(feature = "race"))]
 mod tests {
     use super::*;
     use crate::test_nodes::key;

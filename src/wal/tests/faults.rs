@@ -150,9 +150,10 @@ async fn writes_wait_while_syncs_are_late() {
     let node = Node::new(LIMITS, AMPLE);
     node.set(1);
     assert!(node.wal.commit().is_none());
-    tokio::spawn(Arc::clone(node.shared()).watch_syncs());
+    let mut watch = std::pin::pin!(Arc::clone(node.shared()).watch_syncs());
+    // Each poll advances the clock by one tick.
     for _ in 0..100 {
-        tokio::task::yield_now().await;
+        assert!(futures_util::poll!(&mut watch).is_pending());
     }
     assert!(node.metrics.persistence_unsynced.get() > 2.0);
     let mut synced = node.wal.commit().expect("the reply must wait");
