@@ -107,7 +107,7 @@ chaos-interrupted: docker ## Interrupt the smoke test at different times, and ch
 
 chaos-processes: build ## Inject faults into local processes under load, and check that no acknowledged write is lost
 	chaos/processes
-	chaos/processes --data-dirs rolling-restart kills scale split pause away-overflow
+	chaos/processes --data-dirs --min-during 0.1 rolling-restart kills scale split pause away-overflow
 
 figures: build ## Measure slot reconfiguration, and update the table in chaos/reconfiguration-figures.md
 	chaos/figures --write chaos/reconfiguration-figures.md
