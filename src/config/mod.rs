@@ -53,6 +53,7 @@ pub use overrides::Override;
 pub use reference::is_live;
 #[cfg(test)]
 pub(crate) use reference::short_names;
+pub(crate) use rules::LOG_BYTES_MIN;
 pub use salvage::salvage;
 pub use startup_warnings::startup_warnings;
 pub use text::{TextError, is_blank_document, read_text};

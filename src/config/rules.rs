@@ -18,7 +18,7 @@ pub(super) const DRAIN_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// Lowest value that can be configured as the rate limit for copying records, in bytes per second.
 const COPY_BYTES_PER_SECOND_MIN: usize = 64 * 1024;
 /// Smallest `persistence.max_size`, in bytes. It has room for several values of the largest size.
-const LOG_BYTES_MIN: u64 = 256 << 20;
+pub(crate) const LOG_BYTES_MIN: u64 = 256 << 20;
 
 pub(super) fn positive_duration(duration: &Duration) -> Option<String> {
     duration

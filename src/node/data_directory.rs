@@ -7,14 +7,13 @@ use shard_cache_membership::identity::BootId;
 use super::owners;
 use crate::{
     clock::Clock,
-    config::Config,
+    config::{Config, LOG_BYTES_MIN},
     ring::slot::Quorums,
     wal::{self, Directory, DirectoryError, Disk, Identity, SizeLimit},
 };
 
 /// Without `persistence.max_size`, the log may have this multiple of the memory limit, and at least `LOG_BYTES_MIN`.
 const LOG_MEMORY_MULTIPLE: u64 = 3;
-const LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// How long a node waits for the lock. A killed process holds it until the system has freed its memory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
