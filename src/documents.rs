@@ -1,4 +1,7 @@
-//! JSON documents of the cluster's status, for the command line and `/api/v1/overview`.
+//! JSON documents that the command line and the HTTP port share. This file has those of the cluster's status.
+
+pub(crate) mod explanation;
+pub(crate) mod history;
 
 use serde_json::{Value, json};
 use shard_cache_proto::cluster::{Member, NodeReport, StatusResponse};

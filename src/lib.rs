@@ -13,7 +13,7 @@
 //!
 //! These modules have no I/O, no tasks and no clock, so that the simulator and the model checks can run them:
 //! [`version`], [`clock_skew`], [`key`], [`operation`], [`update`], [`survey`], [`trace`], [`store`], [`ring`],
-//! [`coordinator::quorum`] and the store of [`hints`].
+//! [`history`], [`coordinator::quorum`] and the store of [`hints`].
 //!
 //! All other modules access the operating system through interfaces that the simulator replaces: [`clock`] (time and
 //! randomness), [`workers`] (tasks), [`transport::dial`] (connections to peers), [`overload::system`] (CPU and memory),
@@ -38,6 +38,7 @@ mod documents;
 #[cfg(any(feature = "fuzzing", all(test, not(feature = "race"))))]
 pub mod fuzzing;
 pub mod hints;
+pub mod history;
 pub mod http;
 pub mod key;
 pub mod keyspace;

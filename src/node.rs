@@ -7,6 +7,7 @@ mod build;
 mod clocks;
 mod data_directory;
 mod departure;
+mod diagnostics;
 mod drain;
 mod duplicate_node;
 mod memory;
@@ -276,6 +277,8 @@ impl Node {
             let workers = &node.context.workers;
             workers.spawn("advertised address", Box::pin(compared));
         }
+        let history = Arc::clone(&node.status).record_history();
+        node.context.workers.spawn("history", Box::pin(history));
         node.watch_cpu(cpu);
         node.watch_memory(dependencies.memory, dependencies.allocator);
         Ok(node)
@@ -479,7 +482,7 @@ impl Node {
             Reflection::Off
         };
         let admin = Arc::clone(&self.status) as Arc<dyn api::AdminActions>;
-        let (router, readiness) = api::router(Arc::clone(&guard), admin, reflection);
+        let (router, readiness) = api::router(Arc::clone(&guard), Arc::clone(&admin), reflection);
         let commands = resp::Port::new(Arc::clone(&guard), self.addresses.grpc.port());
         self.serve_redis(resp, (&guard, &commands), advertised, &io_threads);
         for listener in grpc {
@@ -497,9 +500,15 @@ impl Node {
         let sampling = commands.sample(Arc::clone(&self.context.store));
         workers.spawn("Redis statistics", Box::pin(sampling));
         let debugging = http::Debugging::new(self.status.config.debug, Arc::clone(clock), registry);
+        self.status.debugging.get_or_init(|| debugging.clone());
+        let console = http::Console {
+            mode: self.status.config.server.http.console,
+            guard: Arc::clone(&guard),
+            admin,
+        };
         let port = Arc::new(http::Port::new(
             &guard,
-            debugging,
+            (debugging, console),
             self.status.departure.stopping.clone(),
             self.stop_clients.clone(),
         ));

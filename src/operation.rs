@@ -56,6 +56,8 @@ pub enum Kind {
         projection: Projection,
         /// Whether to return the cause of a miss.
         is_explained: bool,
+        /// Whether the read leaves the order of eviction unchanged.
+        is_peek: bool,
         /// Set in the prepare round of an atomic update. A full owner returns the record and promises to store nothing
         /// below this version for the key. An owner that is not full rejects the operation.
         ballot: Option<Version>,

@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 8;
+pub const NEWEST: u8 = 9;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,6 +32,9 @@ pub enum Feature {
     /// A node with a data directory keeps its boot id across restarts. Older members cannot tell it that the directory is
     /// a stale copy.
     Restarts = 8,
+    /// Reads that do not count as an access, and the drain of a node by another one. Members with this version also have a
+    /// history.
+    Console = 9,
 }
 
 impl Feature {
@@ -55,6 +58,7 @@ mod tests {
             Feature::Surveys,
             Feature::SmallCursors,
             Feature::Functions,
+            Feature::Console,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }

@@ -192,6 +192,7 @@ impl Replica {
                 key,
                 projection,
                 is_explained,
+                is_peek,
                 ballot,
                 function,
                 lease,
@@ -201,6 +202,9 @@ impl Replica {
                 };
                 let now_millis = self.clock.now(wall_millis).millis();
                 let mut reply = match (ballot, lease, function) {
+                    (None, None, None) if *is_peek => {
+                        read_reply(self.store.peek(key, now_millis), *projection, vote)
+                    }
                     (None, None, None) => {
                         read_reply(self.store.read(key, now_millis), *projection, vote)
                     }

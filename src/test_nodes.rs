@@ -623,7 +623,15 @@ impl PeerTransport for Peers {
         Box::pin(std::future::ready(Err(CallError::NoAddress)))
     }
 
-    fn report(&self, _: NodeId) -> BoxFuture<Result<Bytes, CallError>> {
+    fn report(
+        &self,
+        _: NodeId,
+        _: shard_cache_proto::peer::ReportRequest,
+    ) -> BoxFuture<Result<shard_cache_proto::peer::ReportResponse, CallError>> {
+        Box::pin(std::future::ready(Err(CallError::NoAddress)))
+    }
+
+    fn drain(&self, _: NodeId) -> BoxFuture<Result<(), CallError>> {
         Box::pin(std::future::ready(Err(CallError::NoAddress)))
     }
 }

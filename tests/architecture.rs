@@ -56,18 +56,19 @@ coordinator: clock clock_skew cluster_map context hints key operation patch plan
 keyspace: clock context coordinator key protocol ring store survey telemetry transport version
 notifications: clock context key pattern protocol ring store sync transport version
 overload: clock sync
+history: clock clock_skew store telemetry
 api: clock clock_skew collections coordinator key keyspace notifications operation overload replica security slot_copy store telemetry trace
     transport pacer update version wal workers
 http: api clock collections config coordinator documents key keyspace profiles security store telemetry update version
     workers
 resp: api clock collections coordinator key keyspace notifications pattern security store sync telemetry update version workers
-node: api background clock clock_skew cluster_map config context coordinator hints http key
+node: api background clock clock_skew cluster_map config context coordinator hints history http key
     keyspace notifications operation overload protocol repair replica resp ring security slot_copy store telemetry transport
     pacer sync version wal
     workers
-documents:
+documents: key
 profiles: workers
-cli: clock config documents node planted ring security telemetry wal
+cli: api clock config documents key node planted ring security telemetry wal
 fuzzing: api config coordinator transport
 ";
 
@@ -103,6 +104,7 @@ const PURE: &[&str] = &[
     "operation",
     "patch",
     "survey",
+    "history",
     "sync",
     "trace",
 ];

@@ -1,10 +1,12 @@
 //! Operator commands.
 
+use std::time::Duration;
+
 use shard_cache_proto::cluster::{
-    AcceptLossesRequest, AcceptLossesResponse, DrainProgress, DrainRequest, DropHintsRequest,
-    DropHintsResponse, ForgetRequest, ForgetResponse, ListHintsRequest, ListHintsResponse,
-    ReloadRequest, ReloadResponse, SafeToStopRequest, SafeToStopResponse, SetLogLevelRequest,
-    SetLogLevelResponse,
+    AcceptLossesRequest, AcceptLossesResponse, DiagnosticsRequest, DiagnosticsResponse,
+    DrainProgress, DrainRequest, DropHintsRequest, DropHintsResponse, ForgetRequest,
+    ForgetResponse, ListHintsRequest, ListHintsResponse, ReloadRequest, ReloadResponse,
+    SafeToStopRequest, SafeToStopResponse, SetLogLevelRequest, SetLogLevelResponse,
 };
 use tonic::Streaming;
 
@@ -12,6 +14,7 @@ use crate::{
     client::Client,
     deadline::{bounded, request},
     error::ClientError,
+    options::REPORT_BYTES_MAX,
 };
 
 /// Selects the hints to drop.
@@ -25,8 +28,9 @@ pub enum HintTarget<'a> {
 
 /// # Operator commands
 ///
-/// `drain`, `reload`, `set_log_level`, `forget`, `accept_losses` and `drop_hints` require a user with the `admin`
-/// permission. In a cluster without users, a node accepts these commands only from clients on its own machine.
+/// `drain`, `reload`, `set_log_level`, `forget`, `accept_losses`, `drop_hints` and `diagnostics` require a user with
+/// the `admin` permission. In a cluster without users, a node accepts these commands only from clients on its own
+/// machine.
 impl Client {
     /// Checks whether the connected node can stop or fail without losing acknowledged writes. If not, the response
     /// lists the reasons.
@@ -81,6 +85,28 @@ impl Client {
         };
         let call = admin.set_log_level(request(message, self.timeout));
         self.with_endpoint(bounded(self.timeout, call).await)
+    }
+
+    /// Returns the node's metrics, configuration, recent log lines and profiles. The node first takes a CPU profile of up to
+    /// 60 seconds, unless `cpu_profile_seconds` is 0. This is an [operator command](Self#operator-commands).
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn diagnostics(
+        &self,
+        cpu_profile_seconds: u32,
+    ) -> Result<DiagnosticsResponse, ClientError> {
+        let mut admin = (self.admin.clone()).max_decoding_message_size(REPORT_BYTES_MAX);
+        let timeout = self
+            .timeout
+            .saturating_add(Duration::from_secs(cpu_profile_seconds.into()));
+        let call = admin.diagnostics(request(
+            DiagnosticsRequest {
+                cpu_profile_seconds,
+            },
+            timeout,
+        ));
+        self.with_endpoint(bounded(timeout, call).await)
     }
 
     /// Removes a permanently lost member from the ring. `node` is its name or id. Its data counts as lost, and it can

@@ -9,8 +9,8 @@ use shard_cache_proto::{
         SetRequest, delete_result, exists_result, get_result, set_item, set_request, set_result,
     },
     cluster::{
-        MembersRequest, MembersResponse, OwnersRequest, OwnersResponse, StatusRequest,
-        StatusResponse, admin_client::AdminClient,
+        HistoryRequest, HistoryResponse, MembersRequest, MembersResponse, OwnersRequest,
+        OwnersResponse, StatusRequest, StatusResponse, admin_client::AdminClient,
     },
 };
 use tonic::{Code, Request, Response, Status};
@@ -20,7 +20,7 @@ use crate::{
     deadline::{Budget, SendTracker, bounded, bounded_explained, request},
     error::ClientError,
     node::{Cache, Node},
-    options::{ClientOptions, Routing, TlsOptions},
+    options::{ClientOptions, REPORT_BYTES_MAX, Routing, TlsOptions},
     owners::Owners,
     request::{CallOptions, Deleted, Read, Ttl, Value, Written},
     spans::CallSpan,
@@ -445,6 +445,19 @@ impl Client {
     pub async fn cluster_status(&self) -> Result<StatusResponse, ClientError> {
         let mut cluster = self.node.cluster.clone();
         let call = cluster.status(request(StatusRequest {}, self.timeout));
+        self.with_endpoint(bounded(self.timeout, call).await)
+    }
+
+    /// Returns the status of all members, their samples of the last 15 minutes, and their last events.
+    ///
+    /// With `from_millis` set to `until_millis` of an earlier response, returns only new samples and events. With 0, returns
+    /// all. Requires the `read` permission.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn cluster_history(&self, from_millis: u64) -> Result<HistoryResponse, ClientError> {
+        let mut cluster = (self.node.cluster.clone()).max_decoding_message_size(REPORT_BYTES_MAX);
+        let call = cluster.history(request(HistoryRequest { from_millis }, self.timeout));
         self.with_endpoint(bounded(self.timeout, call).await)
     }
 

@@ -7,6 +7,8 @@ use std::{fmt, time::Duration};
 /// It is well above the default of the node setting `server.limits.max_batch_bytes`, so that an oversized batch reaches
 /// the node, and the caller gets the node's error, which names the exceeded limit.
 const MESSAGE_BYTES_MAX_DEFAULT: usize = 16 * 1024 * 1024;
+/// Largest response with a history or with diagnostics, in bytes.
+pub(crate) const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The node to which a client sends the calls for a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

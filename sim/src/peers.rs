@@ -53,6 +53,7 @@ const COMPARE_SLOTS: u8 = 7;
 const SURVEY: u8 = 8;
 const INTRODUCE: u8 = 9;
 const NOTIFY: u8 = 10;
+const DRAIN: u8 = 11;
 
 /// Connects the node on `host` to its peers, and counts in `repeats` how often it resends the same hint or page
 /// request.
@@ -163,6 +164,7 @@ impl Connection for SimConnection {
         survey(SurveyRequest) -> SurveyResponse: SURVEY;
         notify(NotifyRequest) -> NotifyResponse: NOTIFY;
         report(ReportRequest) -> ReportResponse: REPORT;
+        drain(DrainRequest) -> DrainResponse: DRAIN;
         introduce(Introduction) -> Introduction: INTRODUCE;
     }
 
@@ -234,6 +236,7 @@ async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, plant: Option<
         SURVEY => respond(&duplex, body, plant, |it| api.survey(it)).await,
         NOTIFY => respond(&duplex, body, plant, |it| api.notify(it)).await,
         REPORT => respond(&duplex, body, plant, |it| api.report(it)).await,
+        DRAIN => respond(&duplex, body, plant, |it| api.drain(it)).await,
         INTRODUCE => respond(&duplex, body, plant, |it| api.introduce(it)).await,
         _ => {}
     }

@@ -91,7 +91,7 @@ impl RequestGuard {
             Denied::NoCertificate => AccessDenial::Certificate,
             Denied::NoToken => AccessDenial::NoToken,
             Denied::WrongToken => AccessDenial::WrongToken,
-            Denied::Key | Denied::Admin => AccessDenial::Right,
+            Denied::Key | Denied::Read | Denied::Admin => AccessDenial::Right,
         };
         self.metrics.access_denied.get(reason).inc();
         if let Some(suppressed) = self.log_limiter.due(self.clock.monotonic()) {

@@ -1,12 +1,12 @@
 //! The interface by which the node executes operator commands, and its errors.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use futures_core::Stream;
 use futures_util::stream;
 use shard_cache_proto::cluster::{
-    AcceptLossesResponse, DrainProgress, DropHintsRequest, DropHintsResponse, ForgetResponse,
-    ListHintsResponse, ReloadResponse, SafeToStopResponse, SetLogLevelResponse,
+    AcceptLossesResponse, DiagnosticsResponse, DrainProgress, DropHintsRequest, DropHintsResponse,
+    ForgetResponse, ListHintsResponse, ReloadResponse, SafeToStopResponse, SetLogLevelResponse,
 };
 use tokio::sync::watch;
 use tonic::{Code, Status};
@@ -26,6 +26,12 @@ pub trait AdminActions: Send + Sync + 'static {
 
     /// Starts a graceful shutdown, unless one is in progress. Returns its progress. The last value has `done` set.
     fn drain(&self) -> watch::Receiver<DrainProgress>;
+
+    /// Starts the graceful shutdown of any member, for the console. `node` is its name or id.
+    fn drain_member(&self, node: &str) -> BoxFuture<Result<(), AdminError>>;
+
+    /// Files for a bug report. Takes a CPU profile of this duration first, unless it is zero.
+    fn diagnostics(&self, cpu_profile: Duration) -> BoxFuture<DiagnosticsResponse>;
 
     /// Removes a member permanently and informs the other members, within a bounded time.
     fn forget(&self, node: &str) -> BoxFuture<Result<ForgetResponse, AdminError>>;
@@ -93,6 +99,13 @@ pub enum AdminError {
     /// This node has not joined a ring yet, or is leaving it.
     #[error("this node has no ring, so it cannot remove {name}")]
     NoRing { name: String },
+    #[error("{name} accepts no drain from a console, because its server.http.console is not `on`")]
+    NoConsole { name: String },
+    #[error("a member runs an older release: run `shard-cache node drain` on {name} instead")]
+    OldMember { name: String },
+    /// The member may have received the command nevertheless.
+    #[error("{name} has not confirmed the drain: {reason}")]
+    NotConfirmed { name: String, reason: String },
     #[error("this node is shutting down")]
     Stopped,
     #[error("{0}")]
@@ -111,11 +124,13 @@ impl From<AdminError> for Status {
             AdminError::NotDown { .. }
             | AdminError::OnlyMember { .. }
             | AdminError::NoRing { .. }
+            | AdminError::NoConsole { .. }
+            | AdminError::OldMember { .. }
             | AdminError::Config(_)
             | AdminError::Logs(LogsError::AlreadySet | LogsError::NotSet | LogsError::Thread(_)) => {
                 Code::FailedPrecondition
             }
-            AdminError::Stopped => Code::Unavailable,
+            AdminError::Stopped | AdminError::NotConfirmed { .. } => Code::Unavailable,
         };
         Self::new(code, error.to_string())
     }

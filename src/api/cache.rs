@@ -312,9 +312,10 @@ impl CacheApi {
                 let scan = async |request: pb::ScanRequest| {
                     let context = self.context("cache.CacheService/Scan", Op::Scan, metadata);
                     let parameters = ScanParameters {
-                        prefix: request.prefix,
+                        prefix: request.prefix.into(),
                         cursor: request.cursor,
                         limit: request.limit as usize,
+                        ..ScanParameters::default()
                     };
                     Ok(self.guard.scan(context, parameters).await?)
                 };

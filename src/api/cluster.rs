@@ -1,22 +1,27 @@
 //! The interface by which the node reports its status. The *ring* is the set of members that store data. The key space
 //! is divided into *slots*, and each slot has several owners in the ring.
 
+use std::sync::Arc;
+
 use shard_cache_proto::{
     cache as pb,
-    cluster::{MembersResponse, NodeReport, OwnersResponse, StatusResponse},
+    cluster::{HistoryResponse, MembersResponse, NodeReport, OwnersResponse, StatusResponse},
 };
 
 use crate::{clock::BoxFuture, key::Key, telemetry::Snapshot};
 
 /// Queries about the node and its cluster. The node implements them.
 ///
-/// All except [`Self::status`] read local memory and may be called often.
+/// All except [`Self::status`] and [`Self::history`] read local memory and may be called often.
 pub trait ClusterQueries: Send + Sync + 'static {
     fn health(&self) -> NodeHealth;
     fn report(&self) -> NodeReport;
     /// Status reports of all members, gathered within a bounded time. For a member that does not respond, the response
     /// has the error instead of a report.
     fn status(&self) -> BoxFuture<StatusResponse>;
+    /// The status and the history of all members, as far as this node has collected it after `from_millis`. Asks the members
+    /// at most once per second.
+    fn history(self: Arc<Self>, from_millis: u64) -> BoxFuture<HistoryResponse>;
     /// The members, as this node sees them.
     fn members(&self) -> MembersResponse;
     /// The owners of a key, sorted by descending rendezvous score for its slot. `None` while the node has no ring.

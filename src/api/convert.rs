@@ -286,7 +286,7 @@ pub(super) fn version(wire: pb::Version) -> Result<Version, Invalid> {
     }
 }
 
-pub(super) const fn wire_version(version: Version) -> pb::Version {
+pub(crate) const fn wire_version(version: Version) -> pb::Version {
     pb::Version {
         millis: version.stamp.millis(),
         counter: version.stamp.counter() as u32,
@@ -296,7 +296,7 @@ pub(super) const fn wire_version(version: Version) -> pb::Version {
 
 /// Converts the explanation of a request, which the client requested with `explain`. It includes the duration of each
 /// stage of the request. The last stage, `answer`, is measured up to this call. `node` is the name of this node.
-pub(super) fn wire_explain(explanation: Explanation, node: &str, clock: &dyn Clock) -> pb::Explain {
+pub(crate) fn wire_explain(explanation: Explanation, node: &str, clock: &dyn Clock) -> pb::Explain {
     let needed = explanation.needed.into();
     let owners = explanation.owners.iter().map(wire_owner).collect();
     let requests = explanation.requests.iter().map(wire_replica_request);
@@ -334,12 +334,7 @@ pub(super) fn wire_explain(explanation: Explanation, node: &str, clock: &dyn Clo
 
 fn wire_owner(owner: &ExplainedOwner) -> pb::OwnerAnswer {
     let liveness = owner.liveness.map_or("", Liveness::as_str);
-    let link = match owner.reach {
-        None => "local",
-        Some(LinkState::Up) => "up",
-        Some(LinkState::Stalled) => "stalled",
-        Some(LinkState::Down) => "down",
-    };
+    let link = owner.reach.map_or("local", LinkState::as_str);
     pb::OwnerAnswer {
         node: owner.name.clone(),
         answer: owner.answer.as_str().to_owned(),

@@ -1,10 +1,11 @@
 //! Scans and flushes for gRPC and HTTP clients, with the same validation, admission and metrics as other requests.
 //!
-//! Scans and flushes apply to database 0 of the Redis protocol, which is the only database that gRPC and HTTP clients
-//! can use. Scans return only keys that are valid UTF-8.
+//! For gRPC and HTTP clients, scans and flushes apply to database 0 of the Redis protocol, and scans return only keys
+//! that are valid UTF-8. The console scans all keys of any database.
 
 use std::{pin::pin, time::Duration};
 
+use bytes::Bytes;
 use http::HeaderMap;
 use shard_cache_proto::cache::ScanResponse;
 
@@ -34,7 +35,8 @@ pub(crate) struct RequestContext {
 /// Parameters of a scan, before validation.
 #[derive(Default)]
 pub(crate) struct ScanParameters {
-    pub(crate) prefix: String,
+    pub(crate) database: Database,
+    pub(crate) prefix: Bytes,
     pub(crate) cursor: u64,
     /// Page size. 0 selects the default.
     pub(crate) limit: usize,
@@ -61,21 +63,21 @@ impl RequestGuard {
         }
     }
 
-    pub(crate) async fn scan(
+    pub(crate) async fn scan_all_keys(
         &self,
         context: RequestContext,
         parameters: ScanParameters,
-    ) -> Result<ScanResponse, ApiError> {
+    ) -> Result<ScanPage, ApiError> {
         let mut page = ScanPage::default();
         {
             let page_out = &mut page;
             let work = pin!(async move {
                 let keys_max = self.keys_max(&parameters)?;
-                let allowed = context.access.scan(parameters.prefix.as_bytes());
+                let allowed = context.access.scan(&parameters.prefix);
                 allowed.map_err(|denied| self.refused(denied))?;
                 let request = ScanRequest {
-                    database: Database::DEFAULT,
-                    prefix: parameters.prefix.into(),
+                    database: parameters.database,
+                    prefix: parameters.prefix,
                     cursor: parameters.cursor,
                     keys_max,
                     deadline: context.deadline?,
@@ -86,6 +88,16 @@ impl RequestGuard {
             self.execute(context.api, Op::Scan, context.at, context.span, work)
                 .await?;
         }
+        Ok(page)
+    }
+
+    /// Like [`Self::scan_all_keys`], but only counts the keys that are not text.
+    pub(crate) async fn scan(
+        &self,
+        context: RequestContext,
+        parameters: ScanParameters,
+    ) -> Result<ScanResponse, ApiError> {
+        let page = self.scan_all_keys(context, parameters).await?;
         let count = page.keys.len();
         let keys = page.keys.into_iter();
         let keys: Vec<_> = keys

@@ -23,6 +23,7 @@ use tokio::{io::AsyncReadExt as _, net::TcpListener};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
+    admin::AdminError,
     connections::{self, AcceptedConnection, accept, serve_http2},
     idle::OpenConnections,
     socket::Socket,
@@ -66,8 +67,11 @@ pub trait PeerQueries: Send + Sync + 'static {
     /// attacks.
     fn introduce(&self, theirs: Introduction) -> BoxFuture<Result<Introduction, String>>;
 
-    /// Status report of this node, as an encoded `shardcache.v1.NodeReport`.
-    fn encoded_report(&self) -> Bytes;
+    /// The status of this node, and its history if the request says so.
+    fn report_to_peer(&self, request: peer::ReportRequest) -> peer::ReportResponse;
+
+    /// Starts a graceful shutdown that an operator has requested in the console of a peer.
+    fn drain_for_peer(&self) -> Result<(), AdminError>;
 
     /// Schedules repair (anti-entropy) of slots in which this node may lack writes, because a peer has dropped the
     /// hints that it kept for this node.
@@ -349,11 +353,19 @@ impl peer_server::Peer for PeerApi {
 
     async fn report(
         &self,
-        _request: Request<peer::ReportRequest>,
+        request: Request<peer::ReportRequest>,
     ) -> Result<Response<peer::ReportResponse>, Status> {
-        Ok(Response::new(peer::ReportResponse {
-            report: self.parts.queries.encoded_report(),
-        }))
+        let report = self.parts.queries.report_to_peer(request.into_inner());
+        Ok(Response::new(report))
+    }
+
+    async fn drain(
+        &self,
+        request: Request<peer::DrainRequest>,
+    ) -> Result<Response<peer::DrainResponse>, Status> {
+        self.parts.expect_boot(request.into_inner().receiver)?;
+        self.parts.queries.drain_for_peer()?;
+        Ok(Response::new(peer::DrainResponse {}))
     }
 
     async fn introduce(

@@ -31,8 +31,12 @@ impl PeerQueries for SingleNode {
         Box::pin(std::future::ready(Ok(theirs)))
     }
 
-    fn encoded_report(&self) -> Bytes {
-        Bytes::new()
+    fn report_to_peer(&self, _: peer::ReportRequest) -> peer::ReportResponse {
+        peer::ReportResponse::default()
+    }
+
+    fn drain_for_peer(&self) -> Result<(), AdminError> {
+        Err(AdminError::Stopped)
     }
 
     fn mark_for_repair(&self, slots: &SlotSet) {

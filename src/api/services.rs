@@ -1,11 +1,13 @@
 //! Dispatches the calls of all gRPC services of the client port except `cache.CacheService`.
 
+use std::{sync::Arc, time::Duration};
+
 use bytes::Bytes;
 use http_body::Body;
 use shard_cache_proto::cluster::{
-    AcceptLossesRequest, DrainRequest, DropHintsRequest, ForgetRequest, ListHintsRequest,
-    MembersRequest, OwnersRequest, ReloadRequest, SafeToStopRequest, SetLogLevelRequest,
-    StatusRequest,
+    AcceptLossesRequest, DiagnosticsRequest, DrainRequest, DropHintsRequest, ForgetRequest,
+    HistoryRequest, ListHintsRequest, MembersRequest, OwnersRequest, ReloadRequest,
+    SafeToStopRequest, SetLogLevelRequest, StatusRequest,
 };
 use tonic::Status;
 
@@ -68,6 +70,17 @@ impl Router {
                 };
                 call.unary(small, status).await
             }
+            "/shardcache.v1.Cluster/History" => {
+                let history = async |request: HistoryRequest| {
+                    access.history().map_err(|denied| guard.refused(denied))?;
+                    let mut history = Arc::clone(queries).history(request.from_millis).await;
+                    if expect_operator().is_err() {
+                        history.status.iter_mut().for_each(hide_keys);
+                    }
+                    Ok(history)
+                };
+                call.unary(small, history).await
+            }
             "/shardcache.v1.Cluster/Members" => {
                 call.unary(small, async |_: MembersRequest| Ok(queries.members()))
                     .await
@@ -129,6 +142,14 @@ impl Router {
                     Ok(admin.set_log_level(&request.level)?)
                 };
                 call.unary(small, set_log_level).await
+            }
+            "/shardcache.v1.Admin/Diagnostics" => {
+                let diagnostics = async |request: DiagnosticsRequest| {
+                    expect_operator()?;
+                    let cpu_profile = Duration::from_secs(request.cpu_profile_seconds.into());
+                    Ok(admin.diagnostics(cpu_profile).await)
+                };
+                call.unary(small, diagnostics).await
             }
             "/grpc.health.v1.Health/Check" => call.unary(small, async |it| health.check(&it)).await,
             "/grpc.health.v1.Health/Watch" => {

@@ -129,7 +129,7 @@ impl ApiError {
                 (Code::InvalidArgument, StatusCode::BAD_REQUEST, Label::InvalidArgument, "invalid_argument"),
             Self::Denied(Denied::NoCertificate | Denied::NoToken | Denied::WrongToken) =>
                 (Code::Unauthenticated, StatusCode::UNAUTHORIZED, Label::Unauthenticated, "unauthenticated"),
-            Self::Denied(Denied::Key | Denied::Admin) =>
+            Self::Denied(Denied::Key | Denied::Read | Denied::Admin) =>
                 (Code::PermissionDenied, StatusCode::FORBIDDEN, Label::PermissionDenied, "permission_denied"),
             Self::Overloaded(_) | Self::Request(RequestError::Unavailable(Unavailable::Overloaded)) =>
                 (Code::ResourceExhausted, StatusCode::TOO_MANY_REQUESTS, Label::ResourceExhausted, "overloaded"),

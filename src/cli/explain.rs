@@ -1,12 +1,8 @@
 //! `--explain`: how a node executed a request, as tables or JSON.
 
-use serde_json::{Value as Json, json};
-use shard_cache_client::{Explain, OwnerAnswer, ReplicaRequest};
+use shard_cache_client::Explain;
 
-use super::{
-    output::{self, dash},
-    values,
-};
+use super::output::{self, dash};
 
 /// Three tables: the owners, the requests to them, and the duration of each stage of the request.
 pub(super) fn render(key: &str, explain: &Explain) -> String {
@@ -128,64 +124,13 @@ fn micros(micros: u64) -> String {
     }
 }
 
-/// The explanation as JSON. Ids and hashes are strings, because many JSON parsers lose the precision of 64-bit numbers.
-pub(super) fn document(explain: &Explain) -> Json {
-    let stages = explain.stages.iter();
-    let stages = stages.map(|stage| json!({ "name": stage.name, "micros": stage.micros }));
-    json!({
-        "coordinator": explain.coordinator,
-        "slot": explain.slot,
-        "configuration": {
-            "root": format!("{:016x}", explain.root),
-            "number": explain.number,
-            "owners": format!("{:016x}", explain.configuration),
-        },
-        "ring_hash": explain.ring_hash,
-        "needed": explain.needed,
-        "attempts": explain.attempts,
-        "restamps": explain.restamps,
-        "owners": explain.owners.iter().map(owner_json).collect::<Vec<_>>(),
-        "requests": explain.requests.iter().map(request_json).collect::<Vec<_>>(),
-        "stages": stages.collect::<Vec<_>>(),
-        "total_micros": explain.total_micros,
-    })
-}
-
-fn owner_json(owner: &OwnerAnswer) -> Json {
-    json!({
-        "node": owner.node,
-        "answer": owner.answer,
-        "score": format!("{:016x}", owner.score),
-        "zone": owner.zone,
-        "liveness": owner.liveness,
-        "link": owner.link,
-        "full": owner.full,
-    })
-}
-
-fn request_json(request: &ReplicaRequest) -> Json {
-    let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    json!({
-        "node": request.node,
-        "local": request.local,
-        "purpose": request.purpose,
-        "attempt": request.attempt,
-        "choice": request.choice,
-        "sent_micros": request.sent_micros,
-        "answered_micros": request.answered_micros,
-        "answer": request.answer,
-        "version": request.version.map(|wire| values::version_document(&wire.into())),
-        "miss": non_empty(&request.miss),
-        "hint": non_empty(&request.hint),
-        "full": request.full,
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use shard_cache_client::Stage;
+    use serde_json::json;
+    use shard_cache_client::{OwnerAnswer, ReplicaRequest, Stage};
 
     use super::*;
+    use crate::documents::explanation::explanation_document as document;
 
     fn explain() -> Explain {
         let owner = |node: &str, link: &str, answer: &str, full| OwnerAnswer {

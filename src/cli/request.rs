@@ -11,6 +11,7 @@ use super::{
     explain,
     output::{self, Format},
 };
+use crate::documents::explanation::explanation_document;
 
 /// Options of requests for one key.
 #[derive(Debug, Args)]
@@ -73,7 +74,7 @@ impl RequestArguments {
             format @ (Format::Json | Format::Jsonl) => {
                 let mut document = document();
                 if let Some(explain) = explain {
-                    document["explain"] = explain::document(explain);
+                    document["explain"] = explanation_document(explain);
                 }
                 output::write_json(format, &document)
             }

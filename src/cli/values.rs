@@ -3,10 +3,11 @@
 use std::io::{self, Read as _};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use shard_cache_client::{Value, Version};
 
 use super::exit::Failure;
+use crate::documents::explanation;
 
 /// Largest number of bytes that are read from stdin. It exceeds the highest possible `server.cache.max_value_size`, so
 /// a node rejects a value that was truncated here.
@@ -34,14 +35,8 @@ pub(super) fn describe(value: &Value, document: &mut Json) {
     }
 }
 
-/// A version as JSON. `writer`, the boot id of the coordinator that issued the version, is a string, because many JSON
-/// parsers lose the precision of 64-bit numbers.
 pub(super) fn version_document(version: &Version) -> Json {
-    json!({
-        "millis": version.millis,
-        "counter": version.counter,
-        "writer": format!("{:016x}", version.writer),
-    })
+    explanation::version_document(&(*version).into())
 }
 
 /// Parses a version, either from the JSON that [`version_document`] returns or from `MILLIS.COUNTER.WRITER`, which is

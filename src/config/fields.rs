@@ -107,6 +107,9 @@ sections! {
         #[flag = "http-port"]
         #[serde(deserialize_with = "forms::integer::<_, _, 0, 65535>")]
         pub port: u16 = 8081,
+        /// The web console at / of this port: on, read-only (it changes nothing) or off.
+        #[serde(deserialize_with = "forms::keyword")]
+        pub console: Console = Console::On,
     }
 
     pub struct RespConfig {
@@ -834,6 +837,15 @@ pub enum TracesSampler {
     /// Follows the caller's decision, and records a share of the traces that begin at this node.
     #[serde(rename = "parentbased_traceidratio")]
     ParentBasedTraceIdRatio,
+}
+
+/// What the web console allows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Console {
+    On,
+    ReadOnly,
+    Off,
 }
 
 /// Callers that may take profiles.

@@ -39,11 +39,12 @@ pub(crate) use durations::{parse_duration, parse_timeout};
 pub use error::{ConfigError, Origin, Problem};
 pub use example::{example, print, print_with_origins};
 pub use fields::{
-    BackgroundConfig, CacheConfig, ClientConfig, ClusterConfig, Config, DebugConfig, DegradeConfig,
-    Eviction, Exposure, GossipConfig, GossipProfile, GrpcConfig, HandoffConfig, HedgingConfig,
-    HintsConfig, HttpConfig, LimitsConfig, LinkKind, LogFormat, LogLevel, NodeConfig, OnLoss,
-    OnStop, PeerConfig, PersistenceConfig, Policy, QuorumConfig, RepairConfig, SecurityConfig,
-    SecurityMode, ServerConfig, TelemetryConfig, TombstonesConfig, TracesConfig, TracesSampler,
+    BackgroundConfig, CacheConfig, ClientConfig, ClusterConfig, Config, Console, DebugConfig,
+    DegradeConfig, Eviction, Exposure, GossipConfig, GossipProfile, GrpcConfig, HandoffConfig,
+    HedgingConfig, HintsConfig, HttpConfig, LimitsConfig, LinkKind, LogFormat, LogLevel,
+    NodeConfig, OnLoss, OnStop, PeerConfig, PersistenceConfig, Policy, QuorumConfig, RepairConfig,
+    SecurityConfig, SecurityMode, ServerConfig, TelemetryConfig, TombstonesConfig, TracesConfig,
+    TracesSampler,
 };
 pub(crate) use forms::parse_boolean;
 #[cfg(any(feature = "fuzzing", all(test, not(feature = "race"))))]

@@ -151,6 +151,7 @@ impl Coordinator {
                 key: key.clone(),
                 projection: Projection::Version,
                 is_explained: false,
+                is_peek: false,
                 ballot: None,
                 function: None,
                 lease: Some(Box::new(Lease {

@@ -356,6 +356,23 @@ impl Coordinator {
         Ok(read.await?.found)
     }
 
+    /// Reads a key from all reachable owners, and explains the read. It counts neither as an access, nor as a hit or a
+    /// miss, nor towards the hot keys.
+    pub async fn inspect(&self, key: &Key, arrived: Monotonic, deadline: Monotonic) -> Outcome {
+        let options = RequestOptions {
+            consistency: Consistency::All,
+            degrade: Degrade::Accept,
+            detail: Detail::Inspected,
+            arrived,
+            deadline,
+        };
+        let recorder = Recorder::begin(self, (Op::Get, key), options, None);
+        let read = self.read(key, ReadPlan::of(PROMPT_RECORD), options, &recorder);
+        let result = read.await;
+        let explain = recorder.end_uncounted(&result);
+        Outcome { result, explain }
+    }
+
     /// Applies new settings to requests that start from now on.
     pub fn tune(&self, tuning: Tuning) {
         self.default_ttl.set(tuning.default_ttl);

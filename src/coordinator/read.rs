@@ -21,11 +21,13 @@ use crate::{
         quorum::{Newest, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome},
         recorder::Recorder,
         request::{
-            CommandResult, Consistency, Hit, RequestError, RequestOptions, Unavailable, UpdateReply,
+            CommandResult, Consistency, Detail, Hit, RequestError, RequestOptions, Unavailable,
+            UpdateReply,
         },
     },
     key::Key,
     operation::{Failure, Kind, Operation, Projection},
+    protocol::Feature,
     store::{Body, Record},
     telemetry::HedgeOutcome,
     update::Function,
@@ -682,6 +684,8 @@ impl Coordinator {
                 key: key.clone(),
                 projection,
                 is_explained: options.detail.is_explained(),
+                is_peek: options.detail == Detail::Inspected
+                    && Feature::Console.is_supported_by_all(&self.view.borrow()),
                 ballot: attempt.ballot.copied(),
                 function,
                 lease: attempt.lease.copied().map(Box::new),

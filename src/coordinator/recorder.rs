@@ -276,12 +276,21 @@ impl<'a> Recorder<'a> {
         result: &Result<CommandResult, RequestError>,
         options: RequestOptions,
     ) -> Option<Box<Explanation>> {
+        self.coordinator.count(op, result, options);
+        self.end_uncounted(result)
+    }
+
+    /// Like [`Self::end`], for a request that does not count in the metrics.
+    #[inline]
+    pub(super) fn end_uncounted(
+        self,
+        result: &Result<CommandResult, RequestError>,
+    ) -> Option<Box<Explanation>> {
         self.enter(Stage::Answer);
         let Self {
             coordinator,
             recording,
         } = self;
-        coordinator.count(op, result, options);
         let Recording {
             is_explained,
             span,

@@ -62,13 +62,15 @@ pub enum Detail {
     ResultOnly,
     /// The result and an [`Explanation`].
     Explained,
+    /// Like `Explained`, for a read by an operator. It does not count as an access for eviction.
+    Inspected,
 }
 
 impl Detail {
     /// Returns whether an explanation was requested.
     #[must_use]
     pub const fn is_explained(self) -> bool {
-        matches!(self, Self::Explained)
+        matches!(self, Self::Explained | Self::Inspected)
     }
 }
 

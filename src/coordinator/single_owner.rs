@@ -262,6 +262,7 @@ impl Coordinator {
             key: key.clone(),
             projection: projection.for_local_copy(),
             is_explained: false,
+            is_peek: false,
             ballot,
             function: None,
             lease: lease.copied().map(Box::new),

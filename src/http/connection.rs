@@ -17,7 +17,7 @@ use axum::{
     extract::{ConnectInfo, Request},
     response::Response,
 };
-use http::{HeaderValue, Version, header, request::Parts};
+use http::{HeaderValue, StatusCode, Version, header, request::Parts};
 use http_body::Body as _;
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{
@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tower_service::Service as _;
 
 use super::{
-    Debugging,
+    Console, Debugging, browser, failure,
     header_timer::{HEADER_TIMEOUT, HeaderTimer},
     responses, router,
     socket::Socket,
@@ -41,7 +41,7 @@ use crate::{
         transit::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
     },
     security::{Access, Denied},
-    telemetry::ConnectionEnd,
+    telemetry::{AccessDenial, ConnectionEnd},
     workers::IoThreads,
 };
 
@@ -54,6 +54,7 @@ const CLOSE: HeaderValue = HeaderValue::from_static("close");
 /// State that all connections of the port share.
 pub struct Port {
     router: Router,
+    console: Console,
     guard: Arc<RequestGuard>,
     leaving: CancellationToken,
     notice_over: CancellationToken,
@@ -62,7 +63,8 @@ pub struct Port {
 /// The client that has sent a request.
 #[derive(Clone)]
 pub(super) struct Caller {
-    address: SocketAddr,
+    /// Whether the client is on the node's machine, and has used neither a proxy nor a foreign host name.
+    is_local: bool,
     pub(super) access: Access,
     /// The connection, to detect that the client has closed it. `None` for HTTP/2, where a client cancels a request by
     /// resetting its stream.
@@ -73,7 +75,7 @@ impl Caller {
     /// Whether the client is an operator: a user with the `admin` permission, or a local client if the node does not
     /// require authentication.
     pub(super) fn is_operator(&self) -> bool {
-        self.access.is_operator(is_local(self.address))
+        self.access.is_operator(self.is_local)
     }
 
     /// Completes when the client no longer waits for the response. Use it to cancel expensive work.
@@ -100,17 +102,18 @@ struct Connection {
 impl Port {
     /// Creates the shared state of the port.
     ///
-    /// `guard` admits and executes the requests, and `debugging` serves `/debug/pprof`. `leaving` is cancelled when the
+    /// `guard` admits and executes the requests. `debugging` serves `/debug/pprof`. `leaving` is cancelled when the
     /// node starts to drain, and `notice_over` when the notice period has ended.
     #[must_use]
     pub fn new(
         guard: &Arc<RequestGuard>,
-        debugging: Debugging,
+        (debugging, console): (Debugging, Console),
         leaving: CancellationToken,
         notice_over: CancellationToken,
     ) -> Self {
         Self {
-            router: router(Arc::clone(guard), debugging),
+            router: router(Arc::clone(guard), debugging, console.clone()),
+            console,
             guard: Arc::clone(guard),
             leaving,
             notice_over,
@@ -235,6 +238,9 @@ impl Connection {
                 Ok(access.unwrap_or(Access::Unauthenticated(Denied::WrongToken)))
             }
             path if path.starts_with("/v1/") => access,
+            _ if self.port.console.is_public(request) => {
+                Ok(access.unwrap_or(Access::Unauthenticated(Denied::WrongToken)))
+            }
             _ => {
                 let access = access?;
                 access
@@ -251,7 +257,10 @@ impl Connection {
         let is_http1 = parts.version <= Version::HTTP_11;
         let access = self.access(&parts);
         let caller = Caller {
-            address: self.address,
+            // Requests for keys do not depend on the client's location, so they skip the check.
+            is_local: !parts.uri.path().starts_with("/v1/")
+                && is_local(self.address)
+                && browser::is_direct(&parts),
             access: access
                 .as_ref()
                 .map_or(Access::Unauthenticated(Denied::NoToken), Access::clone),
@@ -267,12 +276,30 @@ impl Connection {
             .headers
             .get(header::CONNECTION)
             .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));
+        let is_cross_site = browser::is_cross_site_change(&parts);
+        let is_browser =
+            self.port.guard.accounts.expects_credentials() && browser::is_browser(&parts.headers);
         let request = Request::from_parts(parts, body);
         let mut response = match access {
+            _ if is_cross_site => {
+                let message =
+                    "a page of another site may not change anything (Sec-Fetch-Site is cross-site)";
+                self.port
+                    .guard
+                    .metrics
+                    .access_denied
+                    .get(AccessDenial::Right)
+                    .inc();
+                failure(StatusCode::FORBIDDEN, "PERMISSION_DENIED", message)
+            }
             Ok(_) => self.port.router.clone().call(request).await?,
             Err(error) => responses::refused(&error),
         };
         let headers = response.headers_mut();
+        // With `Basic`, a browser would ask for a password, and then add it to the requests of any page.
+        if is_browser && let Some(schemes) = headers.get_mut(header::WWW_AUTHENTICATE) {
+            *schemes = HeaderValue::from_static("Bearer");
+        }
         // Proxies and browsers must not cache responses, because any value or status can change at any time.
         headers.insert(header::CACHE_CONTROL, NO_STORE);
         let is_last =

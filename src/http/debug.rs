@@ -57,6 +57,45 @@ impl Debugging {
         }
     }
 
+    /// All profiles by their file names, or why each is missing. Takes a CPU profile unless `cpu` is zero. The caller
+    /// must have checked that the client is an operator.
+    pub async fn profiles(&self, cpu: Duration) -> Vec<(&'static str, Result<Vec<u8>, String>)> {
+        let permit = || match self.exposure {
+            Exposure::Off => Err(ProfileRefusal::Off),
+            Exposure::Loopback | Exposure::All => self.permit(),
+        };
+        let mut taken = Vec::new();
+        if !cpu.is_zero() {
+            let profile = async { self.cpu_profile(permit()?, cpu.as_secs().to_string()).await };
+            taken.push(("cpu.pb.gz", profile.await));
+        }
+        let heap = async { render(permit()?, profiles::heap).await };
+        taken.push(("heap.pb.gz", heap.await));
+        let tasks = |_permit| profiles::describe(&self.registry.tasks(), false).into_bytes();
+        taken.push(("tasks.txt", permit().map(tasks)));
+        let with_text =
+            |(name, it): (_, Result<_, ProfileRefusal>)| (name, it.map_err(|it| it.to_string()));
+        taken.into_iter().map(with_text).collect()
+    }
+
+    /// Takes a CPU profile. Dropping the future stops it.
+    async fn cpu_profile(
+        &self,
+        permit: OwnedSemaphorePermit,
+        seconds: String,
+    ) -> Result<Vec<u8>, ProfileRefusal> {
+        let valid = seconds
+            .parse()
+            .ok()
+            .filter(|it| (1..=SECONDS_MAX).contains(it));
+        let duration = Duration::from_secs(valid.ok_or(ProfileRefusal::Seconds(seconds))?);
+        let began = self.clock.monotonic();
+        let profiler = CpuProfiler::begin()?;
+        self.clock.sleep(duration).await;
+        let lasted = self.clock.monotonic().saturating_sub(began);
+        render(permit, move || profiler.finish(lasted)).await
+    }
+
     fn admit(&self, caller: &Caller) -> Result<OwnedSemaphorePermit, ProfileRefusal> {
         match self.exposure {
             Exposure::Off => return Err(ProfileRefusal::Off),
@@ -67,6 +106,10 @@ impl Debugging {
             Exposure::Loopback => return Err(ProfileRefusal::NotLocal),
             Exposure::All => {}
         }
+        self.permit()
+    }
+
+    fn permit(&self) -> Result<OwnedSemaphorePermit, ProfileRefusal> {
         let permit = Arc::clone(&self.permit).try_acquire_owned();
         permit.map_err(|_busy| ProfileRefusal::Busy)
     }
@@ -145,30 +188,19 @@ async fn profile(
     (State(debugging), ConnectInfo(caller), Query(parameters)): ProfileRequest,
 ) -> Result<Response, ProfileRefusal> {
     let permit = debugging.admit(&caller)?;
-    let seconds = match parameters.seconds {
-        None => SECONDS_DEFAULT,
-        Some(text) => {
-            let seconds = text.parse().ok();
-            let seconds = seconds.filter(|seconds| (1..=SECONDS_MAX).contains(seconds));
-            seconds.ok_or(ProfileRefusal::Seconds(text))?
-        }
-    };
-    let began = debugging.clock.monotonic();
-    let profiler = CpuProfiler::begin()?;
+    let seconds = (parameters.seconds).unwrap_or_else(|| SECONDS_DEFAULT.to_string());
     tokio::select! {
         biased;
-        () = caller.disconnected() => return Err(ProfileRefusal::Disconnected),
-        () = debugging.clock.sleep(Duration::from_secs(seconds)) => {}
+        profile = debugging.cpu_profile(permit, seconds) => Ok(attachment("profile", profile?)),
+        () = caller.disconnected() => Err(ProfileRefusal::Disconnected),
     }
-    let lasted = debugging.clock.monotonic().saturating_sub(began);
-    render(permit, "profile", move || profiler.finish(lasted)).await
 }
 
 async fn heap(
     (State(debugging), ConnectInfo(caller), Query(_)): ProfileRequest,
 ) -> Result<Response, ProfileRefusal> {
     let permit = debugging.admit(&caller)?;
-    render(permit, "heap", profiles::heap).await
+    Ok(attachment("heap", render(permit, profiles::heap).await?))
 }
 
 async fn goroutine(
@@ -177,28 +209,33 @@ async fn goroutine(
     let permit = debugging.admit(&caller)?;
     let tasks = debugging.registry.tasks();
     match parameters.debug.as_deref() {
-        None | Some("0") => render(permit, "goroutine", move || profiles::tasks(&tasks)).await,
+        None | Some("0") => {
+            let profile = render(permit, move || profiles::tasks(&tasks)).await?;
+            Ok(attachment("goroutine", profile))
+        }
         Some(debug) => Ok(profiles::describe(&tasks, debug != "1").into_response()),
     }
 }
 
-/// Runs `make` on a thread for blocking work, and returns the profile as a file.
+/// Runs `make` on a thread for blocking work.
 async fn render(
     permit: OwnedSemaphorePermit,
-    name: &'static str,
     make: impl FnOnce() -> Result<Vec<u8>, ProfileError> + Send + 'static,
-) -> Result<Response, ProfileRefusal> {
+) -> Result<Vec<u8>, ProfileRefusal> {
     let work = move || {
         // Holds the permit until the work is done, even if the client has disconnected, so that no other profile starts
         // meanwhile.
         let _permit = permit;
         make()
     };
-    let profile = workers::run_blocking(work).await??;
+    Ok(workers::run_blocking(work).await??)
+}
+
+fn attachment(name: &str, profile: Vec<u8>) -> Response {
     let attachment = format!("attachment; filename=\"{name}.pb.gz\"");
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),
         (header::CONTENT_DISPOSITION, attachment.as_str()),
     ];
-    Ok((headers, profile).into_response())
+    (headers, profile).into_response()
 }

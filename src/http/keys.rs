@@ -247,7 +247,7 @@ fn percent_decoded(encoded: &[u8]) -> Vec<u8> {
     decoded
 }
 
-fn is_text(headers: &HeaderMap) -> bool {
+pub(super) fn is_text(headers: &HeaderMap) -> bool {
     let declared = headers
         .get(header::CONTENT_TYPE)
         .and_then(|kind| kind.to_str().ok());

@@ -19,6 +19,7 @@ use super::{
 use crate::{
     api::{Invalid, RequestGuard, ScanParameters},
     config::parse_timeout,
+    key::Database,
     telemetry::{Api, Op},
 };
 
@@ -87,7 +88,8 @@ fn page_of(uri: &Uri) -> Result<(ScanParameters, Option<Duration>), Invalid> {
         timeout,
     }) = Query::try_from_uri(uri).map_err(|refused| invalid_parameters(refused.body_text()))?;
     let parameters = ScanParameters {
-        prefix: prefix.unwrap_or_default(),
+        database: Database::DEFAULT,
+        prefix: prefix.unwrap_or_default().into(),
         cursor: read("cursor", cursor, |cursor| {
             let error = |_| "expected the next_cursor of a previous page".to_owned();
             cursor.parse().map_err(error)

@@ -6,9 +6,12 @@
 //! - `upload`: receives values; `unread`: discards request bodies that no handler reads.
 //! - `keyspace`: listing and flushing of keys.
 //! - `probes`: health, metrics and cluster status; `debug`: profiles.
+//! - `console`: the web console; `browser`: defences against web pages of other sites.
 
+mod browser;
 mod conditions;
 mod connection;
+mod console;
 mod debug;
 mod header_timer;
 mod keys;
@@ -34,10 +37,11 @@ use crate::api::RequestGuard;
 
 use connection::Caller;
 pub use connection::{Port, serve};
+pub use console::Console;
 pub use debug::Debugging;
 
 /// The routes of the port. Unknown paths and methods return errors as JSON, like all other errors of the port.
-fn router(guard: Arc<RequestGuard>, debugging: Debugging) -> Router {
+fn router(guard: Arc<RequestGuard>, debugging: Debugging, console: Console) -> Router {
     let keys = get(keys::read)
         .put(keys::store)
         .post(keys::store)
@@ -56,6 +60,7 @@ fn router(guard: Arc<RequestGuard>, debugging: Debugging) -> Router {
         .route("/v1/keys/{*key}", keys)
         .with_state(guard)
         .merge(debug::routes(debugging))
+        .merge(console::routes(console))
         .fallback(unknown_path)
         .method_not_allowed_fallback(unknown_method)
 }

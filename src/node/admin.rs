@@ -16,10 +16,12 @@ use super::{
     status::{NodeStatus, is_present},
 };
 use crate::{
-    api::{AdminActions, AdminError, ClusterQueries as _, HintTarget},
+    api::{AdminActions, AdminError, ClusterQueries as _, HintTarget, peer::PeerQueries as _},
     clock::BoxFuture,
     hints::TargetHints,
+    protocol::Feature,
     ring::RingMember,
+    transport::CallError,
 };
 
 /// Longest wait for a push-pull that passes an operator command on to another member.
@@ -42,6 +44,34 @@ impl AdminActions for NodeStatus {
 
     fn drain(&self) -> watch::Receiver<pb::DrainProgress> {
         self.departure.request()
+    }
+
+    fn drain_member(&self, node: &str) -> BoxFuture<Result<(), AdminError>> {
+        let (view, name) = (self.view(), node.to_owned());
+        let member = view
+            .members
+            .iter()
+            .find(|it| has_name_or_id(it.node_id, node));
+        let result = match member {
+            None => Err(AdminError::NoMember { node: name }),
+            Some(member) if member.node_id == view.own => self.drain_for_peer(),
+            Some(_) if !Feature::Console.is_supported_by_all(&view) => {
+                Err(AdminError::OldMember { name })
+            }
+            Some(member) => {
+                let call = self.context.transport.drain(member.node_id);
+                let failed = |error: CallError| AdminError::NotConfirmed {
+                    name,
+                    reason: error.to_string(),
+                };
+                return Box::pin(async { call.await.map_err(failed) });
+            }
+        };
+        Box::pin(std::future::ready(result))
+    }
+
+    fn diagnostics(&self, cpu_profile: Duration) -> BoxFuture<pb::DiagnosticsResponse> {
+        self.diagnostic_files(cpu_profile)
     }
 
     fn forget(&self, node: &str) -> BoxFuture<Result<pb::ForgetResponse, AdminError>> {
@@ -132,7 +162,7 @@ fn has_name_or_id(node_id: NodeId, node: &str) -> bool {
 }
 
 impl NodeStatus {
-    fn own_safety(&self) -> OwnSafety {
+    pub(super) fn own_safety(&self) -> OwnSafety {
         let view = self.view();
         let ring = self.context.map.ring.load_full();
         let absent = ring.as_deref().map_or_else(Vec::new, |ring| {

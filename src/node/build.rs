@@ -3,7 +3,7 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64},
     },
     time::Duration,
@@ -28,6 +28,7 @@ use super::{
     seed_failures::SeedFailures,
     status::{
         NodeStatus,
+        history::Histories,
         reload::{Reloader, tuning},
     },
     traces::Traces,
@@ -256,6 +257,8 @@ impl Node {
         let admission = Admission::new(limits.max_concurrent_requests, limits.cpu_threshold);
         let coordinator = coordinator(config, &context, &in_flight);
         let status = NodeStatus {
+            histories: Histories::new(&name),
+            debugging: OnceLock::new(),
             name,
             config: config.clone(),
             memory_limit_bytes,

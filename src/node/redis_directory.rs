@@ -17,7 +17,7 @@ use shard_cache_membership::{
     record::Phase,
     view::{Member, View},
 };
-use shard_cache_proto::cluster::NodeReport;
+use shard_cache_proto::{cluster::NodeReport, peer::ReportRequest};
 
 use super::{Addresses, Advertised, redis_addresses::reported_node, status::NodeStatus};
 use crate::{
@@ -109,14 +109,19 @@ impl RedisDirectory {
         if !self.is_linked(peer.node_id) {
             return false;
         }
-        let report = self.status.context.transport.report(peer.node_id).await;
+        let report = self
+            .status
+            .context
+            .transport
+            .report(peer.node_id, ReportRequest::default())
+            .await;
         let report = report.inspect_err(|error| {
             tracing::debug!(peer = %peer.node_id, %error, "cannot get the Redis address of a peer");
         });
         let Ok(report) = report else {
             return false;
         };
-        let report = NodeReport::decode(report).ok();
+        let report = NodeReport::decode(report.report).ok();
         let node = report.and_then(|report| reported_node(peer.node_id, &report));
         lock(&self.peers).insert(peer, node);
         true

@@ -2,18 +2,18 @@
 
 mod cluster;
 mod health;
+pub(super) mod history;
 pub(super) mod reload;
 mod scrape;
 
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
-use bytes::Bytes;
 use prost::Message as _;
 use shard_cache_membership::{
     handle::Handle,
@@ -21,18 +21,20 @@ use shard_cache_membership::{
     replay::Introduction,
     view::{Liveness, Member, View},
 };
-use shard_cache_proto::cluster as pb;
+use shard_cache_proto::{cluster as pb, peer};
 use xxhash_rust::xxh3::Xxh3;
 
+use history::Histories;
 use reload::Reloader;
 
 use crate::{
-    api::{ClusterQueries, NodeHealth, peer::PeerQueries},
+    api::{AdminError, ClusterQueries, NodeHealth, peer::PeerQueries},
     clock::{BoxFuture, Monotonic},
-    config::Config,
+    config::{Config, Console},
     context::NodeContext,
     coordinator::{Coordinator, HotKey},
     hints::PendingHints,
+    http::Debugging,
     key::{Key, Slot},
     node::{
         departure::Departure, redis_addresses::address_text, ring_controller::RingControllerHandle,
@@ -82,6 +84,9 @@ pub(super) struct NodeStatus {
     pub(super) departure: Departure,
     pub(super) machine: Machine,
     pub(super) started: Monotonic,
+    pub(super) histories: Histories,
+    /// Takes profiles. Set when the node opens its ports.
+    pub(super) debugging: OnceLock<Debugging>,
 }
 
 impl NodeStatus {
@@ -230,7 +235,12 @@ impl ClusterQueries for NodeStatus {
     }
 
     fn status(&self) -> BoxFuture<pb::StatusResponse> {
-        self.cluster_status()
+        let answers = self.ask_members(|_| None);
+        Box::pin(async { answers.await.0 })
+    }
+
+    fn history(self: Arc<Self>, from_millis: u64) -> BoxFuture<pb::HistoryResponse> {
+        Box::pin(async move { self.cluster_history(from_millis).await })
     }
 
     fn members(&self) -> pb::MembersResponse {
@@ -292,8 +302,24 @@ impl PeerQueries for NodeStatus {
         })
     }
 
-    fn encoded_report(&self) -> Bytes {
-        ClusterQueries::report(self).encode_to_vec().into()
+    fn report_to_peer(&self, request: peer::ReportRequest) -> peer::ReportResponse {
+        let history = request.history_from_millis.map(|it| self.own_history(it));
+        peer::ReportResponse {
+            report: self.report().encode_to_vec().into(),
+            history: history
+                .map(|it| it.encode_to_vec().into())
+                .unwrap_or_default(),
+        }
+    }
+
+    fn drain_for_peer(&self) -> Result<(), AdminError> {
+        if self.config.server.http.console != Console::On {
+            let name = self.name.clone();
+            return Err(AdminError::NoConsole { name });
+        }
+        tracing::info!("an operator has requested a drain in the console");
+        self.departure.request();
+        Ok(())
     }
 
     fn mark_for_repair(&self, slots: &SlotSet) {

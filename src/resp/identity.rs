@@ -205,7 +205,7 @@ impl From<Denied> for Fault {
             Denied::NoCertificate => Self::NoCertificate,
             Denied::NoToken => Self::NoAuth,
             Denied::WrongToken => Self::WrongPassword,
-            Denied::Key => Self::NoKeyRight,
+            Denied::Key | Denied::Read => Self::NoKeyRight,
             Denied::Admin => Self::NoAdmin,
         }
     }

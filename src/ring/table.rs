@@ -420,6 +420,10 @@ impl SlotTable {
         self.unsettled.is_empty() && self.rechecks.is_empty()
     }
 
+    pub fn are_moving(&self) -> bool {
+        self.ring.is_some() && !self.unsettled.is_empty()
+    }
+
     pub fn counts(&self) -> SlotCounts {
         let mut counts = SlotCounts {
             unsettled: self.unsettled.len(),

@@ -8,7 +8,8 @@
 //! | probes, `grpc.health.v1` | nothing |
 //! | single keys, scans by prefix, in any database | `read` or `write` permission, and a matching key prefix |
 //! | metrics, details of health, members, reflection | any user |
-//! | flushes, key counts, profiles, operator commands | `admin` permission |
+//! | the history | `read` permission |
+//! | flushes, key counts, profiles, operator commands, changes in the console | `admin` permission |
 
 use std::sync::{
     Arc,
@@ -51,6 +52,8 @@ pub enum Denied {
     WrongToken,
     #[error("access denied: this user may not access this key")]
     Key,
+    #[error("access denied: this requires the `read` permission")]
+    Read,
     #[error("access denied: this requires the `admin` permission")]
     Admin,
 }
@@ -78,6 +81,11 @@ impl Access {
     /// Checks the permission to list the keys with this prefix. Users have the same permissions in every database.
     pub fn scan(&self, prefix: &[u8]) -> Result<(), Denied> {
         self.require(Denied::Key, |user| user.reads && user.covers(prefix))
+    }
+
+    /// Checks the permission to see the history of the cluster, in the console or in `shard-cache top`.
+    pub fn history(&self) -> Result<(), Denied> {
+        self.require(Denied::Read, |user| user.reads)
     }
 
     /// Checks the permission to operate on all keys, as flushes and key counts do.

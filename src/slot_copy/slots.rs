@@ -189,6 +189,11 @@ impl Slots {
         lock(&self.table).availability(reached)
     }
 
+    /// Whether any slot is changing its owners. Takes constant time.
+    pub fn are_moving(&self) -> bool {
+        lock(&self.table).are_moving()
+    }
+
     /// Whether all slots are settled.
     pub fn is_settled(&self) -> bool {
         lock(&self.table).is_settled()

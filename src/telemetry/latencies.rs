@@ -69,7 +69,12 @@ impl Latencies {
     }
 
     pub fn count(&self) -> u64 {
-        (0..BUCKETS).map(|bucket| self.within(bucket)).sum()
+        self.counts().sum()
+    }
+
+    /// The number of observations in each bucket.
+    pub fn counts(&self) -> impl Iterator<Item = u64> {
+        (0..BUCKETS).map(|bucket| self.within(bucket))
     }
 
     fn within(&self, bucket: usize) -> u64 {
@@ -86,8 +91,7 @@ impl fmt::Debug for Latencies {
 impl EncodeMetric for Latencies {
     fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
         let bounds = LATENCY_BUCKETS.into_iter().chain([f64::INFINITY]);
-        let counts = (0..BUCKETS).map(|bucket| self.within(bucket));
-        let buckets: Vec<(f64, u64)> = bounds.zip(counts).collect();
+        let buckets: Vec<(f64, u64)> = bounds.zip(self.counts()).collect();
         let count = buckets.iter().map(|(_, count)| count).sum();
         let seconds = self.0.sum(|sums| sums.nanos.load(Relaxed)) as f64 / 1e9;
         encoder.encode_histogram::<NoLabelSet>(seconds, count, &buckets, None)

@@ -25,7 +25,7 @@ use tracing_subscriber::{
     util::SubscriberInitExt as _,
 };
 
-use super::{journal::with_priority, log_queue::LogQueue, traces};
+use super::{journal::with_priority, log_queue::LogQueue, recent_logs, traces};
 use crate::config::LogFormat;
 
 /// How long a process waits for its last log lines to be written before it exits.
@@ -137,18 +137,28 @@ pub fn write_line(level: Level, text: &str) {
 /// Creates the writers for log events.
 struct Lines;
 
-/// The writer for one log event, with its level.
-struct Line(Level);
+/// The writer for one log event.
+struct Line {
+    level: Level,
+    /// Whether the line also goes to [`recent_logs`].
+    is_kept: bool,
+}
 
 impl MakeWriter<'_> for Lines {
     type Writer = Line;
 
     fn make_writer(&self) -> Line {
-        Line(Level::INFO)
+        Line {
+            level: Level::INFO,
+            is_kept: false,
+        }
     }
 
     fn make_writer_for(&self, event: &Metadata<'_>) -> Line {
-        Line(*event.level())
+        Line {
+            level: *event.level(),
+            is_kept: recent_logs::is_kept(event),
+        }
     }
 }
 
@@ -156,7 +166,10 @@ impl MakeWriter<'_> for Lines {
 impl io::Write for Line {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event);
-        LINES.push(with_priority(self.0, &text).as_bytes());
+        LINES.push(with_priority(self.level, &text).as_bytes());
+        if self.is_kept {
+            recent_logs::add(event);
+        }
         Ok(event.len())
     }
 

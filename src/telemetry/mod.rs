@@ -12,6 +12,7 @@ pub mod machine;
 pub mod metrics;
 pub mod peers;
 pub mod process;
+pub mod recent_logs;
 pub mod reference;
 pub mod snapshot;
 pub mod start;

@@ -81,6 +81,12 @@ pub trait Connection: Send {
         request: peer::ReportRequest,
     ) -> BoxFuture<Result<peer::ReportResponse, Status>>;
 
+    /// Asks the peer to shut down gracefully.
+    fn drain(
+        self: Box<Self>,
+        request: peer::DrainRequest,
+    ) -> BoxFuture<Result<peer::DrainResponse, Status>>;
+
     /// Exchanges the sequence numbers that nodes use to reject replayed gossip. Each side sends the number above which
     /// its own encrypted datagrams are valid.
     fn introduce(

@@ -203,6 +203,13 @@ impl Connection for GrpcConnection {
         Box::pin(async move { Ok(self.client.notify(request).await?.into_inner()) })
     }
 
+    fn drain(
+        mut self: Box<Self>,
+        request: peer::DrainRequest,
+    ) -> BoxFuture<Result<peer::DrainResponse, Status>> {
+        Box::pin(async move { Ok(self.client.drain(request).await?.into_inner()) })
+    }
+
     fn report(
         mut self: Box<Self>,
         request: peer::ReportRequest,

@@ -37,7 +37,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use shard_cache_membership::identity::NodeId;
-use shard_cache_proto::peer::{NotifyRequest, NotifyResponse};
+use shard_cache_proto::peer::{NotifyRequest, NotifyResponse, ReportRequest, ReportResponse};
 use thiserror::Error;
 
 pub(crate) use frames::{Frames, Keepalive, PREAMBLE};
@@ -187,8 +187,15 @@ pub trait PeerTransport: Send + Sync + 'static {
         request: NotifyRequest,
     ) -> BoxFuture<Result<NotifyResponse, CallError>>;
 
-    /// Asks a peer for its status, an encoded `shardcache.v1.NodeReport`.
-    fn report(&self, peer: NodeId) -> BoxFuture<Result<Bytes, CallError>>;
+    /// Asks a peer for its status, and for its history if the request says so.
+    fn report(
+        &self,
+        peer: NodeId,
+        request: ReportRequest,
+    ) -> BoxFuture<Result<ReportResponse, CallError>>;
+
+    /// Asks a peer to shut down gracefully. Completes when the peer has accepted the request.
+    fn drain(&self, peer: NodeId) -> BoxFuture<Result<(), CallError>>;
 }
 
 /// Receives the answers to submitted operations.
@@ -213,6 +220,18 @@ pub enum LinkState {
     Stalled,
     /// The link is not connected.
     Down,
+}
+
+impl LinkState {
+    /// The name in responses.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Stalled => "stalled",
+            Self::Down => "down",
+        }
+    }
 }
 
 /// The latency to expect from a peer. Coordinators use it to choose which owners to ask, and when to hedge a read by

@@ -522,11 +522,19 @@ impl PeerTransport for StreamTransport {
         self.call(peer, request, Connection::notify, Ok)
     }
 
-    fn report(&self, peer: NodeId) -> BoxFuture<Result<Bytes, CallError>> {
-        let request = |_: &Shared, _: PeerTarget| peer::ReportRequest {};
-        self.call(peer, request, Connection::report, |response| {
-            Ok(response.report)
-        })
+    fn report(
+        &self,
+        peer: NodeId,
+        request: peer::ReportRequest,
+    ) -> BoxFuture<Result<peer::ReportResponse, CallError>> {
+        self.call(peer, move |_, _| request, Connection::report, Ok)
+    }
+
+    fn drain(&self, peer: NodeId) -> BoxFuture<Result<(), CallError>> {
+        let request = |_: &Shared, target: PeerTarget| peer::DrainRequest {
+            receiver: target.boot_id.0,
+        };
+        self.call(peer, request, Connection::drain, |_| Ok(()))
     }
 }
 

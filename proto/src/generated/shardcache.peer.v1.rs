@@ -120,6 +120,9 @@ pub struct Read {
     /// of the function with the version. Since version 6 of the protocol between nodes.
     #[prost(bytes = "bytes", tag = "8")]
     pub function: ::prost::bytes::Bytes,
+    /// The read does not count as an access for eviction. Since version 9 of the protocol between nodes.
+    #[prost(bool, tag = "9")]
+    pub peek: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ballot {
@@ -1194,12 +1197,27 @@ pub struct Receipt {
     pub revision: ::core::option::Option<Revision>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReportRequest {}
+pub struct DrainRequest {
+    /// The boot id that the sender expects the receiver to have.
+    #[prost(fixed64, tag = "1")]
+    pub receiver: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportRequest {
+    /// Requests the receiver's history from this time on. Since version 9 of the protocol between nodes.
+    #[prost(uint64, optional, tag = "1")]
+    pub history_from_millis: ::core::option::Option<u64>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportResponse {
     /// An encoded shardcache.v1.NodeReport.
     #[prost(bytes = "bytes", tag = "1")]
     pub report: ::prost::bytes::Bytes,
+    /// An encoded shardcache.v1.NodeHistory. Empty if it was not requested.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub history: ::prost::bytes::Bytes,
 }
 /// Why a key has no value. Only for diagnostics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1557,7 +1575,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Notify"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the node's own report for Cluster.Status.
+        /// Returns the node's own report for Cluster.Status, and its history for Cluster.History.
         pub async fn report(
             &mut self,
             request: impl tonic::IntoRequest<super::ReportRequest>,
@@ -1577,6 +1595,28 @@ pub mod peer_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Report"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Starts a graceful shutdown of the receiver, for the console. Since version 9 of the protocol between nodes.
+        pub async fn drain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrainRequest>,
+        ) -> std::result::Result<tonic::Response<super::DrainResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/Drain",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Drain"));
             self.inner.unary(req, path, codec).await
         }
         /// Exchanges the sequence numbers up to which the nodes reject each other's encrypted gossip as a replay. Only called
@@ -1682,11 +1722,16 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::NotifyRequest>,
         ) -> std::result::Result<tonic::Response<super::NotifyResponse>, tonic::Status>;
-        /// Returns the node's own report for Cluster.Status.
+        /// Returns the node's own report for Cluster.Status, and its history for Cluster.History.
         async fn report(
             &self,
             request: tonic::Request<super::ReportRequest>,
         ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status>;
+        /// Starts a graceful shutdown of the receiver, for the console. Since version 9 of the protocol between nodes.
+        async fn drain(
+            &self,
+            request: tonic::Request<super::DrainRequest>,
+        ) -> std::result::Result<tonic::Response<super::DrainResponse>, tonic::Status>;
         /// Exchanges the sequence numbers up to which the nodes reject each other's encrypted gossip as a replay. Only called
         /// on nodes with a cluster secret.
         async fn introduce(
@@ -2188,6 +2233,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/shardcache.peer.v1.Peer/Drain" => {
+                    #[allow(non_camel_case_types)]
+                    struct DrainSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::DrainRequest>
+                    for DrainSvc<T> {
+                        type Response = super::DrainResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DrainRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::drain(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DrainSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -217,6 +217,125 @@ pub struct Owner {
     #[prost(fixed64, tag = "2")]
     pub score: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryRequest {
+    /// until_millis of an earlier response, to get only what the called node has collected since. 0 for everything.
+    #[prost(uint64, tag = "1")]
+    pub from_millis: u64,
+}
+/// All times are milliseconds since the Unix epoch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistoryResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<StatusResponse>,
+    #[prost(message, optional, tag = "2")]
+    pub summary: ::core::option::Option<Summary>,
+    /// The members with a history, without their events. Members of older releases have none.
+    #[prost(message, repeated, tag = "3")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeHistory>,
+    /// The events of all members, oldest first. An event that several members have seen appears once.
+    #[prost(message, repeated, tag = "4")]
+    pub events: ::prost::alloc::vec::Vec<Event>,
+    /// The time of the called node's last collection.
+    #[prost(uint64, tag = "5")]
+    pub until_millis: u64,
+    /// Upper bounds of Sample.latency_counts. The last count has no bound.
+    #[prost(double, repeated, tag = "6")]
+    pub latency_bounds_seconds: ::prost::alloc::vec::Vec<f64>,
+}
+/// The state of the cluster in one sentence: "STATE since TIME; RISK; ADVICE". The time and the risk are optional.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Summary {
+    /// ok, warning or critical
+    #[prost(string, tag = "1")]
+    pub severity: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    /// 0 if the time is unknown or does not matter.
+    #[prost(uint64, tag = "3")]
+    pub since_millis: u64,
+    #[prost(string, tag = "4")]
+    pub risk: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub advice: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeHistory {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub samples: ::prost::alloc::vec::Vec<Sample>,
+    #[prost(message, repeated, tag = "3")]
+    pub events: ::prost::alloc::vec::Vec<Event>,
+    /// The node's time when it answered.
+    #[prost(uint64, tag = "4")]
+    pub until_millis: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub links: ::prost::alloc::vec::Vec<Link>,
+    /// How far the node's clock is ahead of the median of its peers' clocks.
+    #[prost(sint64, tag = "6")]
+    pub clock_offset_millis: i64,
+}
+/// What a node has done in about one second.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sample {
+    /// The end and the length of the interval.
+    #[prost(uint64, tag = "1")]
+    pub at_millis: u64,
+    #[prost(uint64, tag = "2")]
+    pub duration_millis: u64,
+    /// Client requests that have ended.
+    #[prost(uint64, tag = "3")]
+    pub requests: u64,
+    /// Requests that found no quorum, timed out, or have an unknown outcome.
+    #[prost(uint64, tag = "4")]
+    pub failed: u64,
+    /// Requests that the node rejected because it was overloaded.
+    #[prost(uint64, tag = "5")]
+    pub rejected: u64,
+    #[prost(uint64, tag = "6")]
+    pub hits: u64,
+    #[prost(uint64, tag = "7")]
+    pub misses: u64,
+    #[prost(uint64, tag = "8")]
+    pub evictions: u64,
+    /// Memory of the entries at the end of the interval.
+    #[prost(uint64, tag = "9")]
+    pub memory_bytes: u64,
+    /// The number of requests in each latency bucket.
+    #[prost(uint64, repeated, tag = "10")]
+    pub latency_counts: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Event {
+    #[prost(uint64, tag = "1")]
+    pub at_millis: u64,
+    /// joined, draining, left, unreachable, suspected, down, up, slots_moving, slots_settled, slots_lost, rejecting,
+    /// clock_offset or certificate_expiry
+    #[prost(string, tag = "2")]
+    pub kind: ::prost::alloc::string::String,
+    /// The member that the event concerns. Empty if it concerns the cluster.
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub text: ::prost::alloc::string::String,
+    /// The member that has recorded the event.
+    #[prost(string, tag = "5")]
+    pub observer: ::prost::alloc::string::String,
+}
+/// A node's link to a peer.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Link {
+    #[prost(string, tag = "1")]
+    pub peer: ::prost::alloc::string::String,
+    /// up, stalled or down
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    /// The smoothed round-trip time. 0 before the first measurement.
+    #[prost(uint64, tag = "3")]
+    pub round_trip_micros: u64,
+}
 /// Generated client implementations.
 pub mod cluster_client {
     #![allow(
@@ -377,6 +496,32 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("shardcache.v1.Cluster", "Owners"));
             self.inner.unary(req, path, codec).await
         }
+        /// The status, the samples of the last 15 minutes, and the last events of all members. Requires the `read` permission.
+        /// The called node asks the members at most once per second, for all its clients together.
+        pub async fn history(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Cluster/History",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("shardcache.v1.Cluster", "History"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -407,6 +552,12 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::OwnersRequest>,
         ) -> std::result::Result<tonic::Response<super::OwnersResponse>, tonic::Status>;
+        /// The status, the samples of the last 15 minutes, and the last events of all members. Requires the `read` permission.
+        /// The called node asks the members at most once per second, for all its clients together.
+        async fn history(
+            &self,
+            request: tonic::Request<super::HistoryRequest>,
+        ) -> std::result::Result<tonic::Response<super::HistoryResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct ClusterServer<T> {
@@ -613,6 +764,49 @@ pub mod cluster_server {
                     };
                     Box::pin(fut)
                 }
+                "/shardcache.v1.Cluster/History" => {
+                    #[allow(non_camel_case_types)]
+                    struct HistorySvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::HistoryRequest>
+                    for HistorySvc<T> {
+                        type Response = super::HistoryResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HistoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -802,6 +996,30 @@ pub struct SetLogLevelResponse {
     /// The previous log level.
     #[prost(string, tag = "2")]
     pub before: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiagnosticsRequest {
+    /// Duration of the CPU profile, up to 60. 0 for no CPU profile.
+    #[prost(uint32, tag = "1")]
+    pub cpu_profile_seconds: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DiagnosticsResponse {
+    /// Name of the called node.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub files: ::prost::alloc::vec::Vec<DiagnosticFile>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiagnosticFile {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub content: ::prost::bytes::Bytes,
+    /// Why the content is missing. Empty if it is not.
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
 pub mod admin_client {
@@ -1092,6 +1310,32 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "SetLogLevel"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the node's metrics, configuration, recent log lines and profiles, for a bug report. They contain no keys,
+        /// values or secrets. Requires the same permission as calls that change something.
+        pub async fn diagnostics(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiagnosticsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiagnosticsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/Diagnostics",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("shardcache.v1.Admin", "Diagnostics"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1171,6 +1415,15 @@ pub mod admin_server {
             request: tonic::Request<super::SetLogLevelRequest>,
         ) -> std::result::Result<
             tonic::Response<super::SetLogLevelResponse>,
+            tonic::Status,
+        >;
+        /// Returns the node's metrics, configuration, recent log lines and profiles, for a bug report. They contain no keys,
+        /// values or secrets. Requires the same permission as calls that change something.
+        async fn diagnostics(
+            &self,
+            request: tonic::Request<super::DiagnosticsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiagnosticsResponse>,
             tonic::Status,
         >;
     }
@@ -1584,6 +1837,49 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetLogLevelSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/shardcache.v1.Admin/Diagnostics" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiagnosticsSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::DiagnosticsRequest>
+                    for DiagnosticsSvc<T> {
+                        type Response = super::DiagnosticsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiagnosticsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::diagnostics(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiagnosticsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -251,6 +251,8 @@ impl Tamper for peer::Introduction {}
 impl Tamper for peer::PullSlotsRequest {}
 impl Tamper for peer::PushPullRequest {}
 impl Tamper for peer::PushPullResponse {}
+impl Tamper for peer::DrainRequest {}
+impl Tamper for peer::DrainResponse {}
 impl Tamper for peer::ReportRequest {}
 impl Tamper for peer::ReportResponse {}
 

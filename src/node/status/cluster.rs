@@ -4,30 +4,36 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use prost::Message as _;
-use shard_cache_membership::view::{Liveness, View};
-use shard_cache_proto::cluster as pb;
+use shard_cache_membership::view::{Liveness, Member};
+use shard_cache_proto::{cluster as pb, peer::ReportRequest};
 
 use super::NodeStatus;
-use crate::{api::ClusterQueries as _, clock::BoxFuture, node::owners};
+use crate::{api::ClusterQueries as _, clock::BoxFuture, node::owners, protocol::Feature};
 
 /// Timeout for the reports of all members, so that the client gets the response within a second.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(700);
 
 impl NodeStatus {
-    pub(super) fn cluster_status(&self) -> BoxFuture<pb::StatusResponse> {
+    /// Asks all members concurrently for their status. For the name of a member, `history_from` returns the time from which
+    /// its history is wanted, if it is.
+    pub(super) fn ask_members(
+        &self,
+        history_from: impl Fn(&str) -> Option<u64>,
+    ) -> BoxFuture<(pb::StatusResponse, Vec<pb::NodeHistory>)> {
         let view = self.view();
-        let reports = self.collect_reports(&view);
+        let ask = |it: &Member| self.ask_member(it, history_from(&view.name_of(it.node_id)));
+        let answers = join_all(self.remembered(&view).map(ask));
         let (name, cluster_id) = (self.name.clone(), self.config.cluster.id.clone());
         let replication_factor = owners(self.config.cluster.replication_factor);
         let quorum = self.config.client.quorum;
         Box::pin(async move {
-            let mut nodes = join_all(reports).await;
+            let (mut nodes, histories): (Vec<_>, Vec<_>) = answers.await.into_iter().unzip();
             nodes.sort_by_cached_key(sort_key);
             let reports = || nodes.iter().filter_map(|node| node.report.as_ref());
             let rings_agree = agree(reports().map(|report| report.ring_hash.as_str()));
             let views_agree = agree(reports().map(|report| report.view_hash.as_str()));
             let views = views(&nodes);
-            pb::StatusResponse {
+            let status = pb::StatusResponse {
                 cluster_id,
                 asked: name,
                 rings_agree,
@@ -37,40 +43,49 @@ impl NodeStatus {
                 write_quorum: u32::from(owners(quorum.write_quorum)),
                 nodes,
                 views,
-            }
+            };
+            (status, histories.into_iter().flatten().collect())
         })
     }
 
-    /// Requests the reports of all members concurrently.
-    fn collect_reports(&self, view: &View) -> Vec<BoxFuture<pb::NodeStatus>> {
-        self.remembered(view)
-            .map(|member| {
-                let message = self.member_to_proto(member);
-                if member.node_id == self.context.own {
-                    let status = node_status(message, Ok(self.report()));
-                    return Box::pin(std::future::ready(status)) as BoxFuture<_>;
+    /// Requests the report of a member, and its history if `history_from_millis` is set.
+    fn ask_member(
+        &self,
+        member: &Member,
+        history_from_millis: Option<u64>,
+    ) -> BoxFuture<(pb::NodeStatus, Option<pb::NodeHistory>)> {
+        let message = self.member_to_proto(member);
+        if member.node_id == self.context.own {
+            let history = history_from_millis.map(|it| self.own_history(it));
+            let status = node_status(message, Ok(self.report()));
+            return Box::pin(std::future::ready((status, history)));
+        }
+        let has_history = member.protocol_max >= Feature::Console as u8;
+        let request = ReportRequest {
+            history_from_millis: history_from_millis.filter(|_| has_history),
+        };
+        // Members that are down are asked as well, because this node may be wrong about them.
+        let is_down = member.liveness == Liveness::Down;
+        let call = self.context.transport.report(member.node_id, request);
+        let timeout = self.context.clock.sleep(STATUS_TIMEOUT);
+        Box::pin(async move {
+            let response = tokio::select! {
+                biased;
+                response = call => response.map_err(|error| error.to_string()),
+                () = timeout => {
+                    let error = format!("no answer within {STATUS_TIMEOUT:?}");
+                    return (node_status(message, Err(error)), None);
                 }
-                // Members that are down are asked as well, because this node may be wrong about them.
-                let is_down = member.liveness == Liveness::Down;
-                let call = self.context.transport.report(member.node_id);
-                let timeout = self.context.clock.sleep(STATUS_TIMEOUT);
-                Box::pin(async move {
-                    let response = tokio::select! {
-                        biased;
-                        response = call => response.map_err(|error| error.to_string()),
-                        () = timeout => {
-                            let error = format!("no answer within {STATUS_TIMEOUT:?}");
-                            return node_status(message, Err(error));
-                        }
-                    };
-                    let report = response.and_then(|bytes| {
-                        pb::NodeReport::decode(bytes).map_err(|error| error.to_string())
-                    });
-                    let prefix = if is_down { "down: " } else { "" };
-                    node_status(message, report.map_err(|error| format!("{prefix}{error}")))
-                })
-            })
-            .collect()
+            };
+            let history = response.as_ref().ok().filter(|it| !it.history.is_empty());
+            let history = history.and_then(|it| pb::NodeHistory::decode(&*it.history).ok());
+            let report = response.and_then(|response| {
+                pb::NodeReport::decode(response.report).map_err(|error| error.to_string())
+            });
+            let prefix = if is_down { "down: " } else { "" };
+            let report = report.map_err(|error| format!("{prefix}{error}"));
+            (node_status(message, report), history)
+        })
     }
 }
 

@@ -66,6 +66,11 @@ impl Reloader {
         }
     }
 
+    /// Every field of the configuration in use, with its value as text.
+    pub(in crate::node) fn fields(&self) -> BTreeMap<String, String> {
+        self.current().fields.clone()
+    }
+
     fn current(&self) -> MutexGuard<'_, CurrentConfig> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -44,6 +44,7 @@ fn operation(token: u64, key_bytes: usize) -> Operation {
             key: Key::new(Bytes::from(vec![b'k'; key_bytes])),
             projection: Projection::Record,
             is_explained: false,
+            is_peek: false,
             ballot: None,
             function: None,
             lease: None,

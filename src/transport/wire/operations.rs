@@ -153,6 +153,7 @@ pub(crate) fn put_operation(operation: Operation, now: Monotonic, out: &mut Byte
             key,
             projection,
             is_explained,
+            is_peek,
             ballot,
             function,
             lease,
@@ -172,7 +173,8 @@ pub(crate) fn put_operation(operation: Operation, now: Monotonic, out: &mut Byte
             }
             let function = function.as_ref().map_or(&[][..], |function| function);
             end.length_unless_empty(8, function.len());
-            put_parts(7, &key, &[end.bytes(), function], out);
+            let peek: &[u8] = if is_peek { &[9 << 3 | VARINT, 1] } else { &[] };
+            put_parts(7, &key, &[end.bytes(), function, peek], out);
         }
         Kind::Updates(updates) => {
             let message = updates::encode(*updates, now);
@@ -273,11 +275,13 @@ fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
     let function = fields
         .message(8)?
         .map(|it| Box::new(it.frame.slice_ref(it.rest)));
+    let is_peek = fields.varint(9)? > 0;
     fields.end()?;
     Ok(Kind::Read {
         key: Key::new(key),
         projection,
         is_explained: explain,
+        is_peek,
         ballot,
         function,
         lease: holder.map(|holder| {

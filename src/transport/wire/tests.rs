@@ -64,6 +64,7 @@ fn any_kind() -> impl Strategy<Value = Kind> {
             key,
             projection,
             is_explained,
+            is_peek: is_explained != ballot.is_some(),
             ballot,
             function: is_explained.then(|| Box::new(Bytes::from_static(b"function"))),
             lease: ballot.map(|holder| Box::new(Lease {
@@ -280,6 +281,7 @@ fn read() -> Operation {
             key: Key::new(Bytes::from_static(b"k")),
             projection: Projection::Record,
             is_explained: false,
+            is_peek: false,
             ballot: None,
             function: None,
             lease: None,
@@ -304,6 +306,7 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         key: key.clone(),
         projection: Projection::RecordUpTo(7),
         is_explained: true,
+        is_peek: true,
         ballot: Some(version),
         function: Some(Box::new(Bytes::from_static(b"function"))),
         lease: Some(Box::new(Lease {

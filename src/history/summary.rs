@@ -1,0 +1,131 @@
+//! The state of the cluster in one sentence: what is the matter, what it means for the data, and what to do.
+
+use shard_cache_proto::cluster::{NodeStatus, StatusResponse, Summary};
+
+/// A sentence names at most this many nodes, and counts the rest.
+const NAMES_MAX: usize = 3;
+const NO_LOSS: &str = "no data is lost";
+
+/// What the node that has collected the status knows in addition.
+#[derive(Clone, Default, Debug)]
+pub struct Situation {
+    /// When the first of the unreachable members failed, if this node has seen it.
+    pub failing_since_millis: Option<u64>,
+    /// The share of the slots that lack a quorum among the members that have answered, 0 to 1.
+    pub unavailable_ratio: f64,
+    /// Whether the cluster has declared slots lost in the last 15 minutes.
+    pub has_lost_slots: bool,
+    /// Whether lost slots wait for `cluster accept-losses`.
+    pub awaits_acceptance: bool,
+    /// Why stopping a node could lose acknowledged writes.
+    pub reasons_against_stopping: Vec<String>,
+}
+
+pub fn summarize(status: &StatusResponse, situation: &Situation) -> Summary {
+    let own = status.nodes.iter().find(|it| name(it) == status.asked);
+    if let Some(report) = own.and_then(|it| it.report.as_ref())
+        && report.status == "joining"
+    {
+        let state = format!("{} is starting ({})", status.asked, report.reason);
+        let advice = "wait, and start any node that it waits for";
+        return summary("warning", state, "it is not ready for clients", advice);
+    }
+    let missing = Vec::from_iter(status.nodes.iter().filter(|it| it.report.is_none()));
+    let mut summary = match missing.is_empty() {
+        true => all_up(status, situation),
+        false => unreachable(status, &missing, situation),
+    };
+    if situation.awaits_acceptance {
+        summary.severity = "critical".into();
+        summary.risk = "some slots have lost their data, and are unavailable".into();
+        summary.advice = "run `shard-cache cluster accept-losses` to use them again".into();
+    } else if situation.has_lost_slots && summary.severity != "critical" {
+        summary.severity = "warning".into();
+        summary.risk = "some slots have lost their data in the last 15 minutes".into();
+    }
+    summary
+}
+
+fn all_up(status: &StatusResponse, situation: &Situation) -> Summary {
+    let count = status.nodes.len();
+    let up = match count {
+        1 => "1 of 1 nodes is up".to_owned(),
+        _ => format!("{count} of {count} nodes are up"),
+    };
+    let problem = status.nodes.iter().find_map(|node| {
+        let (name, report) = (name(node), node.report.as_ref()?);
+        match (report.status.as_str(), report.hints_pending) {
+            ("ok", 0) => None,
+            ("ok", hints) => Some(format!("{name} has {hints} undelivered hints")),
+            (status, _) if report.reason.is_empty() => Some(format!("{name} is {status}")),
+            (status, _) => Some(format!("{name} is {status} ({})", report.reason)),
+        }
+    });
+    if problem.is_none() && (count == 1 || status.write_quorum == 1) {
+        let risk = "an acknowledged write may have only one copy";
+        return summary("ok", up, risk, "don't kill a node whose data you need");
+    }
+    match problem.or_else(|| situation.reasons_against_stopping.first().cloned()) {
+        None => summary("ok", up, "", "any one may be stopped"),
+        Some(problem) => {
+            let state = format!("{up}, but {problem}");
+            summary("warning", state, NO_LOSS, "don't stop a node now")
+        }
+    }
+}
+
+fn unreachable(status: &StatusResponse, missing: &[&NodeStatus], situation: &Situation) -> Summary {
+    let names = names(missing);
+    let verb = if missing.len() == 1 { "is" } else { "are" };
+    let state = format!("{names} {verb} unreachable");
+    let is_in_ring = |it: &&NodeStatus| it.member.as_ref().is_some_and(|it| it.in_ring);
+    let is_ring_affected = missing.iter().any(is_in_ring);
+    let summary = if situation.unavailable_ratio > 0.0 {
+        let percent = (100.0 * situation.unavailable_ratio).ceil();
+        let risk = format!("{percent} % of the keys are unavailable, and data may be lost");
+        let advice = format!("don't stop another node, and bring {names} back now");
+        summary("critical", state, &risk, &advice)
+    } else {
+        let risk = match status.write_quorum {
+            1 => "writes with only one copy may be lost",
+            _ => NO_LOSS,
+        };
+        let advice = if is_ring_affected || !situation.reasons_against_stopping.is_empty() {
+            format!("don't stop another node, and restart {names}")
+        } else {
+            format!("restart {names}, or run `shard-cache cluster forget NODE`")
+        };
+        summary("warning", state, risk, &advice)
+    };
+    Summary {
+        since_millis: situation.failing_since_millis.unwrap_or(0),
+        ..summary
+    }
+}
+
+fn summary(severity: &str, state: String, risk: &str, advice: &str) -> Summary {
+    Summary {
+        severity: severity.to_owned(),
+        state,
+        since_millis: 0,
+        risk: risk.to_owned(),
+        advice: advice.to_owned(),
+    }
+}
+
+fn name(node: &NodeStatus) -> &str {
+    node.member.as_ref().map_or("", |it| &it.name)
+}
+
+/// Returns "a", "a and b", "a, b and c", or "a, b and 5 more".
+fn names(nodes: &[&NodeStatus]) -> String {
+    let mut names = Vec::from_iter(nodes.iter().map(|it| name(it).to_owned()));
+    if names.len() > NAMES_MAX {
+        names.truncate(NAMES_MAX - 1);
+        names.push(format!("{} more", nodes.len() - names.len()));
+    }
+    match names.split_last() {
+        Some((last, rest)) if !rest.is_empty() => format!("{} and {last}", rest.join(", ")),
+        _ => names.concat(),
+    }
+}
