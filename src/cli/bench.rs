@@ -10,6 +10,7 @@ use tokio::{
     sync::Mutex,
 };
 
+pub(super) use self::render::format_micros;
 use super::{
     connection::block_on,
     exit::{Exit, Failure},

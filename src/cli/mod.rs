@@ -10,6 +10,7 @@ mod cluster_status;
 mod config;
 mod connection;
 mod data;
+mod debug;
 mod exit;
 mod explain;
 mod forms;
@@ -29,6 +30,7 @@ mod ring;
 mod secret;
 mod serve;
 mod supervisor;
+mod top;
 mod updates;
 mod user;
 mod values;
@@ -86,12 +88,15 @@ enum Command {
     Key(keys::KeyCommand),
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    Top(top::TopArguments),
     #[command(subcommand)]
     Node(node::NodeCommand),
     #[command(subcommand)]
     Ring(ring::RingCommand),
     #[command(subcommand)]
     Data(data::DataCommand),
+    #[command(subcommand)]
+    Debug(debug::DebugCommand),
     #[command(subcommand)]
     Secret(secret::SecretCommand),
     #[command(subcommand)]
@@ -205,6 +210,8 @@ impl Command {
             Self::Local(command) => local::run(command),
             Self::Key(command) => keys::run(&command),
             Self::Cluster(command) => cluster::run(&command),
+            Self::Top(arguments) => top::run(arguments),
+            Self::Debug(command) => debug::run(&command),
             Self::Node(command) => node::run(&command),
             Self::Ring(command) => ring::run(&command),
             Self::Data(command) => data::run(&command),

@@ -13,9 +13,9 @@ pub(super) fn interval_stats(interval_stats: &IntervalStats) -> String {
         "{:>4.0} s  {:>9.0} ops/s  p50 {:>8}  p99 {:>8}  max {:>8}",
         interval_stats.at_seconds,
         interval_stats.throughput,
-        time(interval_stats.p50_us),
-        time(interval_stats.p99_us),
-        time(interval_stats.max_us),
+        format_micros(interval_stats.p50_us),
+        format_micros(interval_stats.p99_us),
+        format_micros(interval_stats.max_us),
     );
     for (count, name) in [
         (interval_stats.failed, "failed"),
@@ -113,7 +113,7 @@ fn counts(name: &str, one: &Operations) -> Vec<String> {
 
 fn latencies(name: &str, latency: &Latency) -> Vec<String> {
     let mut row = vec![name.to_owned()];
-    row.extend(times(latency).map(time));
+    row.extend(times(latency).map(format_micros));
     row
 }
 
@@ -165,7 +165,7 @@ fn trouble(report: &Report) -> String {
 }
 
 /// Formats a time in µs, ms or s, depending on its length.
-fn time(micros: f64) -> String {
+pub(in crate::cli) fn format_micros(micros: f64) -> String {
     if micros < 1_000.0 {
         format!("{micros:.0}µs")
     } else if micros < 1_000_000.0 {
