@@ -103,6 +103,9 @@ pub enum AdminError {
     NoConsole { name: String },
     #[error("a member runs an older release: run `shard-cache node drain` on {name} instead")]
     OldMember { name: String },
+    /// The reason is the other member's error.
+    #[error("{reason}")]
+    RefusedByMember { reason: String },
     /// The member may have received the command nevertheless.
     #[error("{name} has not confirmed the drain: {reason}")]
     NotConfirmed { name: String, reason: String },
@@ -126,6 +129,7 @@ impl From<AdminError> for Status {
             | AdminError::NoRing { .. }
             | AdminError::NoConsole { .. }
             | AdminError::OldMember { .. }
+            | AdminError::RefusedByMember { .. }
             | AdminError::Config(_)
             | AdminError::Logs(LogsError::AlreadySet | LogsError::NotSet | LogsError::Thread(_)) => {
                 Code::FailedPrecondition

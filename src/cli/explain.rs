@@ -126,7 +126,7 @@ fn micros(micros: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::Value as Json;
     use shard_cache_client::{OwnerAnswer, ReplicaRequest, Stage};
 
     use super::*;

@@ -27,7 +27,7 @@ function header() {
     element('h1', {}, 'Shard-Cache'),
     element('nav', {}, links),
     element('span', { class: 'muted' }, status && `Cluster ${status.cluster_id}, served by ${status.asked}`),
-    button('UTC', 'utc', '', { 'aria-pressed': String(parameter('utc') === '1') }),
+    button('Show UTC', 'utc', '', { 'aria-pressed': String(parameter('utc') === '1') }),
     session.user && button(`Sign out ${session.user}`, 'signOut'),
   ];
 }

@@ -1,6 +1,6 @@
 // Line charts over the time range of the address, with a mark for each event, and their controls.
 
-import { button, card, element } from './dom.js';
+import { button, card, element, muted } from './dom.js';
 import * as format from './format.js';
 import { RANGES, cluster, quantile, timeRange, total } from './history.js';
 import { parameter } from './route.js';
@@ -24,7 +24,7 @@ export const CHARTS = [
     title: 'Latency', unit: format.micros,
     lines: [['p99', (it) => quantile(it.latencies, 0.99)], ['p50', (it) => quantile(it.latencies, 0.5)]],
   },
-  { title: 'Memory of entries', unit: format.size, lines: [['used', (it) => it.memory]] },
+  { title: 'Memory of all replicas', unit: format.size, lines: [['used', (it) => it.memory]] },
   { title: 'Evictions', unit: format.rate, lines: [['evicted', (it) => it.evictions]] },
   { title: 'Rejected requests', unit: format.rate, lines: [['rejected', (it) => it.rejected]] },
 ];
@@ -57,7 +57,8 @@ export function controls() {
   return element('div', { class: 'fields controls' },
     element('select', { id: 'scope', 'aria-label': 'Nodes in the charts' }, options),
     RANGES.map((range) => button(`${range / 60} min`, 'range', range, pressed(range === length))),
-    button('Pause', 'pause', to, pressed(parameter('until') !== null)));
+    button('Pause', 'pause', to, pressed(parameter('until') !== null)),
+    muted('Vertical lines mark events. Totals leave out unreachable nodes.'));
 }
 
 /** The groups of nodes that the address selects, each with its name. */
@@ -94,7 +95,7 @@ function chart({ title, unit, lines, top }, totals, { from, to, length }) {
   const axis = (...labels) => element('div', { class: 'axis muted' }, labels.map((it) => element('span', {}, it)));
   return card(title,
     element('div', { class: 'legend' }, legend),
-    axis(unit(highest), pointer === null ? '' : format.time(1000 * (from + shown))),
+    axis(`max. ${unit(highest)}`, pointer === null ? '' : format.time(1000 * (from + shown))),
     element('svg', attributes,
       series.map(({ style, values }) => element('path', { class: style, d: path(values, highest) })).reverse(),
       marks,

@@ -11,8 +11,11 @@ const EVENTS_MAX = 1000;
 const LAG_SECONDS = 1;
 const COUNTERS = ['requests', 'failed', 'rejected', 'hits', 'misses', 'evictions'];
 
-/** `latest` is the last response. `samples` maps each node to its samples by second. `events` are oldest first. */
-export const cluster = { latest: null, samples: new Map(), events: [] };
+/**
+ * `latest` is the last response. `samples` maps each node to its samples by second. `events` are oldest first. `ownAddress`
+ * is the HTTP address of the serving node, which its last response before a graceful shutdown does not list.
+ */
+export const cluster = { latest: null, samples: new Map(), events: [], ownAddress: null };
 
 export async function refresh() {
   const latest = await call('GET', 'history', { from: cluster.latest?.until_millis ?? 0 });
@@ -33,6 +36,8 @@ export async function refresh() {
   const events = [...cluster.events, ...latest.events.filter((event) => !isKnown(event))];
   cluster.events = events.sort((a, b) => a.at_millis - b.at_millis).slice(-EVENTS_MAX);
   cluster.latest = latest;
+  const own = latest.status.nodes.find(({ member }) => member.name === latest.status.asked);
+  cluster.ownAddress = own?.member.http_address ?? cluster.ownAddress;
 }
 
 export function forget() {

@@ -8,8 +8,9 @@ import { cluster } from './history.js';
 const historyOf = (name) => cluster.latest.nodes.find(({ node }) => node === name);
 
 export function stateOf({ member, report }) {
-  if (!report) return element('span', { class: 'critical' }, member.liveness === 'down' ? '✕ down' : '✕ unreachable');
-  const isOk = report.status === 'ok';
+  if (!report) return element('span', { class: 'critical' }, '✕ unreachable');
+  // All nodes are degraded while one is unreachable, although nothing is wrong with them.
+  const isOk = report.status === 'ok' || (report.status === 'degraded' && cluster.latest.status.nodes.some((it) => !it.report));
   return [
     element('span', { class: isOk ? 'ok' : 'warning' }, isOk ? '● up' : `● up, ${report.status}`),
     !historyOf(member.name) && element('span', { class: 'muted' }, ' no history'),
@@ -82,9 +83,8 @@ export async function drain(name) {
  * browser reaches the serving node at its advertised port, and either under its advertised host or on the same host.
  */
 export function consoleAddress(member) {
-  const { nodes, asked } = cluster.latest.status;
   const parse = (address) => /^([\w.-]+|\[[\da-f:.]+\]):(\d+)$/i.exec(address ?? '') ?? [];
-  const [, ownHost, ownPort] = parse(nodes.find((it) => it.member.name === asked)?.member.http_address);
+  const [, ownHost, ownPort] = parse(cluster.ownAddress);
   const [, host, port] = parse(member.http_address);
   if (!host || ownPort !== location.port || location.pathname !== '/') return null;
   if (host !== ownHost && location.hostname !== ownHost) return null;

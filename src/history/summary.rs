@@ -69,7 +69,8 @@ fn all_up(status: &StatusResponse, situation: &Situation) -> Summary {
         None => summary("ok", up, "", "any one may be stopped"),
         Some(problem) => {
             let state = format!("{up}, but {problem}");
-            summary("warning", state, NO_LOSS, "don't stop a node now")
+            let (severity, risk) = risk(situation);
+            summary(severity, state, &risk, "don't stop a node now")
         }
     }
 }
@@ -80,26 +81,30 @@ fn unreachable(status: &StatusResponse, missing: &[&NodeStatus], situation: &Sit
     let state = format!("{names} {verb} unreachable");
     let is_in_ring = |it: &&NodeStatus| it.member.as_ref().is_some_and(|it| it.in_ring);
     let is_ring_affected = missing.iter().any(is_in_ring);
-    let summary = if situation.unavailable_ratio > 0.0 {
-        let percent = (100.0 * situation.unavailable_ratio).ceil();
-        let risk = format!("{percent} % of the keys are unavailable, and data may be lost");
-        let advice = format!("don't stop another node, and bring {names} back now");
-        summary("critical", state, &risk, &advice)
+    let (severity, mut risk) = risk(situation);
+    if status.write_quorum == 1 && risk == NO_LOSS {
+        risk = "writes with only one copy may be lost".to_owned();
+    }
+    let advice = if is_ring_affected || !situation.reasons_against_stopping.is_empty() {
+        format!("restart {names}, and don't stop another node")
     } else {
-        let risk = match status.write_quorum {
-            1 => "writes with only one copy may be lost",
-            _ => NO_LOSS,
-        };
-        let advice = if is_ring_affected || !situation.reasons_against_stopping.is_empty() {
-            format!("don't stop another node, and restart {names}")
-        } else {
-            format!("restart {names}, or run `shard-cache cluster forget NODE`")
-        };
-        summary("warning", state, risk, &advice)
+        format!("restart {names}, or run `shard-cache cluster forget NODE`")
     };
     Summary {
         since_millis: situation.failing_since_millis.unwrap_or(0),
-        ..summary
+        ..summary(severity, state, &risk, &advice)
+    }
+}
+
+/// The severity and the risk of a problem. A slot with a quorum has all its acknowledged writes.
+fn risk(situation: &Situation) -> (&'static str, String) {
+    let percent = (100.0 * situation.unavailable_ratio).ceil();
+    match percent > 0.0 {
+        true => (
+            "critical",
+            format!("{percent} % of the keys are unavailable, and data may be lost"),
+        ),
+        false => ("warning", NO_LOSS.to_owned()),
     }
 }
 

@@ -106,8 +106,12 @@ fn an_event_of_several_observers_appears_once_but_a_repeated_one_twice() {
         ..NodeHistory::default()
     };
     let mut cluster = ClusterHistory::default();
-    let of_a = [(20_000, "suspected"), (21_000, "up"), (22_000, "suspected")];
-    let of = |observer, shift| of_a.map(|(at, kind)| event(at + shift, kind, observer));
+    let of_a = [
+        (20_000_u64, "suspected"),
+        (21_000, "up"),
+        (22_000, "suspected"),
+    ];
+    let of = |observer, shift: u64| of_a.map(|(at, kind)| event(at + shift, kind, observer));
     cluster.add(vec![answer(of("a", 0).into())], |_| true, 1);
     let later = [of("b", 300), of("d", 60_000)].map(|it| answer(it.into()));
     cluster.add(later.into(), |_| true, 2);
@@ -265,7 +269,7 @@ fn the_summary_names_the_node_the_risk_and_the_next_step() {
         (&["ok", "ok"], true, &moving, "warning: 2 of 2 nodes are up, but n2: 5 slots are not settled; no data is lost; don't"),
         (&["ok", "draining"], true, &calm, "warning: 2 of 2 nodes are up, but n2 is draining (why); no data is lost; don't"),
         (&["joining", ""], true, &calm, "warning: n1 is starting (why); it is not ready for clients; wait"),
-        (&["degraded", "", "degraded"], true, &calm, "warning: n2 is unreachable; no data is lost; don't stop another node"),
+        (&["degraded", "", "degraded"], true, &calm, "warning: n2 is unreachable; no data is lost; restart n2, and don't"),
         (&["ok", "", "ok", "ok"], false, &calm, "warning: n2 is unreachable; no data is lost; restart n2, or run"),
         (&["ok", "", ""], true, &without_quorum, "critical: n2 and n3 are unreachable; 41 % of the keys are unavailable"),
         (&["ok", "", "", "", ""], true, &without_quorum, "critical: n2, n3 and 2 more are unreachable"),

@@ -121,9 +121,9 @@ mod tests {
             let uri = format!("/v1/keys{query}").parse().unwrap();
             page_of(&uri).map(|(page, _)| (page.prefix, page.cursor, page.limit))
         };
-        assert_eq!(of(""), Ok((String::new(), 0, 0)));
+        assert_eq!(of(""), Ok(("".into(), 0, 0)));
         let parameters = "?prefix=user%3A&cursor=18446744073709551615&limit=7&timeout=1s";
-        assert_eq!(of(parameters), Ok(("user:".to_owned(), u64::MAX, 7)));
+        assert_eq!(of(parameters), Ok(("user:".into(), u64::MAX, 7)));
         for (query, field) in [
             ("?cursor=-1", "cursor"),
             ("?limit=all", "limit"),

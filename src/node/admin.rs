@@ -60,9 +60,12 @@ impl AdminActions for NodeStatus {
             }
             Some(member) => {
                 let call = self.context.transport.drain(member.node_id);
-                let failed = |error: CallError| AdminError::NotConfirmed {
-                    name,
-                    reason: error.to_string(),
+                let failed = |error| match error {
+                    CallError::Refused { reason } => AdminError::RefusedByMember { reason },
+                    error => AdminError::NotConfirmed {
+                        name,
+                        reason: error.to_string(),
+                    },
                 };
                 return Box::pin(async { call.await.map_err(failed) });
             }

@@ -325,6 +325,7 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         instructions: Bytes::from_static(b"patch"),
     };
     let wire_read = peer::Read {
+        peek: true,
         key: key.bytes().clone(),
         version_only: false,
         explain: true,
