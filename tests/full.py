@@ -43,6 +43,7 @@ PARTS: dict[str, str | None] = {
     "bench-memory": "redis and memcached",
     "bench-hits": "redis and memcached",
     "bench-restart": None,
+    "bench-console": None,
     "profiles": "go",
     "prometheus": None,
     "redis": None,

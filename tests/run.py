@@ -7,6 +7,7 @@ Compiles everything once, then runs these parts, two at a time:
 - the simulator, with fixed and with random seeds
 - the contract check, which sends requests to a local cluster through server reflection
 - a comparison of responses to Redis commands with those of a real Redis, skipped if there is none
+- the web console in Chromium, skipped if it is not installed
 - the commands of the README and the manual
 
 Prints one line per part. The output of a part is shown only if it fails.
@@ -49,8 +50,8 @@ TWICE_EVERY = 4
 PARTS_AT_A_TIME = 2
 # Test threads of programs that start nodes, and mostly wait for them.
 WAITING = {"blackbox": 5}
-# Exit code of tests/redis if Redis is not installed and cannot be downloaded.
-REDIS_ABSENT = 77
+# Exit code of a check whose tool, such as Redis or Chromium, is not installed.
+TOOL_ABSENT = 77
 # Stops a part that hangs. Long enough for a busy machine.
 PART_TIMEOUT_SECONDS = 20 * 60
 
@@ -63,6 +64,7 @@ class Outcome:
     skipped: int = 0
     problems: list[str] = dataclasses.field(default_factory=list)
     output: str = ""
+    skip_reason: str = ""
 
 
 @dataclasses.dataclass
@@ -213,9 +215,14 @@ def readme() -> Outcome:
 
 def redis_protocol() -> Outcome:
     """Compares a node's responses to Redis commands with those of a real Redis."""
-    done = output_of([sys.executable, ROOT / "tests" / "redis" / "oracle.py", "--binary", binary(), "--only", "."])
-    if done.returncode == REDIS_ABSENT and os.environ.get("CI") != "true":
-        return Outcome(skipped=1, output=done.stdout)
+    return counted_or_skipped("redis/oracle.py", "--only", ".")
+
+
+def counted_or_skipped(program: str, *arguments: str) -> Outcome:
+    """Runs a check that needs a tool. Outside CI, skips it if the tool is missing."""
+    done = output_of([sys.executable, ROOT / "tests" / program, "--binary", binary(), *arguments])
+    if done.returncode == TOOL_ABSENT and os.environ.get("CI") != "true":
+        return Outcome(skipped=1, output=done.stdout, skip_reason=done.stdout.strip().rpartition("\n")[2])
     return counted(done)
 
 
@@ -255,7 +262,7 @@ def run_part(part: Part) -> tuple[Outcome, float]:
 
 def slowest_first(parts: list[Part]) -> list[Part]:
     """Sorts the slowest parts first, which shortens the total time."""
-    long = ["test blackbox", "the simulator, fixed seeds", "README"]
+    long = ["test blackbox", "the simulator, fixed seeds", "README", "Chromium"]
     return sorted(parts, key=lambda part: next((at for at, name in enumerate(long) if name in part.name), len(long)))
 
 
@@ -277,6 +284,7 @@ def main() -> int:
         Part("the contract check", contract),
         Part("the commands of README and manual", readme),
         Part("the Redis protocol, compared with Redis", redis_protocol),
+        Part("the web console in Chromium", lambda: counted_or_skipped("console/check.py")),
         Part("the client's examples", examples),
         Part("generated code", generated),
     ]
@@ -292,7 +300,8 @@ def main() -> int:
             if outcome.problems:
                 print(f"--- output of {part.name}:\n{outcome.output}\n---")
             failed = f", {len(outcome.problems)} FAILED" if outcome.problems else ""
-            print(f"{number}/{len(parts)} {part.name}: {outcome.passed} passed{failed} ({took:.0f} s)", flush=True)
+            result = f"SKIPPED: {outcome.skip_reason}" if outcome.skip_reason else f"{outcome.passed} passed{failed}"
+            print(f"{number}/{len(parts)} {part.name}: {result} ({took:.0f} s)", flush=True)
     for problem in problems:
         print(f"problem: {problem}", file=sys.stderr, flush=True)
     print(f"{passed} passed, {len(problems)} failed, {skipped} skipped")

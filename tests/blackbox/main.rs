@@ -18,6 +18,7 @@ mod capture;
 mod cli;
 mod clocks;
 mod closing;
+mod console;
 mod cpu;
 mod data_directory;
 mod deadlines;

@@ -352,3 +352,80 @@ async fn a_local_cluster_with_users_reports_that_it_is_healthy() {
     up.exits(0);
     healthy.unwrap().says(&["ok"]);
 }
+
+#[tokio::test]
+async fn the_console_needs_read_to_look_and_admin_to_act() {
+    let secured = Secured::start().await;
+    let ask = async |method: &str, path: &str, headers: &[(&str, &str)]| {
+        let at = secured.node.addresses().http;
+        http::request(at, method, path, headers, b"")
+            .await
+            .expect("an answer")
+    };
+    // The keys are shop:1 and other.
+    let requests = [
+        ("GET", "/api/v1/console/session"),
+        ("GET", "/api/v1/history"),
+        ("GET", "/api/v1/console/key?key=c2hvcDox"),
+        ("GET", "/api/v1/console/key?key=b3RoZXI"),
+        ("GET", "/api/v1/console/keys?prefix="),
+        ("PUT", "/api/v1/console/key?key=c2hvcDox"),
+        ("POST", "/api/v1/console/drain?node=n9"),
+    ];
+    for (token, statuses, codes) in [
+        (
+            "wrong",
+            [200, 401, 401, 401, 401, 401, 401],
+            ["Unauthenticated"; 2],
+        ),
+        (
+            &secured.watch,
+            [200, 403, 403, 403, 403, 403, 403],
+            ["PermissionDenied"; 2],
+        ),
+        (
+            &secured.shop,
+            [200, 200, 200, 403, 403, 403, 403],
+            ["OK", "PermissionDenied"],
+        ),
+        (
+            &secured.root,
+            [200, 200, 200, 200, 200, 200, 404],
+            ["OK"; 2],
+        ),
+    ] {
+        let bearer = format!("Bearer {token}");
+        let headers = [("authorization", &*bearer), ("x-shardcache-console", "1")];
+        for ((method, path), status) in requests.into_iter().zip(statuses) {
+            assert_eq!(
+                ask(method, path, &headers).await.status,
+                status,
+                "{method} {path}"
+            );
+        }
+        let client = secured.client(Some(token)).await;
+        let (history, files) = (client.cluster_history(0).await, client.diagnostics(0).await);
+        assert_eq!([code(history), code(files)], codes);
+    }
+    assert_eq!(
+        ask("GET", "/", &[("accept", "text/html")]).await.status,
+        200
+    );
+    for (headers, schemes) in [
+        (
+            &[("user-agent", "Mozilla/5.0 PowerShell/7")][..],
+            "Basic realm=\"shard-cache\", Bearer",
+        ),
+        (
+            &[("user-agent", "Mozilla/5.0"), ("accept-language", "en")],
+            "Bearer",
+        ),
+        (&[("sec-fetch-site", "none")], "Bearer"),
+    ] {
+        let response = ask("GET", "/", headers).await;
+        assert_eq!(
+            (response.status, response.header("www-authenticate")),
+            (401, Some(schemes))
+        );
+    }
+}

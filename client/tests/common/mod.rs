@@ -11,8 +11,8 @@ use std::{
 
 use shard_cache_client::ClientOptions;
 use shard_cache_proto::cluster::{
-    Member, MembersRequest, MembersResponse, OwnersRequest, OwnersResponse, StatusRequest,
-    StatusResponse, cluster_server::Cluster,
+    HistoryRequest, HistoryResponse, Member, MembersRequest, MembersResponse, OwnersRequest,
+    OwnersResponse, StatusRequest, StatusResponse, cluster_server::Cluster,
 };
 use tonic::{Request, Response, Status};
 
@@ -57,6 +57,13 @@ impl Cluster for Members {
             slots: 16,
             replication_factor: 3,
         }))
+    }
+
+    async fn history(
+        &self,
+        _: Request<HistoryRequest>,
+    ) -> Result<Response<HistoryResponse>, Status> {
+        Err(Status::unimplemented("not asked here"))
     }
 
     async fn owners(&self, _: Request<OwnersRequest>) -> Result<Response<OwnersResponse>, Status> {
