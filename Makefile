@@ -27,7 +27,7 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 .PHONY: help build run-local quick stop-local docker deb deb-installed installed containers chaos-smoke chaos \
 	chaos-pods chaos-mutants planted soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
 	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-scale sim-mutants model bench \
-	bench-memory bench-hits bench-restart steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
+	bench-memory bench-hits bench-restart bench-console steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
 	profiles prometheus redis external engine ci clean
 
 help: ## Show this help
@@ -199,6 +199,9 @@ bench-hits: build ## Check misses at equal memory relative to redis and memcache
 
 bench-restart: build ## Check the time of a restart from a data directory, and what the directory costs in CPU time and latency
 	$(PYTHON) bench/restart
+
+bench-console: build ## Check that an open console page costs a node at most 0.5 % of a core
+	$(PYTHON) bench/console
 
 steady: build ## Check errors and latency (p50 1 ms, p95 5 ms, p99 10 ms) of one node at 10000 requests/s and three at 30000 for a minute
 	bench/steady

@@ -18,6 +18,9 @@ server:
   http:
     # TCP port, 0 to 65535. 0 selects a free port.
     port: 8081
+    # The web console at / of this port: on, read-only (it changes nothing) or
+    # off.
+    console: "on"
   # The Redis protocol.
   resp:
     # Additional TCP port for the Redis protocol only, 0 to 65535, such as 6379.
