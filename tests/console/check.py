@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 
-import run
+import run  # noqa: E402
 
 if TYPE_CHECKING or "--own-python" in sys.argv:
     from playwright.sync_api import Browser, Page, expect, sync_playwright
@@ -76,7 +76,8 @@ class Cluster:
     @contextlib.contextmanager
     def loaded(self, nodes: int, *options: str) -> Iterator[None]:
         endpoints = ",".join(f"localhost:{node['grpc_port']}" for node in self.ports[:nodes])
-        load = [self.binary, "bench", *options, "--rate", "150", "--duration", "20m", "--timeout", "1m", "--endpoint", endpoints]
+        load = [self.binary, "bench", *options, "--rate", "150", "--duration", "20m", "--timeout", "1m",
+                "--endpoint", endpoints]
         with subprocess.Popen(load, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
             try:
                 yield
@@ -120,7 +121,8 @@ class Visitor:
 def served(handle: Callable[[http.server.BaseHTTPRequestHandler], None]) -> Iterator[int]:
     """Runs an HTTP server on loopback, and returns its port."""
     methods = {"do_GET": handle, "do_PUT": handle, "log_message": lambda *_: None}
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), type("Handler", (http.server.BaseHTTPRequestHandler,), methods)) as it:
+    handler = type("Handler", (http.server.BaseHTTPRequestHandler,), methods)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as it:
         threading.Thread(target=it.serve_forever, daemon=True).start()
         try:
             yield it.server_port
@@ -243,7 +245,8 @@ def the_page_works_behind_a_proxy_with_a_prefix(visitor: Visitor, cluster: Clust
     def forward(handler: http.server.BaseHTTPRequestHandler) -> None:
         body = handler.rfile.read(int(handler.headers.get("Content-Length", 0)))
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", cluster.ports[0]["http_port"])) as connection:
-            connection.request(handler.command, handler.path.removeprefix("/cache"), body, {**handler.headers, "Via": "1.1 p"})
+            headers = {**handler.headers, "Via": "1.1 proxy"}
+            connection.request(handler.command, handler.path.removeprefix("/cache"), body, headers)
             response = connection.getresponse()
             handler.send_response_only(response.status)
             for name, value in response.getheaders():
@@ -293,9 +296,10 @@ def the_page_reports_a_killed_node_and_survives_its_own(visitor: Visitor, cluste
 
 def users_sign_in_over_tls(visitor: Visitor, cluster: Cluster) -> None:
     users, certificate, key = (str(cluster.directory / name) for name in ("users.yaml", "tls.crt", "tls.key"))
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days",
-                    "2", "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost", "-addext",
-                    "basicConstraints=critical,CA:FALSE", "-out", certificate, "-keyout", key], check=True, capture_output=True)
+    options = ("-x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -subj /CN=localhost "
+               "-addext subjectAltName=DNS:localhost -addext basicConstraints=critical,CA:FALSE")
+    subprocess.run(["openssl", "req", *options.split(), "-out", certificate, "-keyout", key], check=True,
+                   capture_output=True)
     tokens = {name: cluster.command("user", "new", name, "--users", users, *rights).strip()
               for name, rights in (("guest", ()), ("reader", ("--right", "read")), ("root", ("--right", "admin")))}
     os.environ["SHARD_CACHE_TOKEN_FILE"] = str(cluster.directory / "token")
