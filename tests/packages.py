@@ -147,6 +147,11 @@ def main() -> int:
         check("the service stops gracefully",
             "systemctl stop shard-cache && systemctl show -P ExecMainStatus shard-cache", r"^0\n")
         check("the service starts again", f"systemctl start shard-cache && {ready}")
+        check("the service accepts a data directory",
+              "echo SHARD_CACHE_DATA_DIR=/var/lib/shard-cache >> /etc/default/shard-cache && "
+              f"systemctl restart shard-cache && {ready} && shard-cache set kept across-restarts")
+        check("... and keeps its data across a restart",
+              f"systemctl restart shard-cache && {ready} && shard-cache get kept", "across-restarts")
         check("the configuration can be edited", "echo '# mine' >> /etc/shard-cache/config.yaml")
         check("the package upgrades", f"dpkg --install {later} && {ready} && {active}")
         check("... to the new version", "dpkg-query -W -f '${Version}' shard-cache", "next")
