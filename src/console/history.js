@@ -7,6 +7,7 @@ export const RANGES = [60, 300, 900];
 /** Samples of one hour, so that a paused view keeps its data for a while. */
 const SAMPLES_MAX = 3600;
 const EVENTS_MAX = 1000;
+const SAME_EVENT_MILLIS = 2000;
 /** Charts end this many seconds before the last collection, because some nodes had not taken later samples yet. */
 const LAG_SECONDS = 1;
 const COUNTERS = ['requests', 'failed', 'rejected', 'hits', 'misses', 'evictions'];
@@ -31,8 +32,9 @@ export async function refresh() {
     for (const sample of samples) kept.set(Math.round(sample.at_millis / 1000), sample);
     while (kept.size > SAMPLES_MAX) kept.delete(kept.keys().next().value);
   }
-  // A node that has restarted, or has not been asked for a minute, sends all events again.
-  const isKnown = (event) => cluster.events.some((it) => it.at_millis === event.at_millis && it.text === event.text);
+  // A node that has restarted, or has not been asked for a minute, sends all events again, maybe of other observers.
+  const isKnown = (event) => cluster.events.some((it) => it.kind === event.kind && it.node === event.node
+    && Math.abs(it.at_millis - event.at_millis) <= (it.observer === event.observer ? 0 : SAME_EVENT_MILLIS));
   const events = [...cluster.events, ...latest.events.filter((event) => !isKnown(event))];
   cluster.events = events.sort((a, b) => a.at_millis - b.at_millis).slice(-EVENTS_MAX);
   cluster.latest = latest;

@@ -41,6 +41,10 @@ impl Screen {
     }
 
     pub(super) fn receive(&mut self, response: Result<HistoryResponse, String>) {
+        // After a failure, the next node sends all events again, with the times of other observers.
+        if self.error.is_some() && response.is_ok() {
+            self.model = Model::default();
+        }
         self.error = response.map(|it| self.model.add(it)).err();
     }
 
@@ -94,7 +98,7 @@ impl Screen {
         let source = Line::from(printable(&model.source()) + paused);
         let lines = vec![source, Line::from(printable(&sentence)).fg(color).bold()];
         frame.render_widget(Paragraph::new(lines).wrap(Wrap { trim: true }), head);
-        frame.render_widget(self.table(rows), nodes);
+        frame.render_widget(self.table(&rows, nodes.width), nodes);
         let [hot, events] = lists
             .layout(&Layout::horizontal([Constraint::Fill(2), Constraint::Fill(3)]).spacing(2));
         self.draw_list(frame, ("Hot keys ", model.hot_keys()), hot);
@@ -128,36 +132,36 @@ impl Screen {
         rows.into_iter().map(model::Row::texts).collect()
     }
 
-    fn table(&self, rows: Vec<Vec<String>>) -> Table<'static> {
+    /// Has the names, and as many other columns as fit into `width`. These always include the column to sort by.
+    fn table(&self, rows: &[Vec<String>], width: u16) -> Table<'static> {
         let cell = |column: usize, text: &str| match COLUMNS[column].starts_with('>') {
             true => Line::from(printable(text.trim_start_matches('>'))).right_aligned(),
             false => Line::from(printable(text)),
         };
-        let titles =
-            COLUMNS
-                .iter()
-                .enumerate()
-                .map(|(column, title)| match column == self.sort_column {
-                    true => cell(column, title).reversed(),
-                    false => cell(column, title).bold(),
-                });
-        let width = |column: usize| {
+        let width_of = |column: &usize| {
             let texts = rows
                 .iter()
-                .map(|row| &*row[column])
-                .chain([COLUMNS[column]]);
-            let width = texts.map(|it| cell(column, it).width()).max().unwrap_or(0);
-            Constraint::Length(u16::try_from(width).unwrap_or(u16::MAX))
+                .map(|row| &*row[*column])
+                .chain([COLUMNS[*column]]);
+            texts.map(|it| cell(*column, it).width()).max().unwrap_or(0)
         };
-        let widths = Vec::from_iter((0..COLUMNS.len()).map(width));
-        let rows = rows.iter().map(|row| {
-            Row::new(
-                row.iter()
-                    .enumerate()
-                    .map(|(column, text)| cell(column, text)),
-            )
+        let mut columns = Vec::from_iter(0..COLUMNS.len());
+        while columns.iter().map(|it| width_of(it) + 1).sum::<usize>() > usize::from(width) + 1
+            && let Some(last) = columns
+                .iter()
+                .rposition(|it| ![0, self.sort_column].contains(it))
+        {
+            columns.remove(last);
+        }
+        let titles = columns.iter().map(|&it| match it == self.sort_column {
+            true => cell(it, COLUMNS[it]).reversed(),
+            false => cell(it, COLUMNS[it]).bold(),
         });
-        Table::new(rows, widths).header(Row::new(titles))
+        let widths = columns
+            .iter()
+            .map(|it| u16::try_from(width_of(it)).unwrap_or(u16::MAX));
+        let row = |row: &Vec<String>| Row::new(columns.iter().map(|&it| cell(it, &row[it])));
+        Table::new(rows.iter().map(row), widths).header(Row::new(titles))
     }
 
     fn draw_list(&self, frame: &mut Frame<'_>, (title, lines): (&str, Vec<String>), area: Rect) {
@@ -233,9 +237,9 @@ mod tests {
             keys.iter()
                 .all(|key| screen.press((*key).into()).is_continue())
         );
-        let mut terminal = Terminal::new(TestBackend::new(120, 20)).unwrap();
+        let mut terminal = Terminal::new(TestBackend::new(90, 20)).unwrap();
         let frame = terminal.draw(|frame| screen.draw(frame)).unwrap();
-        let lines = frame.buffer.content.chunks(120);
+        let lines = frame.buffer.content.chunks(90);
         let lines = lines.map(|cells| String::from_iter(cells.iter().map(|it| it.symbol())));
         lines
             .map(|it| Vec::from_iter(it.split_whitespace()).join(" "))
@@ -257,7 +261,9 @@ mod tests {
         let mut screen = Screen::new(Model::default());
         screen.receive(Ok(response(1000, 100)));
         let lines = shown(&mut screen, &[]);
-        assert_eq!(lines[5], "n1 ok 100 75.0 2.00ms 2.98ms 0 0 0 0 0 B 0 0s");
+        assert_eq!(lines[5], "n1 ok 100 75.0 2.00ms 2.98ms 0 0 0 0 0 B 0");
+        assert!(shown(&mut screen, &[KeyCode::Left])[4].ends_with("MEMORY UPTIME"));
+        shown(&mut screen, &[Right]);
         assert!(lines[7].starts_with("n3 ok, no history - - -"), "{lines:?}");
         assert_eq!(lines[10], r"50.0 % of n1 of n1\x1b 01:02:03 n3 is up again");
         assert_eq!(order(&shown(&mut screen, &[Right, Right])), "n2n1n3");
