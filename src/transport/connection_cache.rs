@@ -8,41 +8,37 @@ use crate::{
     sync::{Mutex, lock},
 };
 
-/// Maximum age of a connection that is reused. It is short, because a call on a reused connection skips the attempt to
-/// connect, which would reveal that the peer has become unreachable.
-const USED_FOR: Duration = Duration::from_secs(1);
-
 /// Recently opened connections by address. Clones share them.
-pub(super) struct ConnectionCache<C>(Arc<Mutex<HashMap<SocketAddr, (C, Monotonic)>>>);
-
-impl<C> Default for ConnectionCache<C> {
-    fn default() -> Self {
-        Self(Arc::default())
-    }
-}
-
-impl<C> Clone for ConnectionCache<C> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
+#[derive(Clone)]
+pub(super) struct ConnectionCache<C> {
+    opened: Arc<Mutex<HashMap<SocketAddr, (C, Monotonic)>>>,
+    /// Maximum age of a connection that is reused.
+    used_for: Duration,
 }
 
 impl<C: Clone> ConnectionCache<C> {
+    pub(super) fn new(used_for: Duration) -> Self {
+        Self {
+            opened: Arc::default(),
+            used_for,
+        }
+    }
+
     pub(super) fn get(&self, address: SocketAddr, now: Monotonic) -> Option<C> {
-        let opened = lock(&self.0);
+        let opened = lock(&self.opened);
         let (connection, at) = opened.get(&address)?;
-        is_recent(*at, now).then(|| connection.clone())
+        self.is_recent(*at, now).then(|| connection.clone())
     }
 
     pub(super) fn insert(&self, address: SocketAddr, connection: C, now: Monotonic) {
-        let mut opened = lock(&self.0);
-        opened.retain(|_, (_, at)| is_recent(*at, now));
+        let mut opened = lock(&self.opened);
+        opened.retain(|_, (_, at)| self.is_recent(*at, now));
         opened.insert(address, (connection, now));
     }
-}
 
-fn is_recent(opened: Monotonic, now: Monotonic) -> bool {
-    now.saturating_sub(opened) < USED_FOR
+    fn is_recent(&self, opened: Monotonic, now: Monotonic) -> bool {
+        now.saturating_sub(opened) < self.used_for
+    }
 }
 
 #[cfg(all(test, not(feature = "race")))]
@@ -51,13 +47,13 @@ mod tests {
 
     #[test]
     fn a_connection_is_reused_until_it_expires() {
-        let cache = ConnectionCache::default();
+        let cache = ConnectionCache::new(Duration::from_secs(1));
         let [first, second] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         cache.insert(first, 'a', Duration::from_millis(100));
         assert_eq!(cache.get(first, Duration::from_millis(1099)), Some('a'));
         assert_eq!(cache.get(second, Duration::from_millis(1099)), None);
         assert_eq!(cache.get(first, Duration::from_millis(1100)), None);
         cache.insert(second, 'b', Duration::from_millis(1100));
-        assert_eq!(lock(&cache.0).len(), 1);
+        assert_eq!(lock(&cache.opened).len(), 1);
     }
 }

@@ -27,6 +27,15 @@ pub trait Dialer: Send + Sync + 'static {
     /// cancel it.
     fn dial(&self, address: SocketAddr) -> BoxFuture<Result<Box<dyn Connection>, CallError>>;
 
+    /// Like [`dial`](Self::dial), for a call that repeats every second. It may use one connection for many calls, which saves
+    /// their TLS handshakes.
+    fn dial_polled(
+        &self,
+        address: SocketAddr,
+    ) -> BoxFuture<Result<Box<dyn Connection>, CallError>> {
+        self.dial(address)
+    }
+
     /// Connects to the peer port at an address for a link. Has no timeout: drop the future to cancel it.
     fn dial_link(&self, address: SocketAddr) -> BoxFuture<Result<LinkConnection, CallError>>;
 }

@@ -30,6 +30,11 @@ use crate::{
 
 /// Interval and timeout of HTTP/2 keepalive pings, which detect connections that a network partition has cut.
 const KEEPALIVE: Duration = Duration::from_secs(1);
+/// Maximum age of a connection that is reused. It is short, because a call on a reused connection skips the attempt to
+/// connect, which would reveal that the peer has become unreachable.
+const REUSED_FOR: Duration = Duration::from_secs(1);
+/// The same for calls that repeat every second.
+const POLLED_FOR: Duration = Duration::from_secs(30);
 
 /// Connects over TCP.
 #[derive(Clone)]
@@ -38,6 +43,7 @@ pub struct GrpcDialer {
     clock: Arc<dyn Clock>,
     security: Arc<PeerSecurity>,
     connections: ConnectionCache<Channel>,
+    polled_connections: ConnectionCache<Channel>,
 }
 
 impl GrpcDialer {
@@ -52,7 +58,8 @@ impl GrpcDialer {
             connect_timeout,
             clock,
             security,
-            connections: ConnectionCache::default(),
+            connections: ConnectionCache::new(REUSED_FOR),
+            polled_connections: ConnectionCache::new(POLLED_FOR),
         }
     }
 
@@ -67,21 +74,25 @@ impl GrpcDialer {
             .initial_stream_window_size(8 * 1024 * 1024)
             .initial_connection_window_size(16 * 1024 * 1024)
     }
-}
 
-impl Dialer for GrpcDialer {
-    fn dial(&self, address: SocketAddr) -> BoxFuture<Result<Box<dyn Connection>, CallError>> {
+    /// Reuses a connection of `connections`, or opens the one that `endpoint` describes.
+    fn connect(
+        &self,
+        address: SocketAddr,
+        connections: &ConnectionCache<Channel>,
+        endpoint: impl FnOnce() -> Endpoint,
+    ) -> BoxFuture<Result<Box<dyn Connection>, CallError>> {
         let connected = move |channel| {
             let client = PeerClient::new(channel)
                 .max_decoding_message_size(MESSAGE_BYTES_MAX)
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
             Ok(Box::new(GrpcConnection { client }) as Box<dyn Connection>)
         };
-        let (clock, connections) = (Arc::clone(&self.clock), self.connections.clone());
+        let (clock, connections) = (Arc::clone(&self.clock), connections.clone());
         if let Some(channel) = connections.get(address, clock.monotonic()) {
             return Box::pin(std::future::ready(connected(channel)));
         }
-        let endpoint = self.endpoint(address);
+        let endpoint = endpoint();
         let connector = Connector {
             address,
             security: Arc::clone(&self.security),
@@ -94,6 +105,24 @@ impl Dialer for GrpcDialer {
             connections.insert(address, channel.clone(), clock.monotonic());
             connected(channel)
         })
+    }
+}
+
+impl Dialer for GrpcDialer {
+    fn dial(&self, address: SocketAddr) -> BoxFuture<Result<Box<dyn Connection>, CallError>> {
+        self.connect(address, &self.connections, || self.endpoint(address))
+    }
+
+    fn dial_polled(
+        &self,
+        address: SocketAddr,
+    ) -> BoxFuture<Result<Box<dyn Connection>, CallError>> {
+        let endpoint = || {
+            self.endpoint(address)
+                .keep_alive_while_idle(false)
+                .http2_keep_alive_interval(3 * KEEPALIVE)
+        };
+        self.connect(address, &self.polled_connections, endpoint)
     }
 
     fn dial_link(&self, address: SocketAddr) -> BoxFuture<Result<LinkConnection, CallError>> {

@@ -527,7 +527,14 @@ impl PeerTransport for StreamTransport {
         peer: NodeId,
         request: peer::ReportRequest,
     ) -> BoxFuture<Result<peer::ReportResponse, CallError>> {
-        self.call(peer, move |_, _| request, Connection::report, Ok)
+        if request.history_from_millis.is_none() {
+            return self.call(peer, move |_, _| request, Connection::report, Ok);
+        }
+        let (shared, target) = (Arc::clone(&self.shared), self.target(peer));
+        Box::pin(async move {
+            let connection = shared.node.dialer.dial_polled(target?.address);
+            shared.call_on(connection, |it| it.report(request)).await
+        })
     }
 
     fn drain(&self, peer: NodeId) -> BoxFuture<Result<(), CallError>> {
@@ -745,10 +752,15 @@ impl Shared {
         address: SocketAddr,
         request: impl FnOnce(Box<dyn Connection>) -> BoxFuture<Result<R, Status>>,
     ) -> Result<R, CallError> {
-        let exchange = async {
-            let connection = self.node.dialer.dial(address).await?;
-            request(connection).await.map_err(call_error)
-        };
+        self.call_on(self.node.dialer.dial(address), request).await
+    }
+
+    async fn call_on<R>(
+        &self,
+        connection: BoxFuture<Result<Box<dyn Connection>, CallError>>,
+        request: impl FnOnce(Box<dyn Connection>) -> BoxFuture<Result<R, Status>>,
+    ) -> Result<R, CallError> {
+        let exchange = async { request(connection.await?).await.map_err(call_error) };
         tokio::select! {
             biased;
             answered = exchange => answered,
