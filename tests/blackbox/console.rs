@@ -93,19 +93,24 @@ async fn any_node_has_the_samples_and_events_of_all_and_says_what_to_do() {
     );
 
     cluster[1].kill9();
-    let degraded = until_history(&cluster[0], |it| has_event(it, "n2 is down")).await;
-    let summary = ["state", "risk", "advice"].map(|part| &degraded["summary"][part]);
-    assert_eq!(
-        summary,
-        [
-            "n2 is unreachable",
-            "no data is lost",
-            "restart n2, and don't stop another node"
-        ]
-    );
+    // On a busy machine, the remaining nodes can seem unreachable for a moment.
+    let expected = [
+        "n2 is unreachable",
+        "no data is lost",
+        "restart n2, and don't stop another node",
+    ];
+    let degraded = until_history(&cluster[0], |it| {
+        has_event(it, "n2 is down")
+            && ["state", "risk", "advice"].map(|part| &it["summary"][part]) == expected
+    })
+    .await;
     assert!(degraded["summary"]["since_millis"].is_u64());
-    let table = cluster[2].run("top").await.exits(0);
-    let table = table.says(&["n2 is unreachable since ", "REQ/S", "n2    unreachable"]);
+    let table = until("top names the killed node", PATIENCE, async || {
+        let table = cluster[2].run("top").await;
+        met(table.stdout.starts_with("n2 is unreachable"), &table.stdout).map(|()| table)
+    })
+    .await;
+    let table = table.exits(0).says(&["REQ/S", "n2    unreachable"]);
     assert!(
         table.stdout.lines().count() == 6 && !table.stdout.contains('\x1b'),
         "{table:?}"

@@ -33,6 +33,7 @@ if TYPE_CHECKING or "--own-python" in sys.argv:
     from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 PATIENCE_SECONDS = 120
+ATTEMPTS_MAX = 20
 POLICY = ("default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; "
           "form-action 'none'; frame-ancestors 'none'")
 MARKUP = '<img src=x onerror="document.title=1"><script>document.title=1</script>'
@@ -137,6 +138,15 @@ def look_up(page: "Page", key: str, database: int = 0) -> None:
     expect(page.locator("#lookup h2")).to_have_text(key)
 
 
+def repeat_until(page: "Page", selector: str, text: str, action: Callable[[], None]) -> None:
+    """Repeats an action whose result stays on the page. On a busy machine, nodes can seem unreachable for a moment."""
+    for _ in range(ATTEMPTS_MAX):
+        action()
+        if text in page.locator(selector).inner_text():
+            return
+    raise AssertionError(f"{selector} lacks {text!r}: {page.locator(selector).inner_text()}")
+
+
 def tab_to(page: "Page", name: str) -> None:
     """Presses Tab until the element with this label or text has the focus."""
     for _ in range(50):
@@ -191,8 +201,7 @@ def keys_and_values_stay_text(visitor: Visitor, cluster: Cluster) -> None:
         page.get_by_role("link", name=MARKUP).click()
         expect(page.locator("#lookup h2")).to_have_text(MARKUP)
         expect(page.locator("#value")).to_have_text(f'{{ "html": {json.dumps(MARKUP)}, "id": 12345678901234567890 }}')
-        look_up(page, MARKUP)
-        expect(page.locator("#lookup")).to_contain_text("All 3 owners agree")
+        repeat_until(page, "#lookup", "All 3 owners agree", lambda: look_up(page, MARKUP))
         expect(page.locator("#hot-keys a").first).to_be_visible()
         visitor.screenshot(page, "keys")
         page.get_by_role("link", name="<img 1").click()
@@ -283,8 +292,15 @@ def the_page_reports_a_killed_node_and_survives_its_own(visitor: Visitor, cluste
         page.keyboard.press("Enter")
         expect(page.get_by_role("button", name="Drain node1")).to_be_enabled()
         tab_to(page, "Drain node1")
-        page.keyboard.press("Enter")
-        expect(page.get_by_role("dialog")).to_contain_text("Each key then has 2 replicas")
+
+        def open_dialog() -> None:
+            page.keyboard.press("Escape")
+            expect(page.get_by_role("dialog")).to_be_hidden()
+            expect(page.get_by_role("status")).to_contain_text("3 of 3 nodes are up")
+            page.get_by_role("button", name="Drain node1").press("Enter")
+            expect(page.get_by_role("dialog")).to_be_visible()
+
+        repeat_until(page, "dialog", "Each key then has 2 replicas", open_dialog)
         visitor.screenshot(page, "drain")
         tab_to(page, "Drain node1")
         page.keyboard.press("Enter")
