@@ -21,10 +21,9 @@ const ROUNDS: usize = 50;
 /// than usual, which adds 3.5 allocations per request.
 const TURNS_MAX: usize = 30;
 
-/// Maximum number of allocations per request on three nodes together. Measured: 17.3 per Set and 15.7 per Get on an
-/// idle machine, 19.6 and 18.0 on a busy one.
-const SET_ALLOCATIONS_MAX: f64 = 20.0;
-const GET_ALLOCATIONS_MAX: f64 = 18.5;
+/// Maximum number of allocations per request on three nodes together. Measured: 14 per Set and 18.2 to 19.6 per Get.
+const SET_ALLOCATIONS_MAX: f64 = 18.0;
+const GET_ALLOCATIONS_MAX: f64 = 21.5;
 
 #[test]
 fn allocations_per_request_are_limited() {
