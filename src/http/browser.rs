@@ -37,8 +37,8 @@ pub(super) fn accepts_html(headers: &HeaderMap) -> bool {
         .any(|it| it.to_ascii_lowercase().contains("text/html"))
 }
 
-/// Whether a browser has sent the request. Browsers send `Sec-Fetch-Site` only over TLS and to `localhost`. Elsewhere,
-/// they differ from programs that imitate their `User-Agent` by `Accept-Language`.
+/// Whether a browser has sent the request. Browsers send `Sec-Fetch-Site` only over TLS and to `localhost`. Elsewhere, the
+/// `User-Agent` decides. Some programs imitate it, but they do not send `Accept-Language`.
 pub(super) fn is_browser(headers: &HeaderMap) -> bool {
     let agent = headers.get(header::USER_AGENT);
     headers.contains_key(FETCH_SITE)

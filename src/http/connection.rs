@@ -233,22 +233,19 @@ impl Connection {
     fn access(&self, request: &Parts) -> Result<Access, ApiError> {
         let guard = &self.port.guard;
         let access = guard.access(self.is_certified, &request.headers);
-        match request.uri.path() {
-            "/health" | "/livez" | "/readyz" | "/startupz" => {
-                Ok(access.unwrap_or(Access::Unauthenticated(Denied::WrongToken)))
-            }
-            path if path.starts_with("/v1/") => access,
-            _ if self.port.console.is_public(request) => {
-                Ok(access.unwrap_or(Access::Unauthenticated(Denied::WrongToken)))
-            }
-            _ => {
-                let access = access?;
-                access
-                    .cluster_state()
-                    .map_err(|denied| guard.refused(denied))?;
-                Ok(access)
-            }
+        let path = request.uri.path();
+        if path.starts_with("/v1/") {
+            return access;
         }
+        let is_probe = matches!(path, "/health" | "/livez" | "/readyz" | "/startupz");
+        if is_probe || self.port.console.is_public(request) {
+            return Ok(access.unwrap_or(Access::Unauthenticated(Denied::WrongToken)));
+        }
+        let access = access?;
+        access
+            .cluster_state()
+            .map_err(|denied| guard.refused(denied))?;
+        Ok(access)
     }
 
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Result<Response, Infallible> {

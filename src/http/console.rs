@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use axum::{
     Json, Router,
-    extract::{ConnectInfo, Query, State},
+    extract::{ConnectInfo, State},
     response::{IntoResponse, Response},
     routing::{any, get, post},
 };
 use http::{HeaderMap, Method, StatusCode, Uri, header, request::Parts};
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
     Caller,
     browser::{CONSOLE_HEADER, accepts_html},
     failure,
-    parameters::invalid_parameters,
+    parameters::parse_query,
     responses, unknown_path,
 };
 use crate::{
@@ -183,11 +183,6 @@ fn file(name: &str, text: &'static str) -> Response {
     (headers, text).into_response()
 }
 
-fn parameters<T: DeserializeOwned>(uri: &Uri) -> Result<T, Invalid> {
-    let parsed = Query::try_from_uri(uri).map(|Query(it)| it);
-    parsed.map_err(|refused| invalid_parameters(refused.body_text()))
-}
-
 /// Who the client is. Each `*_denied` says why the client may not do that, and is null if it may.
 async fn session(
     State(console): State<Console>,
@@ -220,7 +215,7 @@ async fn history(
 ) -> Result<Response, ConsoleError> {
     let guard = &console.guard;
     caller.access.history().map_err(|it| guard.refused(it))?;
-    let HistoryParameters { from } = parameters(&uri)?;
+    let HistoryParameters { from } = parse_query(&uri)?;
     let mut history = Arc::clone(&guard.queries).history(from).await;
     if !caller.is_operator() {
         history.status.iter_mut().for_each(hide_keys);
@@ -241,7 +236,7 @@ async fn drain(
     headers: HeaderMap,
 ) -> Result<StatusCode, ConsoleError> {
     console.admit_change(console.may_drain(&caller), &headers)?;
-    let DrainParameters { node } = parameters(&uri)?;
+    let DrainParameters { node } = parse_query(&uri)?;
     console.admin.drain_member(&node).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -24,7 +24,7 @@ use crate::{
     coordinator::{Command, CommandResult, Request, Ttl},
     key::Key,
     security::Access,
-    store::Form,
+    store::{Form, Value},
     telemetry::{Api, Op},
     update::{Change, Condition},
 };
@@ -204,6 +204,15 @@ async fn change(
         Some(PostOperation::Add(number)) => return Ok((Change::Add(number), Reservation::EMPTY)),
         Some(PostOperation::Touch) => return Ok((Change::Touch, Reservation::EMPTY)),
     };
+    let (value, room) = receive_value(guard, request).await?;
+    Ok((change(value), room))
+}
+
+/// The body of a request as a value, and the memory reservation for it.
+pub(super) async fn receive_value(
+    guard: &RequestGuard,
+    request: extract::Request,
+) -> Result<(Value, Reservation), ApiError> {
     let declared_text = is_text(request.headers());
     let (bytes, room) = upload::receive(guard, request).await?;
     let received = guard.metrics.request_bytes.get(Api::Http);
@@ -211,7 +220,7 @@ async fn change(
     let is_text = declared_text && std::str::from_utf8(&bytes).is_ok();
     let form = if is_text { Form::Text } else { Form::Bytes };
     let value = convert::value(bytes, form, &guard.limits)?;
-    Ok((change(value), room))
+    Ok((value, room))
 }
 
 fn key(guard: &RequestGuard, uri: &Uri) -> Result<Key, Invalid> {
@@ -247,7 +256,7 @@ fn percent_decoded(encoded: &[u8]) -> Vec<u8> {
     decoded
 }
 
-pub(super) fn is_text(headers: &HeaderMap) -> bool {
+fn is_text(headers: &HeaderMap) -> bool {
     let declared = headers
         .get(header::CONTENT_TYPE)
         .and_then(|kind| kind.to_str().ok());

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{
     Json,
-    extract::{ConnectInfo, Query, State},
+    extract::{ConnectInfo, State},
     response::{IntoResponse, Response},
 };
 use http::{HeaderMap, StatusCode, Uri};
@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::{
     Caller,
-    parameters::{invalid_parameters, read},
+    parameters::{parse_query, read},
     responses,
 };
 use crate::{
@@ -81,12 +81,12 @@ pub(super) async fn flush(
 }
 
 fn page_of(uri: &Uri) -> Result<(ScanParameters, Option<Duration>), Invalid> {
-    let Query(Parameters {
+    let Parameters {
         prefix,
         cursor,
         limit,
         timeout,
-    }) = Query::try_from_uri(uri).map_err(|refused| invalid_parameters(refused.body_text()))?;
+    } = parse_query(uri)?;
     let parameters = ScanParameters {
         database: Database::DEFAULT,
         prefix: prefix.unwrap_or_default().into(),
@@ -106,8 +106,7 @@ fn page_of(uri: &Uri) -> Result<(ScanParameters, Option<Duration>), Invalid> {
 }
 
 fn flush_timeout(uri: &Uri) -> Result<Option<Duration>, Invalid> {
-    let Query(FlushParameters { timeout }) =
-        Query::try_from_uri(uri).map_err(|refused| invalid_parameters(refused.body_text()))?;
+    let FlushParameters { timeout } = parse_query(uri)?;
     read("timeout", timeout, parse_timeout)
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::extract::Query;
 use http::{Method, Uri};
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
     api::{ApiError, Invalid, RequestGuard, convert},
@@ -51,7 +51,7 @@ pub(super) struct KeyParameters {
 
 impl KeyParameters {
     pub(super) fn parse(method: &Method, uri: &Uri) -> Result<Self, Invalid> {
-        let Query(Parameters {
+        let Parameters {
             ttl,
             consistency,
             degrade,
@@ -59,7 +59,7 @@ impl KeyParameters {
             add,
             append,
             touch,
-        }) = Query::try_from_uri(uri).map_err(|refused| invalid_parameters(refused.body_text()))?;
+        } = parse_query(uri)?;
         let add = read("add", add, whole_number)?;
         let append = read("append", append, flag)?.unwrap_or(false);
         let touch = read("touch", touch, flag)?.unwrap_or(false);
@@ -135,7 +135,12 @@ fn post_operation(
     }
 }
 
-pub(super) fn invalid_parameters(reason: impl Into<String>) -> Invalid {
+pub(super) fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Invalid> {
+    let parsed = Query::try_from_uri(uri).map(|Query(it)| it);
+    parsed.map_err(|refused| invalid_parameters(refused.body_text()))
+}
+
+fn invalid_parameters(reason: impl Into<String>) -> Invalid {
     let reason = reason.into();
     Invalid::Parameters { reason }
 }

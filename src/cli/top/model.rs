@@ -1,9 +1,6 @@
 //! What `shard-cache top` shows, computed from the cluster's history.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, UNIX_EPOCH},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use shard_cache_client::cluster::{HistoryResponse, NodeStatus, Sample};
 
@@ -157,9 +154,13 @@ impl Model {
 
 /// The time of day in UTC.
 fn time(unix_millis: u64) -> String {
-    let seconds = Duration::from_secs(unix_millis / 1000 % (24 * 3600));
-    let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string();
-    text["1970-01-01T".len()..].trim_end_matches('Z').to_owned()
+    let seconds = unix_millis / 1000;
+    format!(
+        "{:02}:{:02}:{:02}",
+        seconds / 3600 % 24,
+        seconds / 60 % 60,
+        seconds % 60
+    )
 }
 
 /// Interpolates within a bucket, as `histogram_quantile` of Prometheus does. `None` without requests.

@@ -14,14 +14,18 @@ use http::{HeaderMap, Uri};
 use serde::Deserialize;
 use serde_json::{Value as Document, json};
 
-use super::{Console, ConsoleError, parameters};
+use super::{Console, ConsoleError};
 use crate::{
     api::{ApiError, Invalid, RequestGuard, ScanParameters, convert},
     collections::{self, Kind},
     config::parse_duration,
     coordinator::{Command, CommandResult, Hit, Request, RequestOptions, Ttl},
     documents::explanation::{explanation_document, version_document},
-    http::{Caller, keys::is_text, parameters::read, upload},
+    http::{
+        Caller,
+        keys::receive_value,
+        parameters::{parse_query, read},
+    },
     key::{DATABASES, Database, Key},
     keyspace::ScanPage,
     store::Form,
@@ -73,7 +77,7 @@ fn decoded(name: &'static str, text: &str) -> Result<Bytes, Invalid> {
 }
 
 fn key_and_ttl(guard: &RequestGuard, uri: &Uri) -> Result<(Key, Ttl), Invalid> {
-    let given: KeyParameters = parameters(uri)?;
+    let given: KeyParameters = parse_query(uri)?;
     let name = decoded("key", &given.key)?;
     let (size, max) = (name.len(), guard.limits.max_key_size);
     if size > max {
@@ -167,11 +171,7 @@ pub(super) async fn set(
     let guard = &console.guard;
     console.admit_change(console.may_change(&caller), request.headers())?;
     let (key, ttl) = key_and_ttl(guard, request.uri())?;
-    let declared_text = is_text(request.headers());
-    let (bytes, _room) = upload::receive(guard, request).await?;
-    let is_text = declared_text && std::str::from_utf8(&bytes).is_ok();
-    let form = if is_text { Form::Text } else { Form::Bytes };
-    let value = convert::value(bytes, form, &guard.limits)?;
+    let (value, _room) = receive_value(guard, request).await?;
     change(guard, key, Command::Set { value, ttl }).await
 }
 
@@ -204,7 +204,7 @@ async fn scan(
     uri: &Uri,
     headers: &HeaderMap,
 ) -> Result<(Database, ScanPage), ApiError> {
-    let given: PageParameters = parameters(uri)?;
+    let given: PageParameters = parse_query(uri)?;
     let database = database(given.database)?;
     let parameters = ScanParameters {
         database,
