@@ -91,7 +91,7 @@ impl RequestGuard {
         Ok(page)
     }
 
-    /// Like [`Self::scan_all_keys`], but only counts the keys that are not text.
+    /// Returns the text keys of a page, and the number of its binary keys.
     pub(crate) async fn scan(
         &self,
         context: RequestContext,

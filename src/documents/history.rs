@@ -1,5 +1,5 @@
-//! The history of a cluster as JSON. The samples are serialised directly, because a tree of JSON values would need ten
-//! times their memory.
+//! The history of a cluster as JSON. The samples are serialised directly, because a tree of JSON values would need much
+//! more memory.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use serde::Serialize;

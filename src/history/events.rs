@@ -9,7 +9,7 @@ use crate::clock_skew::OFFSET_MAX_MILLIS;
 const DAY_MILLIS: u64 = 24 * 3600 * 1000;
 /// A certificate that expires within this time is reported once per day.
 const CERTIFICATE_NOTICE_MILLIS: u64 = 14 * DAY_MILLIS;
-/// Rejections with shorter pauses are one event.
+/// Rejections that are less than this far apart count as one event.
 const REJECTIONS_PAUSE_MILLIS: u64 = 60_000;
 /// A larger clock offset is reported. It is reported again only after it has fallen below half of this.
 const OFFSET_NOTICE_MILLIS: u64 = OFFSET_MAX_MILLIS / 2;

@@ -24,7 +24,7 @@ pub use self::{
 
 /// The samples of 15 minutes, at one per second. A further sample replaces the oldest.
 const SAMPLES_MAX: usize = 900;
-/// A further event replaces the oldest.
+/// Maximum number of events. A further event replaces the oldest.
 const EVENTS_MAX: usize = 1000;
 
 /// The samples and events of one node, oldest first.

@@ -1,4 +1,4 @@
-//! The state of the cluster in one sentence: what is the matter, what it means for the data, and what to do.
+//! The state of the cluster in one sentence: the problem, the risk to data, and the next step.
 
 use shard_cache_proto::cluster::{NodeStatus, StatusResponse, Summary};
 

@@ -33,7 +33,7 @@ const KEEPALIVE: Duration = Duration::from_secs(1);
 /// Maximum age of a connection that is reused. It is short, because a call on a reused connection skips the attempt to
 /// connect, which would reveal that the peer has become unreachable.
 const REUSED_FOR: Duration = Duration::from_secs(1);
-/// The same for calls that repeat every second.
+/// Maximum age of a connection that is reused for calls that repeat every second.
 const POLLED_FOR: Duration = Duration::from_secs(30);
 
 /// Connects over TCP.
