@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 9;
+pub const NEWEST: u8 = 10;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,6 +35,8 @@ pub enum Feature {
     /// Reads that do not count as an access, and the drain of a node by another one. Members with this version also have a
     /// history.
     Console = 9,
+    /// Nodes that have lost power stand for their former boot ids. Older members would declare their slots lost.
+    Successors = 10,
 }
 
 impl Feature {
@@ -59,6 +61,7 @@ mod tests {
             Feature::SmallCursors,
             Feature::Functions,
             Feature::Console,
+            Feature::Successors,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }

@@ -40,7 +40,8 @@ pub fn of(metrics: &Metrics) -> Vec<(&'static str, u64)> {
     let persistence = [
         ("start after a stop", start(StartOutcome::Stopped)),
         ("start after a crash", start(StartOutcome::Crashed)),
-        ("head start", start(StartOutcome::HeadStart)),
+        ("start as a successor", start(StartOutcome::Successor)),
+        ("slot recovered", metrics.slots_recovered.get()),
         ("stale directory", start(StartOutcome::Stale)),
         ("damaged directory", start(StartOutcome::Damaged)),
         (

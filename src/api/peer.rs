@@ -39,6 +39,7 @@ use crate::{
     security::{AcceptError, PeerSecurity},
     slot_copy::slots::Slots,
     store::{Inventory, SlotSet},
+    survey::SurveyKind,
     telemetry::{Direction, LogLimiter, Metrics, PeerRefusal},
     transport::records,
     transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, slots, surveys, wire},
@@ -239,6 +240,7 @@ impl peer_server::Peer for PeerApi {
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let (own, replies) = parts.slots.reply_to(sender, &questions);
         parts.wal.write();
+        parts.wal.sync_slots().await;
         Ok(Response::new(slots::encode_replies(
             own,
             parts.present_clock(),
@@ -298,6 +300,9 @@ impl peer_server::Peer for PeerApi {
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let result = parts.replica.survey(&survey, parts.clock.now());
         parts.wal.write();
+        if matches!(survey.subject, SurveyKind::Flush(_)) {
+            parts.wal.sync().await;
+        }
         Ok(Response::new(peer::SurveyResponse {
             sender: parts.queries.boot(),
             ..surveys::encode_result(result)

@@ -95,20 +95,33 @@ impl RequestGuard {
             yield_to_ready_tasks().await;
             self.wal.write();
         }
-        if op.is_write() && self.wal.is_behind() && !Box::pin(self.await_disk()).await {
-            let (stored, needed) = (0, 1);
-            outcome = outcome.and(Err(RequestError::WriteTimeout { stored, needed }.into()));
+        if self.wal.is_behind()
+            && outcome.is_ok()
+            && let Err(timeout) = Box::pin(self.await_disk(op)).await
+        {
+            outcome = outcome.and(Err(timeout.into()));
         }
         recorder.end(&outcome);
         outcome
     }
 
-    /// Waits for a slow disk. Returns `false` after the request timeout.
-    async fn await_disk(&self) -> bool {
+    /// Waits for a sync if the reply to this operation needs one. Fails after the request timeout.
+    async fn await_disk(&self, op: Op) -> Result<(), RequestError> {
+        let timeout = match op.is_write() {
+            true => RequestError::WriteTimeout {
+                stored: 0,
+                needed: 1,
+            },
+            false if self.wal.syncs_before_reads() => RequestError::ReadTimeout {
+                answered: 0,
+                needed: 1,
+            },
+            false => return Ok(()),
+        };
         tokio::select! {
             biased;
-            () = self.wal.sync() => true,
-            () = self.clock.sleep(self.limits.request_timeout) => false,
+            () = self.wal.sync() => Ok(()),
+            () = async { self.clock.sleep(self.limits.request_timeout).await } => Err(timeout),
         }
     }
 

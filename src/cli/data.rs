@@ -153,7 +153,7 @@ fn describe(loaded: &Loaded) -> Vec<(&'static str, Value)> {
             "continues with all data, unless other nodes know that it is outdated"
         }
         Ending::PowerLoss => {
-            "joins again and copies the differences, if other nodes continue the ring"
+            "continues with the synced data under a new boot id, unless other nodes know that it is outdated"
         }
     };
     vec![

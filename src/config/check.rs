@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     durations::format_duration,
-    fields::{Config, OnStop, SecurityMode},
+    fields::{Config, OnStop, SecurityMode, SyncPolicy},
     sections_macro::{Section as _, Violation},
     units::format_size,
 };
@@ -147,6 +147,11 @@ fn durations(config: &Config, violations: &mut Violations) {
             format_duration(hedging.timeout),
             format_duration(timeout)
         )
+    });
+    let may_sync =
+        config.persistence.sync == SyncPolicy::Second || config.persistence.dir.is_some();
+    violations.require(may_sync, "persistence.sync", || {
+        "batch needs persistence.dir, because the node would write nothing to disk".to_owned()
     });
     let may_stay = config.on_stop() == OnStop::Leave || config.persistence.dir.is_some();
     violations.require(may_stay, "node.on_stop", || {

@@ -404,6 +404,10 @@ sections! {
         #[sample = "/var/lib/shard-cache"]
         #[check(rules::not_empty)]
         pub dir: Option<PathBuf> = None,
+        /// When the node syncs its log: second or batch. With second, a power loss of several machines can undo the
+        /// writes of about the last second. With batch, each reply waits for a sync, and no acknowledged write is lost.
+        /// Use the same value on all nodes.
+        pub sync: SyncPolicy = SyncPolicy::Second,
         /// Limit on the size of the log, at least 256MiB. It must be at least 1.6 times the size of the node's data.
         /// Otherwise the node continues without a log. Not set: the log stays near 2.5 times the data, and below 3
         /// times server.cache.max_memory or 256MiB, whichever is more.
@@ -816,6 +820,16 @@ pub enum OnLoss {
 pub enum OnStop {
     Leave,
     Stay,
+}
+
+/// When a node syncs its write-ahead log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SyncPolicy {
+    /// Once per second.
+    Second,
+    /// Before it replies. Concurrent requests share a sync.
+    Batch,
 }
 
 /// Which requests are traced. The names are those of `OTEL_TRACES_SAMPLER`.

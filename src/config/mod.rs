@@ -43,8 +43,8 @@ pub use fields::{
     DegradeConfig, Eviction, Exposure, GossipConfig, GossipProfile, GrpcConfig, HandoffConfig,
     HedgingConfig, HintsConfig, HttpConfig, LimitsConfig, LinkKind, LogFormat, LogLevel,
     NodeConfig, OnLoss, OnStop, PeerConfig, PersistenceConfig, Policy, QuorumConfig, RepairConfig,
-    SecurityConfig, SecurityMode, ServerConfig, TelemetryConfig, TombstonesConfig, TracesConfig,
-    TracesSampler,
+    SecurityConfig, SecurityMode, ServerConfig, SyncPolicy, TelemetryConfig, TombstonesConfig,
+    TracesConfig, TracesSampler,
 };
 pub(crate) use forms::parse_boolean;
 #[cfg(any(feature = "fuzzing", all(test, not(feature = "race"))))]

@@ -94,6 +94,7 @@ use crate::{
     transport::{LinkState, PeerTransport},
     update::Function,
     version::{HybridClock, Version},
+    wal::Wal,
     workers::Workers,
 };
 
@@ -191,6 +192,7 @@ pub struct Coordinator {
     /// Until this time of the monotonic clock, Sets are executed one by one and not in batches.
     batching_paused_until_millis: AtomicU64,
     store: Arc<Store>,
+    wal: Wal,
     workers: Arc<dyn Workers>,
     /// Lets the coordinator pass an `Arc` of itself to the tasks that process update queues.
     weak_self: Weak<Self>,
@@ -284,6 +286,7 @@ impl Coordinator {
             updates,
             batching_paused_until_millis: AtomicU64::new(0),
             store: context.store,
+            wal: context.wal,
             workers: context.workers,
             weak_self: weak_self.clone(),
         })

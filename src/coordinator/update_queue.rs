@@ -508,6 +508,10 @@ impl Coordinator {
                 per_update(outcome.await, count)
             }
         };
+        if self.wal.is_behind() && destinations.iter().any(|((node, _), _)| *node != self.own) {
+            // This node may be part of the quorum, and the node that replies to the client waits only for its own disk.
+            self.wal.sync().await;
+        }
         let mut results = results.into_iter();
         for (reply_to, count) in destinations {
             self.report(reply_to, results.by_ref().take(count).collect());

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use shard_cache_membership::identity::NodeId;
 
 use super::{
@@ -11,7 +11,7 @@ use super::{
     tally::{OwnerReply, Quorum, SlotTally, Tally, small},
 };
 use crate::{
-    clock::Monotonic,
+    clock::{BoxFuture, Monotonic},
     coordinator::Unavailable,
     key::Slot,
     ring::RingMember,
@@ -76,6 +76,8 @@ impl Keyspace {
     ) {
         let context = &self.context;
         let mut pending = FuturesUnordered::new();
+        let answer_of =
+            |owner, indices, answer: BoxFuture<_>| async move { (owner, indices, answer.await) };
         let mut own = None;
         for (owner, indices) in self.assign(tally, recipients) {
             let slots = indices.iter().map(|index| &tally.slots[*index]);
@@ -87,14 +89,23 @@ impl Keyspace {
                 own = Some((owner, indices, survey));
                 continue;
             }
-            let answer = context.transport.survey(owner, survey);
-            pending.push(async move { (owner, indices, answer.await) });
+            pending.push(answer_of(
+                owner,
+                indices,
+                context.transport.survey(owner, survey),
+            ));
         }
         // This node answers its own part first. The requests to peers are sent when the loop below polls `pending`.
         if let Some((owner, indices, survey)) = own {
             let result = context.replica.survey(&survey, context.clock.now());
             context.wal.write();
-            tally.add(owner, OwnerReply { indices, result });
+            if context.wal.is_enabled() && matches!(subject, SurveyKind::Flush(_)) {
+                // This node counts when it has synced the flush, like its peers.
+                let synced = context.wal.sync().map(|()| Ok(result));
+                pending.push(answer_of(owner, indices, Box::pin(synced)));
+            } else {
+                tally.add(owner, OwnerReply { indices, result });
+            }
         }
         let left = deadline.saturating_sub(context.clock.monotonic());
         let mut timeout = context.clock.sleep(left);

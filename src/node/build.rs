@@ -148,7 +148,12 @@ impl Node {
             let identity = data_directory::identity(config, &name, own.boot_id);
             let limit = data_directory::size_limit(config, memory_limit_bytes);
             let (disk, clock) = (Arc::clone(&directory.disk), Arc::clone(&clock));
-            Wal::new(disk, (identity, limit), clock, Arc::clone(&metrics))
+            Wal::new(
+                disk,
+                (identity, limit, config.persistence.sync),
+                clock,
+                Arc::clone(&metrics),
+            )
         });
         let store = Store::new(store_limits(config, memory_limit_bytes));
         let store = Arc::new(store.with_wal(wal.sink()));

@@ -22,7 +22,7 @@ use shard_cache_membership::{
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use self::recovery::Startup;
+use self::recovery::Waiting;
 use super::{
     data_directory::DataDirectory,
     push_pull::{
@@ -39,7 +39,7 @@ use crate::{
     ring::{
         Bootstrap, Ring, RingMember,
         operator_commands::OperatorCommands,
-        roster::{AdoptError, Roster, RosterEffect, RosterState},
+        roster::{AdoptError, RECOVERING, Roster, RosterEffect, RosterState},
         zone::{ZoneId, ZonedMember},
     },
     slot_copy::{
@@ -100,7 +100,10 @@ pub(super) struct RingController {
     parts: RingControllerParts,
     roster: Roster,
     own: RingMember,
-    startup: Startup,
+    /// Set while the node has loaded its data directory, and has not decided yet if it uses the data.
+    waiting: Option<Box<Waiting>>,
+    /// The boot ids whose successor this node is after power losses.
+    former_boots: Vec<BootId>,
     /// The ring as it was last published, for the write-ahead log and for recovering peers.
     saved: Option<SavedRing>,
     view: watch::Receiver<Arc<View>>,
@@ -172,7 +175,8 @@ impl RingController {
             parts,
             roster,
             own,
-            startup: Startup::Done,
+            waiting: None,
+            former_boots: Vec::new(),
             saved: None,
             view,
             node_phase,
@@ -251,7 +255,6 @@ impl RingController {
             }
             Some(RosterEffect::Formed { bootstrap }) => {
                 tracing::info!(?bootstrap, "formed the first ring");
-                self.give_up_head_start();
             }
             Some(RosterEffect::Superseded { by }) => {
                 tracing::warn!(%by, "another ring is older: discarding this node's ring and store");
@@ -309,6 +312,10 @@ impl RingController {
     /// member runs an older release that does not support these steps, the table gets `None`. It then replaces all
     /// owners of a slot at once.
     fn update_present_members(&self, view: &View) {
+        let supports_successors = Feature::Successors.is_supported_by_all(view);
+        self.parts
+            .slots
+            .set_supports_successors(supports_successors);
         let is_gradual = Feature::GradualMoves.is_supported_by_all(view);
         let peers = view.present().filter(|member| member.node_id != view.own);
         let lives = peers.map(RingMember::of).chain([self.own]);
@@ -388,23 +395,21 @@ impl RingController {
     ///
     /// The node enters without waiting for the copy if a member is leaving and the remaining active members are fewer
     /// than the replication factor. The leaving member cannot finish its shutdown until a new owner has copied its
-    /// slots.
+    /// slots. A successor does not wait either, because it has nearly all of its data.
     async fn enter(&mut self, view: &View, attempt: &mut u64) {
         let Some(ring) = self.roster.ring() else {
             return;
         };
         match self.phase() {
             Phase::Leaving | Phase::Active => {}
-            // As an owner, the node must not lose its data by a restart.
-            Phase::Joining if self.has_head_start() && self.context.wal.is_rewriting() => {}
             Phase::Joining
                 if self.roster.is_member(self.own)
+                    || !self.former_boots.is_empty()
                     || self.pull.is_done_for(&ring)
                     || is_short(&ring, view) =>
             {
                 // Slots that the bulk pull has not copied yet are copied after the node has entered the ring.
                 self.pull_superseded.cancel();
-                self.startup = Startup::Done;
                 self.announce(Phase::Active).await;
                 tracing::info!("this node is active");
                 self.sync_all_members(view);
@@ -489,12 +494,10 @@ impl RingController {
         match self.roster.adopt(state, &view, now) {
             Ok(()) => {
                 tracing::info!(bootstrap = ?state.bootstrap(), "adopted a ring");
-                if !self.use_head_start(offer) {
-                    // Removes any data of a previous ring, including writes that were still in progress when this node
-                    // discarded that ring.
-                    self.discard_data();
-                    self.adopt_time(Stamp::default());
-                }
+                // Removes any data of a previous ring, including writes that were still in progress when this node
+                // discarded that ring.
+                self.discard_data();
+                self.adopt_time(Stamp::default());
             }
             Err(AdoptError::HaveRing) => {}
             Err(error @ AdoptError::ShapeDiffers { .. }) => {
@@ -556,7 +559,7 @@ impl RingController {
     }
 
     fn may_forget(&self, member: RingMember, name: String) -> Result<(), AdminError> {
-        if matches!(self.startup, Startup::Waiting(_)) {
+        if self.waiting.is_some() {
             return Ok(());
         }
         let Some(ring) = self.roster.ring() else {
@@ -613,7 +616,8 @@ impl RingController {
     fn discard_data(&mut self) {
         self.context.store.clear();
         self.context.wal.clear(self.own.boot_id);
-        self.startup = Startup::Done;
+        self.waiting = None;
+        self.former_boots.clear();
         self.end_recovery();
     }
 
@@ -629,10 +633,11 @@ impl RingController {
     async fn announce(&self, phase: Phase) {
         // Gossip does not wait for the log.
         self.context.wal.write();
-        let bootstrap = self.roster.bootstrap();
-        let attachment = bootstrap
-            .map(|bootstrap| bootstrap.to_bytes().to_vec())
-            .unwrap_or_default();
+        let attachment = match self.roster.bootstrap() {
+            Some(bootstrap) => bootstrap.to_bytes().to_vec(),
+            None if self.waiting.is_some() => RECOVERING.to_vec(),
+            None => Vec::new(),
+        };
         self.node_phase
             .send_modify(|node_phase| node_phase.phase = phase);
         if let Err(error) = self.parts.membership.update_record(phase, attachment).await {

@@ -6,7 +6,7 @@
 //!   owners of one configuration to intersect every write quorum and every other cover.
 //! - [`state`]: what a node knows about one slot, as a pure state machine with one method per atomic step.
 //! - [`walk`]: for an owner that is not full, decides whether the peers that answered its pull together hold every
-//!   acknowledged write (rules 11 and 16).
+//!   acknowledged write (rules 11, 16 and 19).
 //!
 //! The approach follows reconfigurable atomic storage (Lynch and Shvartsman, "RAMBO", DISC 2002; Aguilera, Keidar,
 //! Malkhi and Shraer, "Dynamic atomic storage without consensus", J. ACM 2011). Every operation names a configuration,
@@ -23,3 +23,4 @@ mod walk;
 
 pub use configuration::{Configuration, Quorums, Root, SlotConfiguration};
 pub use state::{Carry, JoinState, LossEvidence, OnSettled, PullReply, SlotState, Vote};
+pub use walk::HasEnded;

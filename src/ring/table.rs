@@ -24,6 +24,8 @@ use std::{
     sync::Arc,
 };
 
+use shard_cache_membership::identity::BootId;
+
 use super::{
     Ring, RingMember,
     slot::{
@@ -37,6 +39,7 @@ mod availability;
 mod moves;
 mod questions;
 mod saved;
+mod successors;
 
 pub use availability::Availability;
 pub use moves::Move;
@@ -81,8 +84,10 @@ pub struct SlotTable {
     stale: SlotSet,
     /// Slots whose state has changed since it was last saved for the write-ahead log.
     unsaved: SlotSet,
-    /// For each slot, the root of the data that this node has inherited from an earlier boot id. Empty without such data.
-    inherited: Vec<Option<u64>>,
+    /// The boot ids whose successor this node is.
+    former_boots: Vec<BootId>,
+    /// Whether all present members support successors.
+    supports_successors: bool,
     /// This node is shutting down, and waits until other nodes have copied its slots.
     is_leaving: bool,
     /// Number of rounds so far. In each round, this node asks its peers about some of the slots that are not settled.
@@ -127,7 +132,8 @@ impl SlotTable {
             forgotten: BTreeSet::new(),
             stale: SlotSet::all(slots),
             unsaved: SlotSet::new(),
-            inherited: Vec::new(),
+            former_boots: Vec::new(),
+            supports_successors: false,
             is_leaving: false,
             round: 0,
             changes: 0,
@@ -210,9 +216,6 @@ impl SlotTable {
 
     /// Replaces the state of a slot, because this node has learned its first configuration or enters another root.
     fn enter(&mut self, slot: Slot, state: SlotState) {
-        if self.is_unknown(slot) {
-            self.check_inherited(slot, state.configuration());
-        }
         let cell = &mut self.cells[slot.index()];
         *cell = Cell {
             number: state.configuration().number(),
@@ -285,9 +288,11 @@ impl SlotTable {
         self.dirty.insert(slot);
         self.stale.insert(slot);
         self.unsaved.insert(slot);
+        if state.succeeds_owner(own, &self.former_boots) {
+            return;
+        }
         match state.settle(configuration, own) {
             OnSettled::Keep => {}
-            OnSettled::DropCopy if self.keeps_inherited(configuration) => {}
             OnSettled::DropCopy => {
                 self.drops.insert(slot);
             }
@@ -375,18 +380,10 @@ impl SlotTable {
         if !ring.members().iter().all(answered) {
             return None;
         }
-        // A member's memory is lost if its node has answered under another boot id, or if an operator has removed the
-        // member with `cluster forget`.
-        let is_gone = |member: RingMember| {
-            let has_restarted =
-                |by: RingMember| by.node_id == member.node_id && by.boot_id != member.boot_id;
-            self.forgotten.contains(&member)
-                || has_restarted(self.own)
-                || answers.iter().any(|answer| has_restarted(answer.by))
-        };
         let evidence = LossEvidence {
             replies_needed: ring.members().len(),
-            is_gone: &is_gone,
+            has_ended: &|member| self.has_ended(state, member),
+            former_boots: self.announced_former_boots(),
         };
         let mut declared = state.clone();
         let after = declared.declare_lost(self.own, self.quorums, &evidence)?;

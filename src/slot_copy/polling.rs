@@ -128,8 +128,12 @@ impl SlotPoller {
         }
     }
 
-    /// Peers that are alive or suspect, and to which this node has a working connection.
+    /// Peers that are alive or suspect, and to which this node has a working connection. Empty while the node recovers,
+    /// because the states of peers must not replace those in its log.
     pub(super) fn peers(&self) -> Vec<RingMember> {
+        if self.context.wal.is_recovering() {
+            return Vec::new();
+        }
         let view = self.context.view.borrow();
         let others = view.present().filter(|member| member.node_id != view.own);
         others
@@ -163,9 +167,16 @@ impl SlotPoller {
     ) -> Result<Vec<Reply>, CallError> {
         let from = self.slots.table().own();
         let NodeContext {
-            transport, clock, ..
+            transport,
+            clock,
+            wal,
+            ..
         } = &self.context;
-        with_timeout(&**clock, transport.exchange_slots(peer, from, questions)).await
+        let replies = async {
+            wal.sync_slots().await;
+            transport.exchange_slots(peer, from, questions).await
+        };
+        with_timeout(&**clock, replies).await
     }
 }
 

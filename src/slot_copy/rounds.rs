@@ -139,6 +139,8 @@ impl SlotHandoff {
         let asked_for = self.context.clock.monotonic().saturating_sub(began);
         let questions = polled.questions;
         if !polled.has_replies {
+            // The only owner of a slot needs no reply.
+            self.poller.slots.recover();
             return Outcome {
                 questions,
                 ..Outcome::default()
@@ -146,6 +148,7 @@ impl SlotHandoff {
         }
         let copy_time = ROUND_COPY_TIME.max(asked_for * ROUND_COPY_TIMES);
         let outcome = self.copy_some(polled.copies, copy_time).await;
+        self.poller.slots.recover();
         self.poller
             .slots
             .declare_losses(self.context.clock.wall_millis());

@@ -19,6 +19,7 @@ use std::{
     },
 };
 
+use shard_cache_membership::identity::BootId;
 use tokio::sync::Notify;
 
 #[cfg(feature = "planted-bugs")]
@@ -139,13 +140,13 @@ impl Slots {
     }
 
     /// Continues the states of the slots after a restart. See [`SlotTable::restore`].
-    pub fn restore(&self, slots: Vec<Option<SavedSlot>>) {
-        self.change(|table| table.restore(slots));
+    pub fn restore(&self, slots: Vec<Option<SavedSlot>>, former_boots: Vec<BootId>) {
+        self.change(|table| table.restore(slots, former_boots));
     }
 
-    /// Keeps data from an earlier boot id of this node. See [`SlotTable::inherit`].
-    pub fn inherit(&self, roots: Vec<Option<u64>>) {
-        lock(&self.table).inherit(roots);
+    /// See [`SlotTable::set_supports_successors`].
+    pub fn set_supports_successors(&self, is_supported: bool) {
+        lock(&self.table).set_supports_successors(is_supported);
     }
 
     /// Appends the state and the data of a slot to the write-ahead log.
@@ -420,6 +421,16 @@ impl Slots {
                 table.take_reply(peer, reply);
             }
         });
+    }
+
+    /// Makes this node full in the slots for which successors complete a cover.
+    pub(super) fn recover(&self) {
+        let mut table = lock(&self.table);
+        let recovered = table.recover();
+        if recovered > 0 {
+            self.metrics.slots_recovered.inc_by(recovered as u64);
+            self.apply_changes(&mut table);
+        }
     }
 
     /// Declares slots lost whose data cannot be recovered.

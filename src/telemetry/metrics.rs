@@ -224,6 +224,9 @@ metrics! {
     /// Slots that this node declared lost, because too many of their owners had lost their memory. The cluster deletes
     /// the entries of a lost slot.
     slots_lost: Counter,
+    /// Slots that this node has recovered from the data directories of nodes that had lost power together. With
+    /// persistence.sync: second, they can lack the writes of about the last second.
+    slots_recovered: Counter,
     /// Retries while this node copied the records of its future slots, before it entered the ring.
     pull_retries: Handles<RetryReason, Counter>,
     /// Size of this node's write-ahead log on disk. 0 without a data directory.
@@ -242,7 +245,7 @@ metrics! {
     /// Values and tombstones that this node had after it had loaded its log.
     persistence_loaded_records: Gauge,
     /// 1 for the way in which this node started from its data directory. The label memory is same if it continued with
-    /// all data, successor if it used the data as a head start after a power loss, and new if it started empty.
+    /// all data, successor if it continued with the synced data after a power loss, and new if it started empty.
     persistence_start: Handles<StartOutcome, Gauge>,
     /// Trace spans dropped because the queue was full, the export failed or the collector rejected them.
     otel_spans_dropped: Counter,

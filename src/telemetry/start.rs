@@ -6,7 +6,7 @@ use super::labels::LabelSet;
 pub enum StartOutcome {
     Stopped,
     Crashed,
-    HeadStart,
+    Successor,
     First,
     Missing,
     Damaged,
@@ -15,11 +15,10 @@ pub enum StartOutcome {
     Stale,
     NotMember,
     OtherRing,
-    PowerLoss,
 }
 
 /// Each outcome with the values of the labels `memory` and `reason`, and its explanation. In the order of the enum.
-const OUTCOMES: [(StartOutcome, &str, &str, &str); 12] = [
+const OUTCOMES: [(StartOutcome, &str, &str, &str); 11] = [
     (
         StartOutcome::Stopped,
         "same",
@@ -33,7 +32,7 @@ const OUTCOMES: [(StartOutcome, &str, &str, &str); 12] = [
         "its process had ended",
     ),
     (
-        StartOutcome::HeadStart,
+        StartOutcome::Successor,
         "successor",
         "power_loss",
         "its machine had rebooted",
@@ -85,12 +84,6 @@ const OUTCOMES: [(StartOutcome, &str, &str, &str); 12] = [
         "new",
         "other_ring",
         "the cluster has formed another ring",
-    ),
-    (
-        StartOutcome::PowerLoss,
-        "new",
-        "power_loss",
-        "its machine had rebooted, and no node continues its ring",
     ),
 ];
 

@@ -137,6 +137,7 @@ pub(crate) fn encode_replies(
             answered: reply.is_answered,
             settled: reply.is_settled,
             summary: reply.summary,
+            former_boots: reply.former_boots.iter().map(|it| it.0).collect(),
         }
     });
     let replies = replies.collect();
@@ -179,6 +180,7 @@ pub(crate) fn decode_replies(
             is_answered: reply.answered,
             is_settled: reply.settled,
             summary: reply.summary,
+            former_boots: reply.former_boots.into_iter().map(BootId).collect(),
         })
     });
     Ok((sender, replies.collect::<Result<_, _>>()?))

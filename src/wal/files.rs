@@ -96,9 +96,15 @@ impl Files {
         (files.segments).extend(headers.map(|(start, it)| (*start, it.created_millis)));
         files.begin_segment(disk, header)?;
         // After a power loss, the WAL must not seem to end with the graceful stop of the previous process.
-        files.begin_sync(0).run(disk)?;
-        files.synced = files.end;
+        files.sync(disk)?;
         Ok(files)
+    }
+
+    /// Syncs on the calling thread, and deletes no segment.
+    pub(super) fn sync(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        self.begin_sync(0).run(disk)?;
+        self.synced = self.end;
+        Ok(())
     }
 
     fn without_segments(positions: std::ops::Range<u64>, schedule: Schedule) -> Self {

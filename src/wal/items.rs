@@ -28,6 +28,7 @@ const CLOCK: u8 = 15;
 const END: u8 = 16;
 /// A reader skips unknown kinds from this one on.
 const OPTIONAL: u8 = 128;
+pub(super) const FORMER_BOOTS: u8 = 128;
 
 /// The flags of a value.
 const TEXT: u8 = 1;
@@ -176,14 +177,16 @@ pub(super) fn next<'a>(items: &mut Fields<'a>) -> Option<Decoded<'a>> {
             let base = body.version()?;
             return Some(Decoded::Patch(value(body)?, base));
         }
-        SLOT_STATE | ROSTER | COMMANDS | MARKS => return Some(Decoded::State(kind, body.0)),
+        SLOT_STATE | ROSTER | COMMANDS | MARKS | FORMER_BOOTS => {
+            return Some(Decoded::State(kind, body.0));
+        }
         CHECKPOINT => {
             let (part, from) = (body.u16()?, body.u64()?);
             return Some(Decoded::Checkpoint { part, from });
         }
         CLOCK => return body.u64().map(Decoded::Clock),
         END => return Some(Decoded::End),
-        OPTIONAL.. => return Some(Decoded::Skipped),
+        _ if kind >= OPTIONAL => return Some(Decoded::Skipped),
         _ => return None,
     };
     Some(Decoded::Store(item))

@@ -6,11 +6,12 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use shard_cache_membership::identity::BootId;
 
 use super::{
     disk::{self, Disk},
     fields::Fields,
-    items::{self, COMMANDS, Decoded, MARKS, ROSTER, SLOT_STATE},
+    items::{self, COMMANDS, Decoded, FORMER_BOOTS, MARKS, ROSTER, SLOT_STATE},
     reader::{self, ReadError, Segments, Tail},
     schedule::Schedule,
     segment::Header,
@@ -45,6 +46,8 @@ pub struct Loaded {
     pub ring: Option<SavedRing>,
     pub commands: OperatorCommands,
     pub marks: Marks,
+    /// The boot ids that the node has succeeded after power losses, the latest first.
+    pub former_boots: Vec<BootId>,
     pub slots: Vec<Option<SavedSlot>>,
     /// The highest stamp of any version.
     pub newest: Stamp,
@@ -56,6 +59,10 @@ pub struct Loaded {
 }
 
 impl Loaded {
+    pub fn boot_id(&self) -> BootId {
+        self.segments.last().1.identity.boot_id
+    }
+
     /// Whether the WAL has all slots. It does not if older segments are missing, or if the node was still rewriting it.
     pub fn is_complete(&self) -> bool {
         self.schedule.needed_from() >= self.segments.start()
@@ -189,6 +196,9 @@ impl Latest {
             ring: self.decode((ROSTER, 0), state::ring)?,
             commands: self.decode((COMMANDS, 0), commands)?.unwrap_or_default(),
             marks: self.decode((MARKS, 0), state::marks)?.unwrap_or_default(),
+            former_boots: self
+                .decode((FORMER_BOOTS, 0), state::boots)?
+                .unwrap_or_default(),
             schedule: Schedule::new(slots, from),
             newest: self.newest,
             clock_millis: self.clock_millis,

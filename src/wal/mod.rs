@@ -1,8 +1,8 @@
 //! The write-ahead log (WAL) of a node with a data directory. `docs/internals/wal.md` has the rules and the format.
 //!
 //! Each change of the store and of the slots appends an *item* to a buffer. Before the node sends anything that depends on
-//! a change, it *writes* the buffer. Written items survive the end of the process. Once per second, the node *syncs* the
-//! WAL. Synced items also survive a power loss. The node reads its WAL only when it starts.
+//! a change, it *writes* the buffer. Written items survive the end of the process. Once per second or before each
+//! reply, the node *syncs* the WAL. Synced items also survive a power loss. The node reads its WAL only when it starts.
 
 mod buffer;
 mod directory;
@@ -13,6 +13,7 @@ mod items;
 mod load;
 mod memory_disk;
 mod reader;
+mod resume;
 mod schedule;
 mod segment;
 mod state;
@@ -26,7 +27,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
 };
 
@@ -34,7 +35,6 @@ use shard_cache_membership::identity::BootId;
 
 use self::{
     buffer::lock,
-    files::Files,
     writer::{State, Writer},
 };
 pub use self::{
@@ -51,6 +51,7 @@ pub use self::{
 };
 use crate::{
     clock::{BoxFuture, Clock, Monotonic},
+    config::SyncPolicy,
     key::Slot,
     ring::{operator_commands::OperatorCommands, table::SavedSlot},
     store::{ItemSink, Store},
@@ -67,27 +68,32 @@ struct Shared {
     slots: u16,
     /// Whether the node has not decided yet if it uses the data of its directory.
     is_recovering: AtomicBool,
-    /// Whether writes must wait, because syncs are late.
-    is_late: AtomicBool,
+    policy: SyncPolicy,
+    /// Whether the replies to writes must wait for a sync, because of the policy, or because syncs are late.
+    awaits_syncs: AtomicBool,
+    /// The appended bytes up to the end of the last slot state.
+    slots_end: AtomicU64,
     /// All items from before this time are synced.
     synced_at: Mutex<Monotonic>,
-    /// The body of the last roster, commands and marks, by the kind of their item.
+    /// The body of the last roster, commands, marks and former boot ids, by the kind of their item.
     state: Mutex<BTreeMap<u8, Vec<u8>>>,
     marks: Mutex<Marks>,
 }
 
 impl Wal {
-    /// A WAL that writes nothing until [`resume`](Self::resume), [`rewrite`](Self::rewrite) or [`clear`](Self::clear).
+    /// A WAL that writes nothing until [`resume`](Self::resume) or [`clear`](Self::clear).
     pub fn new(
         disk: Arc<dyn Disk>,
-        (identity, limit): (Identity, SizeLimit),
+        (identity, limit, policy): (Identity, SizeLimit, SyncPolicy),
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
     ) -> Self {
         Self(Some(Arc::new(Shared {
             slots: identity.slots,
             is_recovering: AtomicBool::new(true),
-            is_late: AtomicBool::new(false),
+            policy,
+            awaits_syncs: AtomicBool::new(policy == SyncPolicy::Batch),
+            slots_end: AtomicU64::new(0),
             synced_at: Mutex::new(clock.monotonic()),
             state: Mutex::default(),
             marks: Mutex::default(),
@@ -127,12 +133,19 @@ impl Wal {
         self.0.as_ref().is_some_and(|it| it.writer.has_unwritten())
     }
 
-    /// Whether the replies to writes must wait for the disk, because syncs are late or the WAL is near its limit.
+    /// Whether the replies to writes must wait for the disk: the policy is `batch`, syncs are late, or the WAL is near
+    /// its limit.
     #[inline]
     pub fn is_behind(&self) -> bool {
         let is_behind =
-            |it: &Arc<Shared>| it.is_late.load(SeqCst) || it.writer.is_crowded.load(SeqCst);
+            |it: &Arc<Shared>| it.awaits_syncs.load(SeqCst) || it.writer.is_crowded.load(SeqCst);
         self.0.as_ref().is_some_and(is_behind)
+    }
+
+    /// Whether the replies to reads must wait for the disk too, so that clients see only synced values.
+    #[inline]
+    pub fn syncs_before_reads(&self) -> bool {
+        (self.0.as_ref()).is_some_and(|it| it.policy == SyncPolicy::Batch)
     }
 
     /// Like [`write`](Self::write). If the disk [is behind](Self::is_behind), the reply must also wait for the future.
@@ -148,16 +161,26 @@ impl Wal {
         let wanted = writer.as_ref().map_or(0, |it| it.buffer.appended());
         Box::pin(async move {
             let Some(writer) = writer else { return };
+            writer.await_sync(wanted).await;
             loop {
                 let progress = writer.progress.notified();
-                if writer.synced.load(SeqCst) < wanted {
-                    writer.sync_wanted.notify_one();
-                } else if !writer.is_crowded.load(SeqCst) {
+                if !writer.is_crowded.load(SeqCst) {
                     return;
                 }
                 progress.await;
             }
         })
+    }
+
+    /// Completes when the slot states are synced, with all items before them. Await this before you send a slot state,
+    /// because peers rely on it even after a power loss.
+    pub async fn sync_slots(&self) {
+        if let Some(shared) = &self.0 {
+            shared
+                .writer
+                .await_sync(shared.slots_end.load(SeqCst))
+                .await;
+        }
     }
 
     /// Whether the node has not decided yet if it uses the data of its directory. Meanwhile, it must not show that data to
@@ -189,68 +212,13 @@ impl Wal {
             })
     }
 
-    /// Whether the node is writing a new WAL, which is not complete yet.
-    pub fn is_rewriting(&self) -> bool {
-        let is_rewriting = |it: &State| matches!(it, State::Open(files) if !files.is_complete());
-        (self.0.as_ref()).is_some_and(|it| is_rewriting(&it.writer.output().state))
-    }
-
-    /// Continues the WAL that was loaded. Returns `false` if the files can be neither continued nor deleted. The node must
-    /// then take a new boot id, because its next start would take them for its latest state.
-    pub fn resume(&self, loaded: &Loaded) -> BoxFuture<bool> {
-        let Some(shared) = self.0.clone() else {
-            return Box::pin(std::future::ready(false));
-        };
-        *lock(&shared.marks) = loaded.marks.clone();
-        let (segments, schedule) = (loaded.segments.clone(), loaded.schedule.clone());
-        let disk = Arc::clone(&shared.writer.disk);
-        disk::run(&*disk, move || {
-            let (writer, disk) = (&shared.writer, &*shared.writer.disk);
-            let mut output = writer.output();
-            let State::Loading { is_outdated } = output.state else {
-                return false;
-            };
-            let header = Header {
-                is_recovering: true,
-                ..writer.header(&output.identity, false)
-            };
-            output.is_resuming = true;
-            let resumed = Files::resume(disk, &header, (&segments, schedule));
-            let synced = resumed.as_ref().map(|it| it.synced);
-            // A failed attempt may have added the header of a segment.
-            let mark = synced.unwrap_or(segments.end + segment::HEADER_BYTES_MAX);
-            writer.durable_mark.store(mark, SeqCst);
-            match resumed {
-                Ok(files) if !is_outdated => output.state = State::Open(files),
-                Ok(files) => {
-                    output.state = State::Open(files);
-                    writer.begin(&mut output, false);
-                }
-                Err(error) => {
-                    writer.fail(&mut output, &error);
-                    return last_header(disk).is_none();
-                }
-            }
-            true
-        })
-    }
-
     /// Deletes the WAL, and begins a new one for a node without data.
     pub fn clear(&self, boot_id: BootId) {
-        self.begin(boot_id, true);
-    }
-
-    /// Deletes the WAL, and begins a new one for a node that has data. It is incomplete until each slot has a checkpoint.
-    pub fn rewrite(&self, boot_id: BootId) {
-        self.begin(boot_id, false);
-    }
-
-    fn begin(&self, boot_id: BootId, starts_empty: bool) {
         let Some(shared) = &self.0 else { return };
-        lock(&shared.state).remove(&items::ROSTER);
+        lock(&shared.state).retain(|kind, _| ![items::ROSTER, items::FORMER_BOOTS].contains(kind));
         let mut output = shared.writer.output();
         output.identity.boot_id = boot_id;
-        shared.writer.begin(&mut output, starts_empty);
+        shared.writer.begin(&mut output, true);
         drop(output);
         shared.repeat_state();
     }
@@ -288,6 +256,9 @@ impl Wal {
             shared
                 .writer
                 .put(|out| items::put(out, items::SLOT_STATE, put));
+            shared
+                .slots_end
+                .fetch_max(shared.writer.buffer.appended(), SeqCst);
         }
     }
 
@@ -346,7 +317,7 @@ impl Shared {
         });
     }
 
-    /// Appends the roster, the commands and the marks again.
+    /// Appends the items of [`Self::save`] again.
     fn repeat_state(&self) {
         for (kind, body) in &*lock(&self.state) {
             (self.writer.buffer).append(|out| items::put(out, *kind, |out| out.extend(body)));

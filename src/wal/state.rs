@@ -1,4 +1,5 @@
-//! The format of the items that describe a node's place in the cluster: slot states, the roster and durable marks.
+//! The format of the items that describe a node's place in the cluster: slot states, the roster, durable marks and
+//! former boot ids.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -167,4 +168,12 @@ pub(super) fn put_marks(out: &mut Vec<u8>, marks: &Marks) {
 pub(super) fn marks(body: &[u8]) -> Option<Marks> {
     let marks = Fields(body).list(|body| Some((BootId(body.u64()?), body.u64()?)))?;
     Some(marks.into_iter().collect())
+}
+
+pub(super) fn put_boots(out: &mut Vec<u8>, boots: &[BootId]) {
+    put_list(out, boots, |out, boot| out.put_u64_le(boot.0));
+}
+
+pub(super) fn boots(body: &[u8]) -> Option<Vec<BootId>> {
+    Fields(body).list(|body| body.u64().map(BootId))
 }

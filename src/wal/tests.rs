@@ -2,6 +2,7 @@
 
 mod faults;
 mod format;
+mod successors;
 
 use bytes::Bytes;
 use rand::{RngExt as _, rngs::StdRng};
@@ -56,7 +57,12 @@ impl Node {
         };
         let (clock, metrics) = (Arc::new(LeapClock::default()), Arc::new(Metrics::new()));
         let files = Arc::new(disk.clone());
-        let wal = Wal::new(files, (identity, limit), clock.clone(), metrics.clone());
+        let wal = Wal::new(
+            files,
+            (identity, limit, SyncPolicy::Second),
+            clock.clone(),
+            metrics.clone(),
+        );
         Self {
             store: Arc::new(Store::new(limits).with_wal(wal.sink())),
             disk: disk.clone(),
@@ -86,7 +92,7 @@ impl Node {
         let next = Self::on(&self.disk, limits, self.shared().writer.limit.max);
         let loaded = next.load().await.unwrap().expect("a log");
         assert!(loaded.is_complete());
-        assert!(next.wal.resume(&loaded).await);
+        assert!(next.wal.resume(&loaded, loaded.boot_id()).await);
         next.wal.end_recovery();
         (next, loaded.ending)
     }

@@ -12,6 +12,7 @@ use super::{
     writer::{Output, State},
 };
 use crate::{
+    config::SyncPolicy,
     key::Slot,
     store::{ENTRY_OVERHEAD_BYTES, Item, ItemSink as _, Store, TOMBSTONE_OVERHEAD_BYTES},
 };
@@ -83,7 +84,8 @@ impl Shared {
                 true => Duration::ZERO,
                 false => now.saturating_sub(*lock(&self.synced_at)),
             };
-            self.is_late.store(unsynced > UNSYNCED_MAX, SeqCst);
+            let awaits_syncs = self.policy == SyncPolicy::Batch || unsynced > UNSYNCED_MAX;
+            self.awaits_syncs.store(awaits_syncs, SeqCst);
             let metrics = &writer.metrics;
             metrics.persistence_unsynced.set(unsynced.as_secs_f64());
             if let Some(output) = writer.idle_output() {

@@ -165,6 +165,7 @@ impl Writer {
         }
         if !matches!(output.state, State::Open(_)) {
             self.synced.fetch_max(appended, SeqCst);
+            self.progress.notify_waiters();
         }
         self.written.store(appended, SeqCst);
     }
@@ -222,12 +223,26 @@ impl Writer {
         }
     }
 
+    /// Completes when `appended` bytes are synced, or the WAL was given up.
+    pub(super) async fn await_sync(&self, appended: u64) {
+        loop {
+            let progress = self.progress.notified();
+            if self.synced.load(SeqCst) >= appended {
+                return;
+            }
+            self.sync_wanted.notify_one();
+            progress.await;
+        }
+    }
+
     /// Writes and syncs all items, and deletes obsolete segments.
     pub(super) fn sync(&self) {
         let _syncing = lock(&self.syncing);
         let mut output = self.output();
         self.write_buffer(&mut output);
         let (generation, written) = (output.generation, self.written.load(SeqCst));
+        // A segment counts towards the durable mark only when the end of its recovery is synced too.
+        let is_serving = !output.is_resuming;
         let State::Open(files) = &mut output.state else {
             return;
         };
@@ -240,7 +255,9 @@ impl Writer {
             match result {
                 Ok(()) => {
                     (files.start, files.synced) = (job.kept.start, job.kept.end);
-                    self.durable_mark.fetch_max(files.synced, SeqCst);
+                    if is_serving {
+                        self.durable_mark.fetch_max(files.synced, SeqCst);
+                    }
                 }
                 // Linux drops the pages that it could not write, and the next sync succeeds (Rebello et al., "Can
                 // applications recover from fsync failures?", ATC 2020). So the WAL must not be used again.
@@ -266,6 +283,8 @@ impl Writer {
     pub(super) fn fail(&self, output: &mut Output, error: &io::Error) {
         self.end(output, State::Failed(self.clock.monotonic()));
         let is_deleted = files::remove_segments(&*self.disk).is_ok();
+        // Otherwise a power loss could bring the segments back.
+        let _fails_on_a_broken_disk = self.disk.sync_directory();
         if self.metrics.persistence_failed.set(1) == 0 {
             tracing::error!(
                 %error,

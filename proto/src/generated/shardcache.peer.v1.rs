@@ -857,6 +857,10 @@ pub mod exchange_slots_response {
         /// Whether the sender knows that all owners are full in its configuration.
         #[prost(bool, tag = "8")]
         pub settled: bool,
+        /// In the answer to a pull: the earlier boot ids whose data the sender has, except for what was not synced before a
+        /// power loss. Protocol version 10.
+        #[prost(fixed64, repeated, tag = "9")]
+        pub former_boots: ::prost::alloc::vec::Vec<u64>,
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

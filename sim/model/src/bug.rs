@@ -6,7 +6,7 @@ use std::fmt;
 use clap::ValueEnum;
 
 /// A bug that is added on purpose, to test the model. `tests/scenarios` has a schedule (a sequence of steps) that
-/// reveals it. Random schedules reveal most bugs.
+/// reveals it, unless it needs data directories. Random schedules reveal most bugs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, ValueEnum)]
 pub enum Bug {
     /// A node answers pulls from nodes that are in another configuration than itself.
@@ -59,9 +59,38 @@ pub enum Bug {
     NoBaseInNewRoot,
     /// A full owner does not pass its former predecessors to a joining node (rule 13).
     CoveredForgotten,
+    /// A node replies before it writes its log. This and the following bugs break the rules of `docs/internals/wal.md`.
+    ReplyBeforeWrite,
+    /// A node sends its slot state before it has synced it.
+    StateBeforeSync,
+    /// A node syncs its slot state without the data that it has written before.
+    StateSyncedAlone,
+    /// A node keeps its boot id after a power loss.
+    PowerLossIgnored,
+    /// Successors count although the other owners can still form a cover.
+    SuccessorsCountEarly,
+    /// A successor is full if the node was full before the power loss.
+    SuccessorIsFull,
+    /// The successor of an owner deletes its copy when it learns that the configuration is settled.
+    SuccessorDropsCopy,
+    /// A restarted node forgets that it has answered pulls.
+    SeenForgotten,
+    /// Successors never count.
+    NoSuccessors,
+    /// A node continues with an old copy of its directory.
+    StaleCopyUsed,
+    /// A restarted process has the process id of the previous one.
+    ProcessIdReused,
+    /// After a power loss, a node assigns versions below those that it has lost.
+    ClockRestarts,
 }
 
 impl Bug {
+    /// Whether only schedules with data directories can reveal the bug.
+    pub fn needs_disks(self) -> bool {
+        self >= Self::ReplyBeforeWrite
+    }
+
     /// Whether random schedules reveal the bug within a few hundred thousand seeds.
     pub fn is_found_at_random(self) -> bool {
         !matches!(

@@ -12,7 +12,7 @@ use clap::{Parser, ValueEnum as _, value_parser};
 use slot_model::{
     bug::Bug,
     exhaustive::{self, INSTANCES},
-    explore::{self, MODES},
+    explore::{self, Disks, MODES},
     sweep::{Sweep, VIOLATIONS_MAX},
     world::Violation,
 };
@@ -32,6 +32,9 @@ struct Arguments {
     /// Verify that random schedules reveal the planted bugs, except those that need rare schedules.
     #[arg(long, group = "command")]
     mutants: bool,
+    /// With --mutants, plant only the bugs of nodes with data directories.
+    #[arg(long, requires = "mutants")]
+    disks: bool,
     /// Run every schedule of a few small clusters, up to --depth steps.
     #[arg(long, group = "command")]
     exhaustive: bool,
@@ -44,8 +47,8 @@ struct Arguments {
     /// First seed.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Run only this mode: 0 to 3.
-    #[arg(long, value_parser = value_parser!(u8).range(..4))]
+    /// Run only this mode: 0 to 7.
+    #[arg(long, value_parser = value_parser!(u8).range(..MODES.len() as i64))]
     mode: Option<u8>,
     /// End each mode at its first violation.
     #[arg(long)]
@@ -99,7 +102,7 @@ fn sweep(arguments: &Arguments) -> bool {
         };
         let (outcome, took) = timed(|| sweep.run());
         println!(
-            "{:20} {} schedules, {} writes and {} reads done, {} with a declared loss, {} violations ({took:.1?})",
+            "{:21} {} schedules, {} writes and {} reads done, {} with a declared loss, {} violations ({took:.1?})",
             mode.name,
             arguments.seeds,
             outcome.writes,
@@ -118,7 +121,8 @@ fn sweep(arguments: &Arguments) -> bool {
 /// Verifies that random schedules reveal the planted bugs.
 fn mutants(arguments: &Arguments) -> bool {
     let mut passed = true;
-    for bug in Bug::value_variants().iter().copied() {
+    let bugs = Bug::value_variants().iter().copied();
+    for bug in bugs.filter(|it| it.needs_disks() || !arguments.disks) {
         if !bug.is_found_at_random() {
             println!("skipped {bug}: needs a rare schedule, which tests/scenarios has");
             continue;
@@ -137,14 +141,18 @@ fn mutants(arguments: &Arguments) -> bool {
     passed
 }
 
-/// Returns the mode and the lowest seed that reveal a bug, and the violation. Some modes cannot reveal some bugs, so
+/// Returns the mode and the lowest seed that reveal a bug, and pass without it. Also returns the violation.
+///
+/// Some modes cannot reveal some bugs, so
 /// the search does not exhaust one mode first. It tries a block of seeds in all modes, and then a block twice as large.
 fn first_caught(arguments: &Arguments, bug: Bug) -> Option<(usize, u64, Violation)> {
     let end = arguments.from + arguments.seeds;
     let (mut from, mut block) = (arguments.from, FIRST_BLOCK);
     while from < end {
         let seeds = block.min(end - from);
-        let caught = MODES.into_iter().enumerate().filter_map(|(number, mode)| {
+        let modes = MODES.into_iter().enumerate();
+        let modes = modes.filter(|(_, mode)| (mode.disks != Disks::None) == bug.needs_disks());
+        let caught = modes.filter_map(|(number, mode)| {
             let sweep = Sweep {
                 bug: Some(bug),
                 mode,
@@ -153,7 +161,8 @@ fn first_caught(arguments: &Arguments, bug: Bug) -> Option<(usize, u64, Violatio
                 violations_max: 1,
             };
             let (seed, violation) = *sweep.run().violations.first()?;
-            Some((number, seed, violation))
+            let is_clean = explore::schedule(None, mode, seed, false).violation.is_none();
+            is_clean.then_some((number, seed, violation))
         });
         let first = caught.min_by_key(|(_, seed, _)| *seed);
         if first.is_some() {

@@ -2,7 +2,7 @@
 //!
 //! - If the WAL has all that the node has written, the node continues under its boot id. To the other nodes, this looks
 //!   like a pause.
-//! - After a power loss, the node takes a new boot id. It keeps the data as a *head start*, and copies the differences.
+//! - After a power loss, the node takes a new boot id. It keeps the synced data and slot states as a *successor*.
 //! - In all other cases the node starts empty, because the data could bring deleted values back.
 
 use std::{
@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use shard_cache_membership::{record::Phase, view::View};
+use shard_cache_membership::{identity::BootId, record::Phase, view::View};
 use shard_cache_proto::peer;
 use tokio::sync::mpsc;
 
@@ -28,19 +28,15 @@ use crate::{
 
 /// Largest number of members that a waiting node asks at a time.
 const ASKED_MAX: usize = 4;
-
-pub(super) enum Startup {
-    Done,
-    Waiting(Box<Waiting>),
-    /// The node has not adopted a ring yet, and has the data of an earlier boot id.
-    HeadStart(Box<Loaded>),
-    /// The node joins with the data that it had as this member.
-    Succeeding(RingMember),
-}
+/// The versions that a power loss takes from a log are at most this much later than the last time in it. A peer may still
+/// have them, so a successor waits until its clock is past them.
+const LOST_VERSIONS_MILLIS: u64 = 3000;
 
 pub(super) struct Waiting {
     loaded: Loaded,
     recovery: Recovery,
+    /// The node time before which the node does not continue.
+    not_before_millis: u64,
     /// When the node next asks other members, and how many it has asked.
     asks_at: Monotonic,
     asked: usize,
@@ -75,9 +71,7 @@ impl RingController {
             .set(records as i64);
         let outcome = match loaded {
             _ if self.phase() == Phase::Leaving => return self.discard_data(),
-            Ok(Some(loaded)) if loaded.segments.last().1.identity.boot_id != self.own.boot_id => {
-                StartOutcome::Damaged
-            }
+            Ok(Some(loaded)) if loaded.boot_id() != self.own.boot_id => StartOutcome::Damaged,
             Ok(Some(loaded)) if !loaded.is_complete() => StartOutcome::Incomplete,
             Ok(Some(loaded)) if loaded.ring.is_none() => StartOutcome::NotMember,
             Ok(Some(loaded)) => {
@@ -100,10 +94,11 @@ impl RingController {
     }
 
     /// Keeps the loaded data until the other nodes show whether it may be used.
-    async fn keep(&mut self, loaded: Loaded) {
-        let (clock, own) = (&self.context.node_clock, self.own);
+    async fn keep(&mut self, mut loaded: Loaded) {
+        let clock = &self.context.node_clock;
         let newest = loaded.newest.millis().saturating_sub(DRIFT_MAX_MILLIS);
-        let millis = difference(newest.max(loaded.clock_millis), clock.wall_millis());
+        let logged_millis = newest.max(loaded.clock_millis);
+        let millis = difference(logged_millis, clock.wall_millis());
         if millis > 0 {
             tracing::warn!(
                 millis,
@@ -113,27 +108,33 @@ impl RingController {
         }
         let _within_bounds = (self.context.hybrid).observe(loaded.newest, clock.wall_millis());
         self.commands.merge(&loaded.commands);
-        if loaded.ending == Ending::PowerLoss {
+        let is_successor = loaded.ending == Ending::PowerLoss;
+        if is_successor {
+            loaded.prepare_successor();
             self.take_new_boot_id();
-            self.node_phase.send_modify(|it| it.recovery = None);
-            let peers = loaded.ring.iter().flat_map(|it| it.peers.values());
-            peers.for_each(|it| self.push_pulls.start(it.address));
-            self.startup = Startup::HeadStart(Box::new(loaded));
-            self.announce_boot_id().await;
-        } else if self.context.wal.resume(&loaded).await
-            && let Some(ring) = loaded.ring.clone()
-        {
-            let now = self.context.clock.monotonic();
-            self.context.wal.save_ring(&ring);
-            self.startup = Startup::Waiting(Box::new(Waiting {
-                recovery: Recovery::new(own, ring.roster.clone(), now),
-                loaded,
-                asks_at: now,
-                asked: 0,
-            }));
-            self.saved = Some(ring);
-        } else {
+        }
+        let is_writable = self.context.wal.resume(&loaded, self.own.boot_id).await;
+        let Some(ring) = loaded.ring.clone().filter(|_| is_writable) else {
             return self.start_empty(StartOutcome::Unwritable).await;
+        };
+        let is_interrupted = !loaded.former_boots.is_empty() && loaded.served_end < loaded.segments.end;
+        let now = self.context.clock.monotonic();
+        let recovery = Recovery::new(self.own, ring.roster.clone(), now);
+        self.former_boots.clone_from(&loaded.former_boots);
+        self.waiting = Some(Box::new(Waiting {
+            recovery: recovery.with_former_boots(loaded.former_boots.clone()),
+            not_before_millis: match is_successor || is_interrupted {
+                true => logged_millis + LOST_VERSIONS_MILLIS,
+                false => 0,
+            },
+            loaded,
+            asks_at: now,
+            asked: 0,
+        }));
+        self.context.wal.save_ring(&ring);
+        self.saved = Some(ring);
+        if is_successor {
+            self.announce_boot_id().await;
         }
         self.apply_commands().await;
     }
@@ -152,7 +153,7 @@ impl RingController {
             ("successor", reason, why) => {
                 tracing::warn!(
                     reason,
-                    "this node joins again, and copies what its data lacks: {why}"
+                    "this node continues with the data that it had synced: {why}"
                 );
             }
             (_, reason @ "first", why) => tracing::info!(reason, "this node starts empty: {why}"),
@@ -167,10 +168,11 @@ impl RingController {
     }
 
     pub(super) async fn take_offer(&mut self, offer: RingOffer) {
-        let Startup::Waiting(waiting) = &mut self.startup else {
+        let mark = self.boot_ids().filter_map(|it| offer.marks.get(&it)).max();
+        let Some(waiting) = &mut self.waiting else {
             return self.adopt(&offer);
         };
-        if offer.marks.get(&self.own.boot_id) > Some(&waiting.loaded.served_end) {
+        if mark > Some(&waiting.loaded.served_end) {
             return self.start_empty(StartOutcome::Stale).await;
         }
         if let Some(sender) = offer.sender {
@@ -185,13 +187,14 @@ impl RingController {
 
     /// Whether the node still waits for other members before it continues its ring.
     pub(super) async fn is_waiting(&mut self, view: &View) -> bool {
-        let Startup::Waiting(waiting) = &self.startup else {
+        let Some(waiting) = &self.waiting else {
             return false;
         };
         let now = self.context.clock.monotonic();
+        let is_early = self.context.clock.wall_millis() < waiting.not_before_millis;
         match waiting.recovery.decide(view, &self.commands, now) {
             _ if self.phase() == Phase::Leaving => self.discard_data(),
-            Decision::Resume(_) if self.context.clocks.awaits_exact_sample(now) => {
+            Decision::Resume(_) if is_early || self.context.clocks.awaits_exact_sample(now) => {
                 self.wait_for(view, &[])
             }
             Decision::Resume(roster) => self.resume(roster),
@@ -203,11 +206,11 @@ impl RingController {
                 self.start_empty(StartOutcome::OtherRing).await
             }
         }
-        matches!(self.startup, Startup::Waiting(_))
+        self.waiting.is_some()
     }
 
     fn wait_for(&mut self, view: &View, missing: &[RingMember]) {
-        let (Startup::Waiting(waiting), Some(saved)) = (&mut self.startup, &self.saved) else {
+        let (Some(waiting), Some(saved)) = (&mut self.waiting, &self.saved) else {
             return;
         };
         let roster = waiting.recovery.roster();
@@ -249,7 +252,7 @@ impl RingController {
     }
 
     fn resume(&mut self, roster: DatedRoster) {
-        let Startup::Waiting(waiting) = std::mem::replace(&mut self.startup, Startup::Done) else {
+        let Some(waiting) = self.waiting.take() else {
             return;
         };
         let Loaded {
@@ -260,7 +263,8 @@ impl RingController {
         } = waiting.loaded;
         self.note_start(match ending {
             Ending::Stopped => StartOutcome::Stopped,
-            Ending::Crashed | Ending::PowerLoss => StartOutcome::Crashed,
+            Ending::Crashed => StartOutcome::Crashed,
+            Ending::PowerLoss => StartOutcome::Successor,
         });
         self.adopt_time(newest);
         self.roster
@@ -269,65 +273,23 @@ impl RingController {
         self.parts
             .agreements
             .set_members(peers.map(|it| it.boot_id));
-        self.parts.slots.restore(slots);
+        self.parts.slots.restore(slots, self.former_boots.clone());
         self.end_recovery();
     }
 
-    pub(super) const fn has_head_start(&self) -> bool {
-        matches!(self.startup, Startup::Succeeding(_))
-    }
-
-    /// Whether an operator has removed this node, or the member whose data it uses as a head start.
+    /// Whether an operator has removed this node, under its present boot id or a former one.
     pub(super) fn is_forgotten(&self) -> bool {
-        let is_forgotten = |member| self.commands.is_forgotten(member);
-        is_forgotten(self.own)
-            || matches!(self.startup, Startup::Succeeding(it) if is_forgotten(it))
+        self.boot_ids().any(|boot_id| {
+            self.commands.is_forgotten(RingMember {
+                boot_id,
+                ..self.own
+            })
+        })
     }
 
-    /// Keeps the data of an earlier boot id if it belongs to the ring that this node has just adopted. Returns whether it
-    /// did.
-    pub(super) fn use_head_start(&mut self, offer: &RingOffer) -> bool {
-        let (Startup::HeadStart(loaded), Some(live)) = (&self.startup, &offer.live) else {
-            return false;
-        };
-        let predecessor = RingMember {
-            boot_id: loaded.segments.last().1.identity.boot_id,
-            ..self.own
-        };
-        let bootstrap = loaded.ring.as_ref().map(|it| it.roster.state.bootstrap());
-        // The ring's members keep tombstones for the boot ids that it lists.
-        let outcome = if bootstrap != Some(live.state.bootstrap()) {
-            StartOutcome::OtherRing
-        } else if !live.lists(predecessor) {
-            StartOutcome::NotMember
-        } else if offer.marks.get(&predecessor.boot_id) > Some(&loaded.served_end) {
-            StartOutcome::Stale
-        } else {
-            StartOutcome::HeadStart
-        };
-        self.note_start(outcome);
-        if outcome != StartOutcome::HeadStart {
-            return false;
-        }
-        let roots =
-            (loaded.slots.iter()).map(|it| Some(it.as_ref()?.state.configuration.id().root));
-        self.parts.slots.inherit(roots.collect());
-        self.adopt_time(loaded.newest);
-        self.parts
-            .agreements
-            .set_members(live.state.lives().map(|it| it.boot_id));
-        self.context.wal.rewrite(self.own.boot_id);
-        self.startup = Startup::Succeeding(predecessor);
-        self.end_recovery();
-        true
-    }
-
-    /// Discards the data of an earlier boot id, because this node has formed a new ring.
-    pub(super) fn give_up_head_start(&mut self) {
-        if matches!(self.startup, Startup::HeadStart(_) | Startup::Succeeding(_)) {
-            self.note_start(StartOutcome::PowerLoss);
-            self.discard_data();
-        }
+    /// The boot ids whose data this node has.
+    fn boot_ids(&self) -> impl Iterator<Item = BootId> {
+        self.former_boots.iter().copied().chain([self.own.boot_id])
     }
 
     /// Keeps the roster in the WAL, and offers the time of its last admission to recovering nodes.

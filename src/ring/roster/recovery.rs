@@ -2,14 +2,17 @@
 //!
 //! The first case that applies is used:
 //!
-//! 1. Other nodes are active in that ring. The node continues if the ring still lists its boot id.
+//! 1. Other nodes are active in that ring. The node continues if the ring still lists its boot id, or a former one.
 //! 2. More than half of the ring's nodes are present and in no other ring. The node continues.
 //! 3. At least half of them are in another ring, or none is present and other nodes have a ring. The node starts empty.
 //! 4. Otherwise the node waits. If it continued alone, its old ring could replace a newer ring that has live data.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use shard_cache_membership::{identity::NodeId, view::View};
+use shard_cache_membership::{
+    identity::{BootId, NodeId},
+    view::View,
+};
 
 use super::{RosterState, current_record, holders};
 use crate::{
@@ -56,6 +59,8 @@ pub enum Obsolete {
 #[derive(Debug)]
 pub struct Recovery {
     own: RingMember,
+    /// The boot ids whose successor this node is. The other members keep tombstones for it while they list one of them.
+    former_boots: Vec<BootId>,
     /// The roster with the latest admission among those of this ring.
     newest: DatedRoster,
     /// The last roster that an active node of this ring has sent.
@@ -69,11 +74,30 @@ impl Recovery {
     pub const fn new(own: RingMember, recovered: DatedRoster, now: Monotonic) -> Self {
         Self {
             own,
+            former_boots: Vec::new(),
             newest: recovered,
             live: None,
             answered: BTreeMap::new(),
             since: now,
         }
+    }
+
+    #[must_use]
+    pub fn with_former_boots(self, former_boots: Vec<BootId>) -> Self {
+        Self {
+            former_boots,
+            ..self
+        }
+    }
+
+    fn is_listed_in(&self, roster: &DatedRoster) -> bool {
+        let mut boots = self.former_boots.iter().chain([&self.own.boot_id]);
+        boots.any(|&boot_id| {
+            roster.lists(RingMember {
+                boot_id,
+                ..self.own
+            })
+        })
     }
 
     pub const fn roster(&self) -> &DatedRoster {
@@ -107,7 +131,7 @@ impl Recovery {
             .collect();
         if active.values().any(|ring| *ring == bootstrap) {
             return match &self.live {
-                Some(live) if live.lists(self.own) => Decision::Resume(live.clone()),
+                Some(live) if self.is_listed_in(live) => Decision::Resume(live.clone()),
                 // The sender may have missed the admission of this node.
                 Some(live) if live.admitted_millis < self.newest.admitted_millis => self.resume(),
                 Some(_) => Decision::StartEmpty(Obsolete::NotMember),
@@ -148,7 +172,7 @@ impl Recovery {
     }
 
     fn resume(&self) -> Decision {
-        match self.newest.lists(self.own) {
+        match self.is_listed_in(&self.newest) {
             true => Decision::Resume(self.newest.clone()),
             false => Decision::StartEmpty(Obsolete::NotMember),
         }

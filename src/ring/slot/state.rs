@@ -1,4 +1,4 @@
-//! What a node knows about one slot. Each method is one atomic step of rules 1 to 4 and 9 to 17 in
+//! What a node knows about one slot. Each method is one atomic step of rules 1 to 4 and 9 to 19 in
 //! `docs/internals/slots.md`, which also defines the terms *root*, *cover*, *full*, *settled*, *predecessors*, *carry*
 //! and *pull*.
 //!
@@ -10,9 +10,11 @@
 //! - A full state has no predecessors.
 //! - Only an owner can be full.
 
+use shard_cache_membership::identity::BootId;
+
 use super::{
     configuration::{Configuration, Quorums, SlotConfiguration},
-    walk,
+    walk::{self, HasEnded},
 };
 use crate::ring::RingMember;
 
@@ -58,6 +60,25 @@ pub struct SavedState {
     pub covered: Vec<Configuration>,
 }
 
+impl SavedState {
+    /// The state of a successor, which may lack the last writes and answers of the node that saved this one (rule 18).
+    #[must_use]
+    pub fn for_successor(self) -> Self {
+        Self {
+            predecessors: if self.is_full {
+                self.covered
+            } else {
+                self.predecessors
+            },
+            is_full: false,
+            is_seen: true,
+            carry: None,
+            covered: Vec::new(),
+            ..self
+        }
+    }
+}
+
 /// State that a joining node takes over from a node with a configuration (rule 13).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JoinState {
@@ -77,6 +98,8 @@ pub struct PullReply {
     pub is_full: bool,
     /// The highest configuration in which the answering node was full under its present boot id.
     pub top: Option<Configuration>,
+    /// The boot ids whose successor the answering node is.
+    pub former_boots: Vec<BootId>,
 }
 
 /// How an owner's answer to an operation counts towards a quorum (rules 4 and 5).
@@ -109,9 +132,9 @@ pub enum OnSettled {
 pub struct LossEvidence<'a> {
     /// Number of nodes that must have answered, including this one. `SlotTable` sets it to the number of ring members.
     pub replies_needed: usize,
-    /// Whether a member's memory under this boot id is lost, because it has restarted or an operator has removed it
-    /// with `cluster forget`.
-    pub is_gone: &'a dyn Fn(RingMember) -> bool,
+    pub has_ended: HasEnded<'a>,
+    /// The boot ids whose successor this node is.
+    pub former_boots: &'a [BootId],
 }
 
 /// What the first owner does with its data when it declares the slot lost.
@@ -335,7 +358,7 @@ impl SlotState {
 
     /// Answers a pull; `None` if this node is in another configuration than `requested` (rule 9). The data that is sent
     /// with the answer includes every write that this node has acknowledged, or ever will acknowledge, in a lower
-    /// configuration.
+    /// configuration. A successor has to set `former_boots` in the answer.
     pub fn answer_pull(
         &mut self,
         requested: SlotConfiguration,
@@ -355,6 +378,7 @@ impl SlotState {
             predecessors,
             is_full: self.is_full,
             top: self.top.clone(),
+            former_boots: Vec::new(),
         })
     }
 
@@ -382,6 +406,33 @@ impl SlotState {
             self.try_full(own, quorums);
         }
         self.is_full
+    }
+
+    /// Whether this node or an answer shows that the node of `member` has another boot id now.
+    pub fn has_restarted(&self, member: RingMember, own: RingMember) -> bool {
+        let mut present = self.answers().iter().map(|answer| answer.by).chain([own]);
+        present.any(|by| by.node_id == member.node_id && by.boot_id != member.boot_id)
+    }
+
+    /// Whether this node can become full with the answers of successors, which includes its own state if it has
+    /// `former_boots` (rule 19). If so, the caller calls [`become_full`](Self::become_full).
+    pub fn is_recoverable(
+        &self,
+        (own, former_boots): (RingMember, &[BootId]),
+        quorums: Quorums,
+        has_ended: HasEnded<'_>,
+    ) -> bool {
+        let is_successor = |answer: &PullReply| !answer.former_boots.is_empty();
+        self.is_wanting(own)
+            && (!former_boots.is_empty() || self.answers().iter().any(is_successor))
+            && walk::covers_everything(&self.reports(own, former_boots), quorums, has_ended)
+    }
+
+    /// Whether a node with these former boot ids is the successor of an owner. It must then ignore that the
+    /// configuration is settled, because its copy may be one of the last (rule 18).
+    pub fn succeeds_owner(&self, own: RingMember, former_boots: &[BootId]) -> bool {
+        let mut former = former_boots.iter();
+        former.any(|&boot_id| self.configuration.names(RingMember { boot_id, ..own }))
     }
 
     /// Records that all owners of `settled` are full (rule 15).
@@ -435,14 +486,15 @@ impl SlotState {
         };
         let complete = self.configuration.owners().iter().all(answered)
             && answers.len() + 1 >= evidence.replies_needed;
-        let reports = self.reports(own);
+        let (reports, has_ended) = (self.reports(own, evidence.former_boots), evidence.has_ended);
         if !complete
-            || !walk::is_lost(&reports, quorums, evidence.is_gone)
-            || walk::may_still_cover(&reports, quorums, evidence.is_gone)
+            || !walk::is_lost(&reports, quorums, has_ended)
+            || walk::may_still_cover(&reports, quorums, has_ended)
+            || self.is_recoverable((own, evidence.former_boots), quorums, has_ended)
         {
             return None;
         }
-        let after = if walk::has_every_write(&reports, quorums) {
+        let after = if walk::has_every_write(&reports, quorums, has_ended) {
             AfterLoss::KeepCopy
         } else {
             AfterLoss::DropCopy
@@ -470,27 +522,37 @@ impl SlotState {
     }
 
     /// The answers that count in this configuration, including this node's own state.
-    fn reports(&self, own: RingMember) -> Vec<walk::PeerReport<'_>> {
+    fn reports<'a>(
+        &'a self,
+        own: RingMember,
+        former_boots: &'a [BootId],
+    ) -> Vec<walk::PeerReport<'a>> {
         let peers = self.answers().iter().map(|answer| walk::PeerReport {
             member: answer.by,
             predecessors: &answer.predecessors,
             top: answer.top.as_ref(),
+            former_boots: &answer.former_boots,
         });
         let itself = walk::PeerReport {
             member: own,
             predecessors: self.predecessors(),
             top: self.top.as_ref(),
+            former_boots,
         };
         peers.chain([itself]).collect()
     }
 
+    /// Applies rule 11, without successors.
     fn try_full(&mut self, own: RingMember, quorums: Quorums) {
-        if self.is_wanting(own) && walk::covers_everything(&self.reports(own), quorums) {
+        if self.is_wanting(own)
+            && walk::covers_everything(&self.reports(own, &[]), quorums, &|_| false)
+        {
             self.become_full();
         }
     }
 
-    fn become_full(&mut self) {
+    /// Makes an owner full. The caller must have merged data that includes all earlier writes.
+    pub fn become_full(&mut self) {
         self.is_full = true;
         self.top = Some(self.configuration.clone());
         let predecessors = self.motion.take().unwrap_or_default().predecessors;

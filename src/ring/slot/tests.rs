@@ -215,7 +215,8 @@ fn one_of_two_restarts_and_the_other_keeps_its_data_in_a_new_root() {
     );
     let evidence = LossEvidence {
         replies_needed: 2,
-        is_gone: &|member| member == B,
+        former_boots: &[],
+        has_ended: &|member| member == B,
     };
     assert!(
         b.declare_lost(B_RESTARTED, QUORUMS, &evidence).is_none(),
@@ -235,7 +236,8 @@ fn a_loss_is_not_declared_while_owners_are_only_offline() {
     a.adopt(next, A, QUORUMS);
     let evidence = LossEvidence {
         replies_needed: 1,
-        is_gone: &|_| false,
+        former_boots: &[],
+        has_ended: &|_| false,
     };
     assert!(
         a.declare_lost(A, QUORUMS, &evidence).is_none(),
@@ -274,7 +276,8 @@ fn a_slot_that_an_offline_owner_may_be_serving_is_not_lost() {
     assert!(!restarted.take_reply(next.id(), answer, B_RESTARTED, quorums));
     let evidence = |gone: &'static [RingMember]| LossEvidence {
         replies_needed: 2,
-        is_gone: if gone.len() == 1 {
+        former_boots: &[],
+        has_ended: if gone.len() == 1 {
             &|member| member == B
         } else {
             &|member| member == B || member == A
@@ -337,5 +340,31 @@ fn a_joining_owner_does_not_count_as_full() {
     assert!(
         SlotState::join(a.grant(), D).is_none(),
         "it would be full without a copy"
+    );
+}
+
+#[test]
+fn a_successor_counts_only_if_the_other_owners_can_form_no_cover() {
+    let next = config(2, &[A, B_RESTARTED, C]);
+    let mut a = formed(&[A, B, C], A);
+    let mut b = SlotState::restore(formed(&[A, B, C], B).saved().for_successor());
+    for (state, own) in [(&mut a, A), (&mut b, B_RESTARTED)] {
+        assert!(state.adopt(next.clone(), own, QUORUMS));
+    }
+    assert_eq!(
+        b.carried(),
+        None,
+        "it may lack writes that B had acknowledged"
+    );
+    assert!(!pull((&mut b, B_RESTARTED), (&mut a, A)));
+    let successor = (B_RESTARTED, &[B.boot_id][..]);
+    assert!(
+        !b.is_recoverable(successor, QUORUMS, &|it| it == B),
+        "C may return"
+    );
+    assert!(b.is_recoverable(successor, QUORUMS, &|it| it != A));
+    assert!(
+        !b.is_recoverable((B_RESTARTED, &[]), QUORUMS, &|it| it != A),
+        "without the data of B"
     );
 }

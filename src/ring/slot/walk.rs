@@ -5,8 +5,11 @@
 //! - A *cover* is enough owners of one configuration to intersect every write quorum and every other cover.
 //! - An owner is *full* if its data includes every write that was acknowledged in lower configurations.
 //! - A *root* identifies the origin of a slot's data.
+//! - A *successor* has the data of an earlier boot id of its node, except for what that node had not synced.
 //!
 //! `docs/internals/slots.md` has the rules, which comments refer to by number.
+
+use shard_cache_membership::identity::BootId;
 
 use super::configuration::{Configuration, Quorums};
 use crate::ring::RingMember;
@@ -19,7 +22,18 @@ pub(super) struct PeerReport<'a> {
     pub(super) predecessors: &'a [Configuration],
     /// The highest configuration in which the answering node was full under its present boot id.
     pub(super) top: Option<&'a Configuration>,
+    /// The boot ids whose successor the answering node is.
+    pub(super) former_boots: &'a [BootId],
 }
+
+impl PeerReport<'_> {
+    fn succeeds(&self, member: RingMember) -> bool {
+        self.member.node_id == member.node_id && self.former_boots.contains(&member.boot_id)
+    }
+}
+
+/// Whether a boot id will never answer again, because its node has a later one, or an operator has forgotten it.
+pub type HasEnded<'a> = &'a dyn Fn(RingMember) -> bool;
 
 /// Whether the answers include all acknowledged writes (rule 11).
 ///
@@ -33,7 +47,11 @@ pub(super) struct PeerReport<'a> {
 ///
 /// An owner can confirm a configuration that it has skipped, because it has acknowledged no writes there. Failed owners
 /// do not keep a configuration from passing, as long as its other owners form a cover.
-pub(super) fn covers_everything(reports: &[PeerReport<'_>], quorums: Quorums) -> bool {
+pub(super) fn covers_everything(
+    reports: &[PeerReport<'_>],
+    quorums: Quorums,
+    has_ended: HasEnded<'_>,
+) -> bool {
     let known = mentioned(reports);
     let base = match tops(reports).max() {
         Some(top) => top,
@@ -48,8 +66,8 @@ pub(super) fn covers_everything(reports: &[PeerReport<'_>], quorums: Quorums) ->
             let above = witness.predecessors.iter().filter(|held| held > candidate);
             above.into_iter().all(|held| passed.contains(&held))
         });
-        let owners = owners_among(candidate, confirming.map(|witness| witness.member));
-        if owners >= quorums.cover(candidate.owners().len()) {
+        let cover = quorums.cover(candidate.owners().len());
+        if has_owners(candidate, cover, confirming, has_ended) {
             passed.push(candidate);
         }
     }
@@ -57,12 +75,13 @@ pub(super) fn covers_everything(reports: &[PeerReport<'_>], quorums: Quorums) ->
 }
 
 /// Whether the answers name a configuration for which a cover can never answer again, because too many of its owners
-/// have lost their memory (rule 16).
+/// have ended without a successor (rule 16).
 pub(super) fn is_lost(
     reports: &[PeerReport<'_>],
     quorums: Quorums,
-    is_gone: &dyn Fn(RingMember) -> bool,
+    has_ended: HasEnded<'_>,
 ) -> bool {
+    let is_gone = |owner| has_ended(owner) && !reports.iter().any(|it| it.succeeds(owner));
     mentioned(reports).into_iter().any(|mentioned| {
         let owners = mentioned.owners();
         let left = owners.iter().filter(|owner| !is_gone(**owner)).count();
@@ -76,14 +95,14 @@ pub(super) fn is_lost(
 pub(super) fn may_still_cover(
     reports: &[PeerReport<'_>],
     quorums: Quorums,
-    is_gone: &dyn Fn(RingMember) -> bool,
+    has_ended: HasEnded<'_>,
 ) -> bool {
     let known = mentioned(reports);
     let has_answered = |owner: RingMember| reports.iter().any(|witness| witness.member == owner);
     let owners = known.iter().flat_map(|known| known.owners());
     let mut offline: Vec<RingMember> = owners
         .copied()
-        .filter(|owner| !has_answered(*owner) && !is_gone(*owner))
+        .filter(|owner| !has_answered(*owner) && !has_ended(*owner))
         .collect();
     offline.sort_unstable();
     offline.dedup();
@@ -92,9 +111,10 @@ pub(super) fn may_still_cover(
             member: *owner,
             predecessors: &[],
             top: top.filter(|top| top.names(*owner)),
+            former_boots: &[],
         });
         let possible: Vec<_> = reports.iter().copied().chain(answers).collect();
-        covers_everything(&possible, quorums)
+        covers_everything(&possible, quorums, has_ended)
     };
     let mut tops = known.iter().copied().map(Some).chain([None]);
     !offline.is_empty() && tops.any(covers_if_full_in)
@@ -104,14 +124,22 @@ pub(super) fn may_still_cover(
 ///
 /// This requires that, for each predecessor in the answers, enough of its owners have answered to intersect each of its
 /// write quorums.
-pub(super) fn has_every_write(reports: &[PeerReport<'_>], quorums: Quorums) -> bool {
+pub(super) fn has_every_write(
+    reports: &[PeerReport<'_>],
+    quorums: Quorums,
+    has_ended: HasEnded<'_>,
+) -> bool {
     let has_base = tops(reports).next().is_some()
         || predecessors(reports).any(Configuration::is_first_of_root);
     has_base
         && predecessors(reports).all(|held| {
-            let members = reports.iter().map(|witness| witness.member);
             let owners = held.owners().len();
-            owners_among(held, members) > owners - quorums.write(owners)
+            has_owners(
+                held,
+                owners + 1 - quorums.write(owners),
+                reports.iter(),
+                has_ended,
+            )
         })
 }
 
@@ -131,9 +159,21 @@ fn tops<'a>(reports: &[PeerReport<'a>]) -> impl Iterator<Item = &'a Configuratio
     reports.iter().filter_map(|witness| witness.top)
 }
 
-/// Number of `members` that the configuration names as owners, with the same boot id.
-fn owners_among(configuration: &Configuration, members: impl Iterator<Item = RingMember>) -> usize {
-    members
-        .filter(|member| configuration.names(*member))
-        .count()
+/// Whether `needed` owners of a configuration are among the nodes that have answered.
+///
+/// A successor stands for its owner only if fewer than `needed` owners can still answer themselves (rule 19). Such an
+/// owner may have acknowledged writes that the successor lacks.
+fn has_owners<'a>(
+    configuration: &Configuration,
+    needed: usize,
+    reports: impl Iterator<Item = &'a PeerReport<'a>>,
+    has_ended: HasEnded<'_>,
+) -> bool {
+    let owners = || configuration.owners().iter().copied();
+    let counts_successors = owners().filter(|owner| !has_ended(*owner)).count() < needed;
+    let counts = |report: &&PeerReport<'_>| {
+        owners()
+            .any(|owner| owner == report.member || (counts_successors && report.succeeds(owner)))
+    };
+    reports.filter(counts).count() >= needed
 }

@@ -3,6 +3,8 @@
 //! many slots. The comment of `ring::table` defines *full*, *settled* and *root*. A *pull* is a question of an owner
 //! that has to copy the slot. Its reply includes a digest of the slot's data, which is copied separately.
 
+use shard_cache_membership::identity::BootId;
+
 use super::SlotTable;
 use crate::{
     key::Slot,
@@ -62,6 +64,8 @@ pub struct Reply {
     /// It is computed after the other fields, so that it includes every write that the node has acknowledged in a lower
     /// configuration.
     pub summary: u64,
+    /// The boot ids whose successor the replying node is. Empty unless `is_answered`.
+    pub former_boots: Vec<BootId>,
 }
 
 impl SlotTable {
@@ -217,6 +221,7 @@ impl SlotTable {
             is_answered: false,
             is_settled: false,
             summary: 0,
+            former_boots: Vec::new(),
         };
         let Some(state) = &mut cell.state else {
             return Some(reply);
@@ -240,6 +245,9 @@ impl SlotTable {
             reply.top = state.top().cloned();
         }
         reply.grant = Some(grant);
+        if reply.is_answered {
+            reply.former_boots = self.announced_former_boots().to_vec();
+        }
         Some(reply)
     }
 
@@ -265,13 +273,18 @@ impl SlotTable {
             },
             is_full: grant.is_full,
             top: reply.top.clone(),
+            former_boots: reply.former_boots.clone(),
         };
         if state.take_reply(asked, answer, own, quorums) {
-            self.awaited.remove(reply.slot);
-            self.stale.insert(reply.slot);
-            self.unsaved.insert(reply.slot);
-            self.note_self_full(reply.slot);
+            self.note_became_full(reply.slot);
         }
+    }
+
+    pub(super) fn note_became_full(&mut self, slot: Slot) {
+        self.awaited.remove(slot);
+        self.stale.insert(slot);
+        self.unsaved.insert(slot);
+        self.note_self_full(slot);
     }
 }
 

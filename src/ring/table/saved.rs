@@ -1,9 +1,11 @@
 //! Saves the states of slots for the write-ahead log, and restores them after a restart.
 
+use shard_cache_membership::identity::BootId;
+
 use super::{Cell, SlotTable};
 use crate::{
     key::Slot,
-    ring::slot::{Configuration, SlotState, state::SavedState},
+    ring::slot::{SlotState, state::SavedState},
     slot_set::SlotSet,
 };
 
@@ -30,8 +32,10 @@ impl SlotTable {
         })
     }
 
-    /// Continues the states that this node had under its present boot id. Slots without a state lose their data.
-    pub fn restore(&mut self, slots: Vec<Option<SavedSlot>>) {
+    /// Continues the states of the log. Slots without a state lose their data. `former_boots` are the boot ids whose
+    /// successor this node is.
+    pub fn restore(&mut self, slots: Vec<Option<SavedSlot>>, former_boots: Vec<BootId>) {
+        self.former_boots = former_boots;
         for (slot, saved) in self.all_slots().zip(slots) {
             let Some(saved) = saved else {
                 self.drops.insert(slot);
@@ -51,24 +55,5 @@ impl SlotTable {
             }
         }
         self.changes += 1;
-    }
-
-    /// Declares that the store has data from an earlier boot id of this node. `roots` has the hash of each slot's root
-    /// at that time.
-    pub fn inherit(&mut self, roots: Vec<Option<u64>>) {
-        self.inherited = roots;
-    }
-
-    /// Schedules inherited data for deletion if the slot's first configuration under this boot id has another root.
-    pub(super) fn check_inherited(&mut self, slot: Slot, first: &Configuration) {
-        let root = self.inherited.get(slot.index());
-        if root.is_some_and(|root| *root != Some(first.id().root)) {
-            self.drops.insert(slot);
-        }
-    }
-
-    /// Whether this node keeps inherited data of a slot that it does not own, because it is about to replace an owner.
-    pub(super) fn keeps_inherited(&self, configuration: &Configuration) -> bool {
-        !self.inherited.is_empty() && configuration.names_former_self_of(self.own)
     }
 }

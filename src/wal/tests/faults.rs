@@ -125,7 +125,7 @@ async fn interrupted_recoveries_do_not_hide_that_a_log_is_stale() {
         let next = Node::on(&node.disk, LIMITS, AMPLE);
         let loaded = next.load().await.unwrap().expect("a log");
         assert!(loaded.served_end < node.wal.durable_mark());
-        assert!(next.wal.resume(&loaded).await);
+        assert!(next.wal.resume(&loaded, loaded.boot_id()).await);
     }
     let (active, _) = node.restarted(LIMITS).await;
     let loaded = inspect(&node.disk).unwrap().expect("a log");

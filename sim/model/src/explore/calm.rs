@@ -97,6 +97,9 @@ impl Explorer {
             }
         }
         drain(world);
+        for id in world.ids() {
+            world.recover(id);
+        }
         Some(ring.iter().all(|id| {
             let state = world.node(*id).state.as_ref();
             state.is_some_and(|state| state.is_full() && *state.configuration() == wanted)

@@ -4,6 +4,7 @@
 //! One seed determines all choices.
 
 mod calm;
+mod outages;
 
 use shard_cache::ring::slot::{Configuration, SlotState};
 
@@ -30,6 +31,17 @@ pub struct Mode {
     pub spaced: bool,
     /// Whether nodes may declare the slot lost (rule 16 in `docs/internals/slots.md`).
     pub declare: bool,
+    pub disks: Disks,
+}
+
+/// Whether the nodes have data directories, and what happens to them. With directories, processes crash at any time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Disks {
+    None,
+    /// A restart that [`Mode::crashes`] counts is a power loss, the loss of a directory, or a start from a stale copy.
+    Kept,
+    /// In addition, any number of machines lose power at any time. The guarantees apply to what was synced.
+    Blackouts,
 }
 
 impl Mode {
@@ -41,30 +53,62 @@ impl Mode {
 }
 
 /// All modes, by their numbers on the command line.
-pub const MODES: [Mode; 4] = [
+pub const MODES: [Mode; 8] = [
     Mode {
         name: "no loss of memory",
         crashes: 0,
         spaced: false,
         declare: false,
+        disks: Disks::None,
     },
     Mode {
         name: "one loss of memory",
         crashes: 1,
         spaced: false,
         declare: true,
+        disks: Disks::None,
     },
     Mode {
         name: "losses one at a time",
         crashes: 6,
         spaced: true,
         declare: true,
+        disks: Disks::None,
     },
     Mode {
         name: "losses at any time",
         crashes: 5,
         spaced: false,
         declare: true,
+        disks: Disks::None,
+    },
+    Mode {
+        name: "crashes of processes",
+        crashes: 0,
+        spaced: false,
+        declare: true,
+        disks: Disks::Kept,
+    },
+    Mode {
+        name: "one machine at a time",
+        crashes: 6,
+        spaced: true,
+        declare: true,
+        disks: Disks::Kept,
+    },
+    Mode {
+        name: "blackouts",
+        crashes: 0,
+        spaced: false,
+        declare: true,
+        disks: Disks::Blackouts,
+    },
+    Mode {
+        name: "blackouts, lost disks",
+        crashes: 5,
+        spaced: false,
+        declare: true,
+        disks: Disks::Blackouts,
     },
 ];
 
@@ -102,6 +146,8 @@ struct Explorer {
     /// The sets of owners from which new configurations are made.
     rings: Vec<Vec<NodeId>>,
     rates: Rates,
+    /// `None` without data directories.
+    outages: Option<outages::Rates>,
     keys: usize,
     /// Highest number that a new configuration can have.
     numbers: u32,
@@ -126,6 +172,9 @@ impl Explorer {
                 rings.join(", ")
             )]);
         }
+        if mode.disks != Disks::None {
+            world.add_disks(mode.disks == Disks::Blackouts);
+        }
         let steps = 40 + random.below(400);
         let keys = 1 + random.below(KEYS);
         let rates = Rates {
@@ -140,7 +189,9 @@ impl Explorer {
             },
         };
         let numbers = 8 + random.below(24) as u32;
+        let outages = (mode.disks != Disks::None).then(|| outages::Rates::draw(&mut random));
         let explorer = Self {
+            outages,
             world,
             random,
             mode,
@@ -164,6 +215,7 @@ impl Explorer {
 
     fn step(&mut self) {
         let (id, other) = (self.any_node(), self.any_node());
+        self.use_disk(id, other);
         let adopt = self.rates.adopt;
         let pull = adopt + self.rates.pull;
         let operate = pull + self.rates.operate;
@@ -281,7 +333,7 @@ impl Explorer {
                 if !self.mode.spaced || may_crash(&self.world) {
                     self.crashes += 1;
                     self.last_crashed = Some(id);
-                    self.world.crash(id);
+                    self.lose_data(id);
                 }
             }
             1 => {

@@ -11,7 +11,7 @@ use shard_cache::ring::{
 };
 use shard_cache_membership::identity::BootId;
 
-use super::{Data, Message, Node, Phase, QUORUMS, World, planted};
+use super::{Data, Message, Node, QUORUMS, World, disk::Disk, planted};
 use crate::{
     bug::Bug,
     names::{self, Member, NodeId},
@@ -78,7 +78,8 @@ impl World {
     }
 
     /// Rule 13: the state that a node gives to a joining one.
-    fn grant(&self, from: NodeId) -> Option<JoinState> {
+    fn grant(&mut self, from: NodeId) -> Option<JoinState> {
+        self.publish(from);
         let mut grant = self.node(from).state.as_ref()?.grant();
         if self.bug == Some(Bug::CoveredForgotten) && grant.is_full {
             grant.predecessors.clear();
@@ -110,6 +111,8 @@ impl World {
 
     pub(super) fn pull_arrives(&mut self, by: RingMember, asked: SlotConfiguration, from: NodeId) {
         let (source, bug) = (self.member(from), self.bug);
+        self.publish(from);
+        let former_boots = self.former_boots(from).to_vec();
         let node = self.node_mut(from);
         let mut data = node.data;
         let state = node.state.as_mut();
@@ -119,7 +122,10 @@ impl World {
             .extend(answered.map(|answered| Message::Pulled {
                 by,
                 asked,
-                answered,
+                answered: PullReply {
+                    former_boots,
+                    ..answered
+                },
                 data,
             }));
     }
@@ -171,10 +177,9 @@ impl World {
             ..Node::default()
         };
         let boot = node.boot;
-        for operation in &mut self.operations {
-            if operation.coordinator == own && operation.is_open() {
-                operation.phase = Phase::Dead;
-            }
+        self.end_operations_of(own);
+        if let Some(disk) = self.disks.get_mut(id.index()) {
+            *disk = Disk::default();
         }
         self.note(|_| format!("{id} restarts empty, boot {boot}"));
     }
@@ -187,6 +192,12 @@ impl World {
         } else {
             self.is_settled(settled)
         };
+        let succeeds_owner = |state: &SlotState| state.succeeds_owner(own, self.former_boots(id));
+        if self.node(id).state.as_ref().is_some_and(succeeds_owner)
+            && self.bug != Some(Bug::SuccessorDropsCopy)
+        {
+            return false;
+        }
         let node = self.node_mut(id);
         let Some(state) = node.state.as_mut().filter(|state| {
             let configuration = state.configuration();
@@ -226,7 +237,8 @@ impl World {
         };
         let evidence = LossEvidence {
             replies_needed: present,
-            is_gone: &|member| !self.is_alive(member),
+            has_ended: &|member| self.has_ended(id, member),
+            former_boots: self.former_boots(id),
         };
         let Some(after) = state.declare_lost(own, QUORUMS, &evidence) else {
             return false;
@@ -259,7 +271,8 @@ impl World {
         };
         // The roots are compared first, because `Self::grant` copies the configuration and its predecessors, which is
         // slow.
-        let grant = (higher.root() > held.root()).then(|| self.grant(from));
+        let is_higher = higher.root() > held.root();
+        let grant = is_higher.then(|| self.grant(from));
         let drops = self.bug != Some(Bug::RootKeepsData);
         let node = self.node_mut(id);
         let (Some(state), Some(grant)) = (&mut node.state, grant.flatten()) else {

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use shard_cache::{ring::slot::Configuration, version::Version};
+use shard_cache::{
+    ring::{RingMember, slot::Configuration},
+    version::Version,
+};
 
 use super::{Entry, OpId, Phase, Request, World};
 use crate::names;
@@ -13,6 +16,15 @@ pub(super) struct Bound {
     key: u8,
     root: u64,
     version: Version,
+}
+
+/// A completed operation that a power loss may still undo.
+#[derive(Clone, Debug)]
+pub(super) struct Unsynced {
+    operation: OpId,
+    version: Version,
+    /// The owners that have answered, and have not synced since the operation completed.
+    owners: Vec<RingMember>,
 }
 
 /// A violated guarantee. `docs/consistency.md` defines the guarantees G1 to G11.
@@ -40,7 +52,7 @@ pub enum Violation {
         superseded_by: OpId,
         deleted: bool,
     },
-    /// A node declared the slot lost, although at most one node at a time was without its memory.
+    /// A node declared the slot lost, although at most one node at a time was without its data.
     FalseLoss,
     /// An owner did not become full after all faults had ended.
     NotFull,
@@ -129,10 +141,41 @@ impl World {
         let operation = self.operation_mut(id);
         operation.phase = Phase::Done;
         operation.done_at = Some(now);
-        let (key, root) = (operation.key, operation.configuration.id().root);
+        let operation = self.operation(id);
         let bound = operation.bound;
-        self.raise(key, root, version);
+        if self.loses_unsynced {
+            let places = operation.answers.iter().map(|it| usize::from(it.0));
+            let owners = places
+                .map(|place| operation.configuration.owners()[place])
+                .collect();
+            self.unsynced.push(Unsynced {
+                operation: id,
+                version,
+                owners,
+            });
+        } else {
+            self.guarantee(id, version);
+        }
         bound
+    }
+
+    fn guarantee(&mut self, id: OpId, version: Version) {
+        let now = self.now;
+        let operation = self.operation_mut(id);
+        operation.guaranteed_at = Some(now);
+        let (key, root) = (operation.key, operation.configuration.id().root);
+        self.raise(key, root, version);
+    }
+
+    /// Applies the guarantees to the operations for which this owner was the last to sync.
+    pub(super) fn note_synced(&mut self, owner: RingMember) {
+        for mut unsynced in std::mem::take(&mut self.unsynced) {
+            unsynced.owners.retain(|it| *it != owner);
+            match unsynced.owners.is_empty() {
+                true => self.guarantee(unsynced.operation, unsynced.version),
+                false => self.unsynced.push(unsynced),
+            }
+        }
     }
 
     pub(super) fn finish_write(&mut self, id: OpId, version: Version) {
@@ -182,7 +225,7 @@ impl World {
             other.request != Request::Read
                 && other.key == read.key
                 && other.began > written
-                && other.done_at.is_some_and(|done| done < read.began)
+                && other.guaranteed_at.is_some_and(|since| since < read.began)
         })?;
         Some(Violation::Revived {
             operation: id,

@@ -3,11 +3,13 @@
 //! is one atomic step. If a rule of `docs/internals/slots.md` forbids the step, the method changes nothing.
 //!
 //! - `change`: changes of configurations, and how owners become full
+//! - `disk`: data directories
 //! - `operation`: reads and writes; `requests`: requests to owners, and their answers
 //! - `judge`: checks the results of operations
 //! - `planted`: planted bugs, which modify the input and output of the production code
 
 mod change;
+mod disk;
 mod judge;
 mod operation;
 mod planted;
@@ -136,6 +138,17 @@ pub struct World {
     rings_formed: u64,
     /// The highest versions that were acknowledged or read so far. Later reads and writes must not be below them.
     bounds: Vec<judge::Bound>,
+    /// The data directory of each node. Empty if the nodes have none.
+    disks: Vec<disk::Disk>,
+    /// Whether the guarantees apply to an operation only after its owners have synced.
+    loses_unsynced: bool,
+    /// Completed operations to which the guarantees do not apply yet.
+    unsynced: Vec<judge::Unsynced>,
+    forgotten: Vec<RingMember>,
+    /// The highest timestamp of any version so far.
+    highest_stamp: u64,
+    /// The time that all clocks had passed after the last power loss.
+    clock_floor: u64,
 }
 
 impl World {
@@ -155,6 +168,12 @@ impl World {
             losses: 0,
             rings_formed: 0,
             bounds: vec![],
+            disks: vec![],
+            loses_unsynced: false,
+            unsynced: vec![],
+            forgotten: vec![],
+            highest_stamp: 0,
+            clock_floor: 0,
         };
         world.form(first);
         world
@@ -199,11 +218,19 @@ impl World {
         full.is_some_and(|(_, owners)| owners.len() == configuration.owners().len())
     }
 
-    /// Adds the node to `full`, if it is full in its configuration.
+    /// Call this if a node may have become full. With data directories, other nodes learn of it only after a sync.
     fn note_full(&mut self, id: NodeId) {
+        if self.disks.is_empty() {
+            self.announce_full(id);
+        }
+    }
+
+    /// Adds the node to `full`, if it is full in its configuration.
+    fn announce_full(&mut self, id: NodeId) {
         let own = self.member(id);
         let state = self.node(id).state.as_ref();
-        let Some(state) = state.filter(|state| state.is_full()) else {
+        let Some(state) = state.filter(|state| state.is_full() && state.configuration().names(own))
+        else {
             return;
         };
         let present = state.configuration().clone();

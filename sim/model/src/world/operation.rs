@@ -100,6 +100,8 @@ pub struct Operation {
     pub began: u32,
     /// The step in which the operation succeeded.
     pub done_at: Option<u32>,
+    /// The step from which the guarantees apply to the operation: when it succeeded, or when its owners had synced.
+    pub guaranteed_at: Option<u32>,
     /// The result of a read.
     pub found: Option<Entry>,
     /// The highest version of the key that was acknowledged or read before the operation started, in the operation's

@@ -59,6 +59,7 @@ impl World {
             phase,
             began: self.now,
             done_at: None,
+            guaranteed_at: None,
             found: None,
         });
         self.send(id);
@@ -67,9 +68,11 @@ impl World {
 
     /// A new version from a coordinator's clock.
     fn stamp(&mut self, writer: RingMember) -> Version {
-        let node = self.node_mut(Member::from(writer).node);
-        node.clock += 1;
-        Version::new(Stamp::from_raw(node.clock), writer.boot_id.0)
+        let id = Member::from(writer).node;
+        let stamp = self.node(id).clock.max(self.clock_floor) + 1;
+        self.node_mut(id).clock = stamp;
+        self.highest_stamp = self.highest_stamp.max(stamp);
+        Version::new(Stamp::from_raw(stamp), self.process_id(id))
     }
 
     /// The request of an operation to an owner, in the current attempt.

@@ -1,0 +1,127 @@
+//! Continues a WAL that was loaded: under the same boot id, or after a power loss as its successor.
+
+use std::{io, sync::Arc, sync::atomic::Ordering::SeqCst};
+
+use shard_cache_membership::identity::BootId;
+
+use super::{
+    Header, Loaded, Wal,
+    buffer::lock,
+    disk::{self, Disk},
+    files::Files,
+    items, last_header,
+    segment::{FRAME_HEADER_BYTES, HEADER_BYTES_MAX},
+    state,
+    writer::State,
+};
+use crate::{clock::BoxFuture, key::Slot};
+
+/// A node keeps at most this many former boot ids. If a slot still needs an older one, the slot is lost.
+const FORMER_BOOTS_MAX: usize = 16;
+
+impl Loaded {
+    /// Changes the states of the slots to those of a successor, and adds the boot id of the WAL to the former ones.
+    pub fn prepare_successor(&mut self) {
+        let boot_id = self.boot_id();
+        self.former_boots.retain(|it| *it != boot_id);
+        self.former_boots.insert(0, boot_id);
+        self.former_boots.truncate(FORMER_BOOTS_MAX);
+        for saved in self.slots.iter_mut().flatten() {
+            saved.state = saved.state.clone().for_successor();
+        }
+    }
+}
+
+impl Wal {
+    /// Continues the WAL that was loaded. If `boot_id` is a new one, call [`Loaded::prepare_successor`] first.
+    ///
+    /// Returns `false` if the files can be neither continued nor deleted. The node must then take a new boot id, because
+    /// its next start would take them for its latest state.
+    pub fn resume(&self, loaded: &Loaded, boot_id: BootId) -> BoxFuture<bool> {
+        let Some(shared) = self.0.clone() else {
+            return Box::pin(std::future::ready(false));
+        };
+        *lock(&shared.marks) = loaded.marks.clone();
+        if !loaded.former_boots.is_empty() {
+            shared.save(items::FORMER_BOOTS, |out| {
+                state::put_boots(out, &loaded.former_boots)
+            });
+        }
+        let succession = (boot_id != loaded.boot_id()).then(|| succession_frame(loaded));
+        let (segments, schedule) = (loaded.segments.clone(), loaded.schedule.clone());
+        let (disk, served_end) = (Arc::clone(&shared.writer.disk), loaded.served_end);
+        disk::run(&*disk, move || {
+            let (writer, disk) = (&shared.writer, &*shared.writer.disk);
+            let mut output = writer.output();
+            let State::Loading { is_outdated } = output.state else {
+                return false;
+            };
+            (output.is_resuming, output.identity.boot_id) = (true, boot_id);
+            let header = Header {
+                is_recovering: true,
+                ..writer.header(&output.identity, false)
+            };
+            // A failed attempt may have added the headers of segments, and the frame.
+            let added_max =
+                2 * HEADER_BYTES_MAX + succession.as_ref().map_or(0, |it| it.len() as u64);
+            let resumed = match succession {
+                None => Files::resume(disk, &header, (&segments, schedule)),
+                Some(frame) => {
+                    // Until the frame is synced, the WAL must look as after a power loss of the former boot id.
+                    let former = Header {
+                        identity: segments.last().1.identity.clone(),
+                        machine_boot: String::new(),
+                        ..header.clone()
+                    };
+                    let resumed = Files::resume(disk, &former, (&segments, schedule));
+                    resumed.and_then(|files| succeed(files, disk, frame, &header))
+                }
+            };
+            match resumed {
+                Ok(files) => {
+                    writer.durable_mark.store(served_end, SeqCst);
+                    output.state = State::Open(files);
+                    if is_outdated {
+                        writer.begin(&mut output, false);
+                    }
+                    true
+                }
+                Err(error) => {
+                    writer.durable_mark.store(segments.end + added_max, SeqCst);
+                    writer.fail(&mut output, &error);
+                    last_header(disk).is_none()
+                }
+            }
+        })
+    }
+}
+
+/// The frame with the former boot ids and the slot states of a successor.
+fn succession_frame(loaded: &Loaded) -> Vec<u8> {
+    let mut frame = vec![0; FRAME_HEADER_BYTES];
+    items::put(&mut frame, items::FORMER_BOOTS, |out| {
+        state::put_boots(out, &loaded.former_boots)
+    });
+    for (slot, saved) in (0..=u16::MAX).map(Slot).zip(&loaded.slots) {
+        if let Some(saved) = saved {
+            items::put(&mut frame, items::SLOT_STATE, |out| {
+                state::put_slot(out, slot, saved)
+            });
+        }
+    }
+    frame
+}
+
+/// Syncs the frame, and only then begins a segment under the new boot id.
+fn succeed(
+    mut files: Files,
+    disk: &dyn Disk,
+    mut frame: Vec<u8>,
+    header: &Header,
+) -> io::Result<Files> {
+    files.append(&mut frame)?;
+    files.sync(disk)?;
+    files.begin_segment(disk, header)?;
+    files.sync(disk)?;
+    Ok(files)
+}
