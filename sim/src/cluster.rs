@@ -91,7 +91,7 @@ impl Cluster {
         world.switch_on(outside);
         let usual = options.network.path();
         world.network(|network| network.set_all(usual));
-        let disk = |index| SimDisk::new(world.clone(), HostId(index), options.seed);
+        let disk = |index| SimDisk::new(world.clone(), HostId(index), options.seed, options.plant);
         let disks = (0..nodes)
             .filter(|_| options.topology.log_bytes.is_some())
             .map(disk);
@@ -192,7 +192,7 @@ impl Cluster {
         self.world().crash(HostId(index), host_state);
         self.disturbance().lose(self.world().now());
         if host_state == HostState::Gone {
-            self.disk(index).iter().for_each(SimDisk::lose_power);
+            self.lose_power(index);
             self.spoil(index);
         }
         drop(self.take_process(index));

@@ -11,6 +11,7 @@ use shard_cache::wal::{self, Disk, File, MemoryDisk};
 
 use crate::{
     plan::millis,
+    plant::PlantedBug,
     world::{HostId, Nanos, World, nanos},
 };
 
@@ -20,6 +21,7 @@ pub struct SimDisk {
     pub files: MemoryDisk,
     world: World,
     host: HostId,
+    plant: Option<PlantedBug>,
     state: Arc<Mutex<State>>,
 }
 
@@ -27,18 +29,28 @@ struct State {
     rng: SmallRng,
     /// No sync or other job ends before this time.
     stalled_until: Nanos,
+    /// The time of the first append since the last sync.
+    unsynced_since: Option<Nanos>,
+}
+
+/// A file that tells its disk of appends and syncs.
+struct SimFile {
+    file: Arc<dyn File>,
+    disk: SimDisk,
 }
 
 impl SimDisk {
-    pub fn new(world: World, host: HostId, seed: u64) -> Self {
+    pub fn new(world: World, host: HostId, seed: u64, plant: Option<PlantedBug>) -> Self {
         let state = State {
             rng: SmallRng::seed_from_u64(seed ^ u64::from(host.0) << 48),
             stalled_until: 0,
+            unsynced_since: None,
         };
         Self {
             files: MemoryDisk::default(),
             world,
             host,
+            plant,
             state: Arc::new(Mutex::new(state)),
         }
     }
@@ -57,11 +69,20 @@ impl SimDisk {
         loaded.map_or(0, |it| it.segments.end)
     }
 
-    /// Keeps none, some or all of the unsynced changes.
-    pub fn lose_power(&self) {
-        let rng = &mut self.state().rng;
+    /// Keeps none, some or all of the unsynced changes. Returns the time of the first one.
+    pub fn lose_power(&self) -> Option<Nanos> {
+        let State {
+            rng,
+            unsynced_since,
+            ..
+        } = &mut *self.state();
+        if self.plant == Some(PlantedBug::PowerLossIgnored) {
+            self.files.lose_power(|| false);
+            return unsynced_since.take();
+        }
         let share = [0.0, 0.5, 0.9, 1.0][rng.random_range(0..4)];
         self.files.lose_power(|| rng.random_bool(share));
+        unsynced_since.take()
     }
 
     /// Flips one bit of one file.
@@ -89,7 +110,8 @@ impl Disk for SimDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.files.open(name)
+        let (file, disk) = (self.files.open(name)?, self.clone());
+        Ok(Arc::new(SimFile { file, disk }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -101,7 +123,10 @@ impl Disk for SimDisk {
     }
 
     fn machine_boot(&self) -> String {
-        self.files.machine_boot()
+        match self.plant {
+            Some(PlantedBug::PowerLossIgnored) => "unchanged".to_owned(),
+            _ => self.files.machine_boot(),
+        }
     }
 
     /// Runs the job in one step, after a random delay.
@@ -118,5 +143,26 @@ impl Disk for SimDisk {
 
     fn threads(&self) -> usize {
         self.files.threads()
+    }
+}
+
+impl File for SimFile {
+    fn append(&self, bytes: &[u8]) -> io::Result<()> {
+        self.disk
+            .state()
+            .unsynced_since
+            .get_or_insert(self.disk.world.now());
+        self.file.append(bytes)
+    }
+
+    /// A node syncs all of its files in one job, and so at the same time.
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()?;
+        self.disk.state().unsynced_since = None;
+        Ok(())
+    }
+
+    fn truncate(&self, bytes: u64) -> io::Result<()> {
+        self.file.truncate(bytes)
     }
 }

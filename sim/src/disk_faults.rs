@@ -27,18 +27,11 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
     match fault.kind {
         FaultKind::Outage | FaultKind::Reboot => {
             let most = u64::try_from(fault.lasts.0.as_millis()).unwrap_or(1).max(1);
-            let restarts = fault
-                .nodes
-                .iter()
-                // Nodes that lose their data together could form a second ring, which the guarantees exclude.
-                .filter(|it| {
-                    cluster
-                        .node(**it)
-                        .is_some_and(|node| node.wal().is_complete())
-                })
-                .map(|it| restart(cluster, fault.kind, *it, millis(rng, 1, most)));
+            let restarts = with_complete_logs(cluster, fault)
+                .map(|it| restart(cluster, fault.kind, it, millis(rng, 1, most)));
             join_all(Vec::from_iter(restarts)).await;
         }
+        FaultKind::Blackout => black_out(cluster, fault, rng).await,
         FaultKind::DiskStall => {
             disk.stall(fault.lasts.0);
             world.sleep(fault.lasts.0).await;
@@ -88,12 +81,38 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
     }
 }
 
+async fn black_out(cluster: &Cluster, fault: &Fault, rng: &mut SmallRng) {
+    cluster.recorder().power_losses().begin_blackout();
+    let most = u64::try_from(fault.lasts.0.as_millis()).unwrap_or(1).max(1);
+    let restarts = with_complete_logs(cluster, fault).map(|node| {
+        let offline = match fault.back.contains(&node) {
+            _ if fault.back.is_empty() => millis(rng, 1, most),
+            true => millis(rng, 1, most.min(1000)),
+            false => fault.lasts.0,
+        };
+        restart(cluster, fault.kind, node, offline)
+    });
+    join_all(Vec::from_iter(restarts)).await;
+}
+
+/// The running nodes of a fault whose logs are complete. Nodes that lose their data together could form a second ring,
+/// which the guarantees exclude.
+fn with_complete_logs(cluster: &Cluster, fault: &Fault) -> impl Iterator<Item = u16> {
+    let is_complete = |it: &u16| {
+        cluster
+            .node(*it)
+            .is_some_and(|node| node.wal().is_complete())
+    };
+    fault.nodes.iter().copied().filter(is_complete)
+}
+
 async fn restart(cluster: &Cluster, kind: FaultKind, node: u16, offline: Duration) {
     if cluster.node(node).is_none() {
         return;
     }
     match kind {
         FaultKind::Reboot => cluster.stop(node).await,
+        FaultKind::Blackout => cluster.black_out(node),
         _ => cluster.crash(node, HostState::Ended),
     }
     cluster.world().sleep(offline).await;

@@ -22,7 +22,9 @@ pub enum FaultKind {
     /// A node's process is killed. It restarts with empty memory, unless it has a data directory.
     Kill,
     /// A machine disappears without resetting its connections, so that other nodes do not notice the loss at once. Its
-    /// process restarts with empty memory. A data directory loses some of what was not synced.
+    /// process restarts with empty memory. A data directory loses some of what was not synced. `power` is another name.
+    #[serde(alias = "power")]
+    #[value(alias = "power")]
     Vanish,
     /// A node's process is paused.
     Pause,
@@ -71,6 +73,9 @@ pub enum FaultKind {
     DiskLost,
     /// A node's process is killed. It restarts with a copy of its directory from the beginning of the fault.
     DiskOld,
+    /// Several machines lose power at the same moment, and each loses some of what it had not synced. They return in any
+    /// order. [`Fault::back`] can list those that return first.
+    Blackout,
 }
 
 impl FaultKind {
@@ -97,7 +102,9 @@ impl FaultKind {
             Self::Loss | Self::Disorder => 0..=0,
             Self::Cut | Self::OneWayCut | Self::Reset => 2..=2,
             Self::Slow => 1..=2,
-            Self::Join | Self::ClockJump | Self::Outage | Self::Reboot => 1..=nodes,
+            Self::Join | Self::ClockJump | Self::Outage | Self::Reboot | Self::Blackout => {
+                1..=nodes
+            }
             Self::Split => 1..=nodes.saturating_sub(1),
             Self::Kill
             | Self::Vanish
@@ -140,6 +147,10 @@ pub struct Fault {
     /// For `kill`, `vanish` and `setback`: repetitions of the fault on the same node after its restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub again: Vec<RepeatedLoss>,
+    /// For `blackout`: the nodes that return within a second. The other nodes return at the end of the fault. If absent,
+    /// each node returns at a random time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub back: Vec<u16>,
     /// For `deaf`: the packets that the node sends are lost, instead of those to it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mute: bool,
@@ -189,6 +200,7 @@ impl Fault {
             nodes,
             lasts: Span(lasts),
             again: Vec::new(),
+            back: Vec::new(),
             mute: false,
             delay: None,
             percent: None,
@@ -215,6 +227,9 @@ impl fmt::Display for Fault {
         write!(f, " for {}", self.lasts)?;
         for RepeatedLoss { after, lasts } in &self.again {
             write!(f, ", after {after} again for {lasts}")?;
+        }
+        if !self.back.is_empty() {
+            write!(f, ", {:?} back first", self.back)?;
         }
         if self.mute {
             write!(f, ", mute")?;

@@ -222,6 +222,7 @@ impl FaultInjector {
         let is_settled = settled.await.is_ok();
         if is_settled {
             self.cluster.disturbance().settle();
+            self.cluster.recorder().power_losses().settle();
             self.cluster.recorder().mark(Event::Settled);
         }
         is_settled
@@ -347,7 +348,8 @@ fn touches(fault: &Fault, from: u16, to: u16) -> bool {
         | FaultKind::DiskStall
         | FaultKind::DiskError
         | FaultKind::DiskLost
-        | FaultKind::DiskOld => false,
+        | FaultKind::DiskOld
+        | FaultKind::Blackout => false,
     }
 }
 

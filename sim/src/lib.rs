@@ -48,6 +48,7 @@ pub mod peers;
 pub mod plan;
 pub mod plant;
 mod port;
+pub mod power_losses;
 pub mod recorder;
 mod redis;
 pub mod repeats;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt, ops::Range, time::Duration};
 
 use rand::{SeedableRng as _, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
-use shard_cache::config::{Config, GossipProfile};
+use shard_cache::config::{Config, GossipProfile, SyncPolicy};
 
 use crate::{
     client_request::{KEY_BYTES_MAX, UPDATED},
@@ -133,6 +133,9 @@ pub struct Topology {
     /// If present, each node has a data directory, whose log may have this many bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_bytes: Option<u64>,
+    /// `persistence.sync` of nodes with data directories: `second` or `batch`. `second` if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sync: Option<SyncPolicy>,
 }
 
 impl Default for Topology {
@@ -165,6 +168,7 @@ impl Default for Topology {
             hedge_after: Span(Duration::from_millis(20)),
             hedge_share: 0.1,
             log_bytes: None,
+            sync: None,
         }
     }
 }
@@ -344,6 +348,9 @@ impl fmt::Display for Options {
             topology.slots,
             topology.ghosts,
         )?;
+        if topology.sync == Some(SyncPolicy::Batch) {
+            f.write_str("sync: batch; ")?;
+        }
         write!(
             f,
             "{} clients, {} operations per second on {} keys (set {}, delete {} %); {:?} with {}",
@@ -396,6 +403,7 @@ impl Options {
         cluster.min_members = Some(usize::from(self.min_members()));
         cluster.ring_down_grace = Some(topology.ring_down_grace.0);
         config.persistence.max_size = topology.log_bytes;
+        config.persistence.sync = topology.sync.unwrap_or(SyncPolicy::Second);
         // Nodes send patches (only the changed bytes) only for values above this size. With 0, they send patches even
         // for the simulator's short values, so that runs test patches.
         config.updates.large_value_size = 0;

@@ -37,7 +37,12 @@ const LOSSES: &[FaultKind] = &[
     FaultKind::DiskLost,
     FaultKind::DiskOld,
 ];
-const RESTARTS: &[FaultKind] = &[FaultKind::Outage, FaultKind::Reboot, FaultKind::DiskStall];
+const RESTARTS: &[FaultKind] = &[
+    FaultKind::Outage,
+    FaultKind::Reboot,
+    FaultKind::DiskStall,
+    FaultKind::Blackout,
+];
 const CHANGES: &[FaultKind] = &[FaultKind::Join, FaultKind::Leave];
 const OTHERS: [&[FaultKind]; 2] = [
     &[
@@ -214,10 +219,12 @@ impl PlanBuilder<'_> {
         Some(match kind {
             _ if is_pair => vec![node, (node + self.rng.random_range(1..nodes)) % nodes],
             FaultKind::Loss | FaultKind::Disorder => Vec::new(),
-            FaultKind::Outage | FaultKind::Reboot if self.rng.random_bool(0.5) => {
+            FaultKind::Outage | FaultKind::Reboot | FaultKind::Blackout
+                if self.rng.random_bool(0.5) =>
+            {
                 (0..nodes).collect()
             }
-            FaultKind::Split | FaultKind::Outage | FaultKind::Reboot => {
+            FaultKind::Split | FaultKind::Outage | FaultKind::Reboot | FaultKind::Blackout => {
                 let others = (0..nodes).filter(|it| *it != node);
                 let group: Vec<u16> = others.filter(|_| self.rng.random_bool(0.5)).collect();
                 if group.is_empty() { vec![node] } else { group }
@@ -235,6 +242,13 @@ impl PlanBuilder<'_> {
 
     fn add_details(&mut self, fault: &mut Fault, amount: u32) {
         match fault.kind {
+            FaultKind::Blackout => {
+                fault.draws = Some(self.draws());
+                if amount <= 50 {
+                    fault.back = fault.nodes.clone();
+                    fault.back.retain(|_| self.rng.random_bool(0.7));
+                }
+            }
             kind if kind.needs_disks() => fault.draws = Some(self.draws()),
             FaultKind::Deaf => fault.mute = amount <= 50,
             FaultKind::Slow => {

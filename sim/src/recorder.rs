@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::{
     history::{Event, Header, History, Mark, Operation, OwnerCopy},
+    power_losses::PowerLosses,
     world::World,
 };
 
@@ -12,6 +13,7 @@ use crate::{
 pub struct Recorder {
     world: World,
     history: Arc<Mutex<History>>,
+    power_losses: Arc<Mutex<PowerLosses>>,
 }
 
 impl Recorder {
@@ -23,6 +25,7 @@ impl Recorder {
         Self {
             world,
             history: Arc::new(Mutex::new(history)),
+            power_losses: Arc::default(),
         }
     }
 
@@ -55,9 +58,20 @@ impl Recorder {
         history.operations.len()
     }
 
-    /// Returns the history and leaves an empty one.
+    pub fn power_losses(&self) -> MutexGuard<'_, PowerLosses> {
+        self.power_losses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the history, without the replies that a blackout may have undone. Leaves an empty one.
     pub fn take(&self) -> History {
-        std::mem::take(&mut *self.history())
+        let (mut history, losses) = (std::mem::take(&mut *self.history()), self.power_losses());
+        history
+            .operations
+            .iter_mut()
+            .for_each(|it| losses.apply(it));
+        history
     }
 
     fn history(&self) -> MutexGuard<'_, History> {

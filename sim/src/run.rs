@@ -340,7 +340,10 @@ pub fn replay(options: &Options) -> String {
     let (seed, seconds) = (options.seed, options.duration.as_secs());
     let mut command = format!("shard-cache-sim run --seed {seed} --seconds {seconds}");
     let mut drawn = Options::of_seed(seed, options.duration);
-    if options.topology.log_bytes.is_some() {
+    if options.faults.contains(&FaultKind::Blackout) {
+        command.push_str(" --blackouts");
+        drawn = Options::with_blackouts(seed, options.duration);
+    } else if options.topology.log_bytes.is_some() {
         command.push_str(" --disks");
         drawn = Options::with_disks(seed, options.duration);
     }

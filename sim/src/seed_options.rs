@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use clap::ValueEnum as _;
 use rand::{RngExt as _, rngs::SmallRng};
-use shard_cache::config::GossipProfile;
+use shard_cache::config::{GossipProfile, SyncPolicy};
 
 use crate::{
     client_request::KEY_BYTES_MAX,
@@ -51,7 +51,7 @@ impl Options {
         let kinds = FaultKind::value_variants()
             .iter()
             .copied()
-            .filter(|it| it.needs_disks());
+            .filter(|it| it.needs_disks() && *it != FaultKind::Blackout);
         (options.faults)
             .extend(kinds.filter(|it| *it == FaultKind::Outage || rng.random_bool(0.5)));
         // If all nodes restart with wrong system clocks, they cannot know how long they were offline.
@@ -71,6 +71,26 @@ impl Options {
         let data =
             usize::from(topology.slots) * 1536 + load.keys as usize * load.value_bytes + (32 << 10);
         topology.log_bytes = Some((3 * data + 8 * load.huge_value_bytes()) as u64);
+        options
+    }
+
+    /// The options of a run with data directories and blackouts. Half of the runs sync before each reply.
+    pub fn with_blackouts(seed: u64, duration: Duration) -> Self {
+        let mut options = Self::with_disks(seed, duration);
+        let rng = &mut option_rng(seed, *b"blackout");
+        // If all nodes restart with wrong system clocks, they cannot know how long they were offline.
+        let excluded = [FaultKind::ClockJump, FaultKind::Setback, FaultKind::Reboot];
+        options.faults.retain(|it| !excluded.contains(it));
+        if rng.random_bool(0.5) {
+            options.faults.remove(&FaultKind::Outage);
+        }
+        options.faults.insert(FaultKind::Blackout);
+        if rng.random_bool(0.5) {
+            options.topology.sync = Some(SyncPolicy::Batch);
+        } else {
+            // These clients judge their own replies, and do not know what was synced.
+            (options.load.flushed, options.load.tracking_clients) = (0, 0);
+        }
         options
     }
 

@@ -1,6 +1,7 @@
 //! `mutants`: tests the checker by adding (*planting*) known bugs to the simulated nodes, one at a time.
 //!
-//! For each bug, finds the first random seed whose run violates the invariant that the bug should violate.
+//! For each bug, finds a run that violates the invariant that the bug should violate. It tries the run that is known to do
+//! so, and then random seeds.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +18,11 @@ use super::{
     run::{RunParameters, named},
     sweep::each,
 };
-use crate::{check::Invariant, options::Options, plant::PlantedBug};
+use crate::{
+    check::Invariant,
+    options::Options,
+    plant::{PlantedBug, known},
+};
 
 /// Arguments of `mutants`.
 #[derive(Args, Clone, Debug)]
@@ -34,6 +39,9 @@ pub struct MutantsArguments {
     /// Plant only these bugs.
     #[arg(long, value_delimiter = ',', value_name = "NAME,...", value_parser = named::<PlantedBug>)]
     pub plant: Vec<PlantedBug>,
+    /// Skip the runs that are known to reveal the bugs.
+    #[arg(long)]
+    pub search: bool,
     #[command(flatten)]
     pub parameters: RunParameters,
 }
@@ -65,8 +73,18 @@ pub fn run(arguments: &MutantsArguments) -> Exit {
     let mut missed = Vec::new();
     for plant in plants {
         let started = elapsed();
-        let results = search(arguments, plant);
-        if !print_row(arguments, plant, &results, elapsed() - started) {
+        let known = known::options(plant).filter(|_| !arguments.search);
+        let results = match known.map(|it| (it.seed, try_bug(&it, plant))) {
+            Some(caught @ (_, MutantResult::Caught(_))) => BTreeMap::from([caught]),
+            Some(_) => {
+                eprintln!(
+                    "{plant}: the known run no longer reveals the bug; update sim/src/plant/known.rs"
+                );
+                search(arguments, plant)
+            }
+            None => search(arguments, plant),
+        };
+        if !print_row(plant, &results, elapsed() - started) {
             missed.push(plant.to_string());
         }
     }
@@ -82,8 +100,10 @@ pub fn run(arguments: &MutantsArguments) -> Exit {
 fn search(arguments: &MutantsArguments, plant: PlantedBug) -> BTreeMap<u64, MutantResult> {
     let results = Mutex::new(BTreeMap::new());
     let seeds = arguments.first..arguments.first + arguments.seeds;
+    let mut parameters = arguments.parameters.clone();
+    parameters.blackouts |= plant.needs_blackouts();
     each(seeds, arguments.jobs, |seed| {
-        let result = try_bug(&arguments.parameters.options(seed), plant);
+        let result = try_bug(&parameters.options(seed), plant);
         let is_caught = matches!(result, MutantResult::Caught(_));
         let mut results = results.lock().unwrap_or_else(PoisonError::into_inner);
         results.insert(seed, result);
@@ -114,12 +134,7 @@ pub fn try_bug(options: &Options, plant: PlantedBug) -> MutantResult {
 }
 
 /// Prints the first seed that reveals the bug. Returns whether there is one.
-fn print_row(
-    arguments: &MutantsArguments,
-    plant: PlantedBug,
-    results: &BTreeMap<u64, MutantResult>,
-    took: Duration,
-) -> bool {
+fn print_row(plant: PlantedBug, results: &BTreeMap<u64, MutantResult>, took: Duration) -> bool {
     let (mut caught, mut unclean, mut violated) = (None, Vec::new(), BTreeSet::new());
     for (seed, result) in results {
         match result {
@@ -137,7 +152,7 @@ fn print_row(
     let also: Vec<_> = violated.iter().map(ToString::to_string).collect();
     let (also, tried) = (
         also.join(", "),
-        caught.map_or(arguments.seeds, |seed| seed - arguments.first + 1),
+        results.range(..=caught.unwrap_or(u64::MAX)).count(),
     );
     let seed = caught.map_or_else(|| "none".to_owned(), |seed| seed.to_string());
     println!("| `{plant}` | `{invariant}` | {seed} | {tried} | {also} | {took:.1?} |");

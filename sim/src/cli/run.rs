@@ -33,6 +33,9 @@ pub struct RunParameters {
     /// Give each node a data directory, and add restarts and disk faults.
     #[arg(long)]
     pub disks: bool,
+    /// Like `--disks`, and several machines lose power at once.
+    #[arg(long, conflicts_with = "disks")]
+    pub blackouts: bool,
 }
 
 impl RunParameters {
@@ -41,7 +44,9 @@ impl RunParameters {
     }
 
     pub fn options(&self, seed: u64) -> Options {
-        let of_seed = if self.disks {
+        let of_seed = if self.blackouts {
+            Options::with_blackouts
+        } else if self.disks {
             Options::with_disks
         } else {
             Options::of_seed

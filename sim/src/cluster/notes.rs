@@ -88,7 +88,7 @@ impl Cluster {
         };
         self.recorder().mark(Event::Evictions {
             node: index.into(),
-            boot_id: node.boot_id().0,
+            boot_id: self.recorded_boot(index, node),
             total: earlier + evictions(node),
         });
     }

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use shard_cache::{node::Node, telemetry::StartOutcome};
+use shard_cache::{config::SyncPolicy, node::Node, telemetry::StartOutcome};
 
 use super::{Cluster, lock, ring_member};
 use crate::{
@@ -23,6 +23,9 @@ pub(super) struct Directory {
     pub(super) is_starting: bool,
     /// The evictions of the earlier processes.
     pub(super) evictions: u64,
+    /// The last known boot id of the node, and what stands for it in the history.
+    boot_id: u64,
+    recorded_boot: u64,
 }
 
 impl Directory {
@@ -33,6 +36,8 @@ impl Directory {
             is_failing: false,
             is_starting: false,
             evictions: 0,
+            boot_id: 0,
+            recorded_boot: 0,
         }
     }
 }
@@ -120,10 +125,47 @@ impl Cluster {
         let stopped = self.request(index, Duration::from_secs(600), stopped).await;
         self.world().crash(HostId(index), HostState::Ended);
         self.disturbance().lose(self.world().now());
-        self.disk(index).iter().for_each(SimDisk::lose_power);
+        self.lose_power(index);
         if stopped != Ok(Some(shard_cache::node::Drained::Clean)) {
             self.spoil(index);
         }
+    }
+
+    /// The machine of a running node loses power in a blackout.
+    pub fn black_out(&self, index: u16) {
+        self.note_end(index);
+        if !self.keeps_data(index) {
+            self.recorder().mark(Event::Crash { node: index.into() });
+        }
+        self.world().crash(HostId(index), HostState::Gone);
+        self.disturbance().lose(self.world().now());
+        self.lose_power(index);
+        drop(self.take_process(index));
+    }
+
+    /// Removes unsynced changes from the directory of a node, and records which operations that may undo.
+    pub(super) fn lose_power(&self, index: u16) {
+        let since = self.disk(index).and_then(|it| it.lose_power());
+        if let Some(since) =
+            since.filter(|_| self.options().topology.sync != Some(SyncPolicy::Batch))
+        {
+            self.recorder()
+                .power_losses()
+                .add(since..=self.world().now());
+        }
+    }
+
+    /// The boot id of a running node in the history. A successor keeps that of its predecessor, because the checker takes
+    /// a new one for a loss of memory.
+    pub(super) fn recorded_boot(&self, index: u16, node: &Node) -> u64 {
+        let boot_id = node.boot_id().0;
+        let record = |it: &mut Directory| {
+            if it.boot_id != boot_id {
+                (it.boot_id, it.recorded_boot) = (boot_id, boot_id);
+            }
+            it.recorded_boot
+        };
+        self.directory(index, record).unwrap_or(boot_id)
     }
 
     /// Waits until a node that has just started has decided what becomes of its data, and checks the decision.
@@ -151,9 +193,12 @@ impl Cluster {
         match outcome {
             _ if !is_intact => self.recorder().mark(Event::Boot {
                 node: index.into(),
-                boot_id: node.boot_id().0,
+                boot_id: self.recorded_boot(index, node),
             }),
-            None | Some(StartOutcome::Stopped | StartOutcome::Crashed) => {}
+            None
+            | Some(StartOutcome::Stopped | StartOutcome::Crashed | StartOutcome::Successor) => {
+                self.directory(index, |it| it.boot_id = node.boot_id().0);
+            }
             // Nodes that have lost their memory may form a ring while the others are offline. The checker sees the new
             // boot id, as after any merge of two rings.
             Some(StartOutcome::OtherRing)

@@ -18,10 +18,12 @@ use shard_cache::{
 };
 use shard_cache_membership::identity::BootId;
 
-use super::{NodeSample, acknowledged::AllWritten};
+use super::{
+    NodeSample,
+    acknowledged::{Acknowledged, AllWritten},
+};
 use crate::{
     client_request::version_of,
-    history::Version,
     options::Options,
     recorder::Recorder,
     world::{Nanos, clock::EPOCH_MILLIS, nanos},
@@ -75,7 +77,7 @@ struct Suspicion {
     /// write.
     due: Nanos,
     key: usize,
-    version: Version,
+    write: Acknowledged,
     what: String,
 }
 
@@ -123,7 +125,7 @@ impl FullCovers {
         }
         self.samples += 1;
         self.last_sample = now;
-        self.confirm(now)
+        self.confirm(recorder, now)
     }
 
     /// Updates the `Timeline` of each slot with the configurations that the nodes are in.
@@ -215,7 +217,7 @@ impl FullCovers {
             self.suspicions.push(Suspicion {
                 due: now + nanos(CONFIRMED_AFTER),
                 key,
-                version,
+                write,
                 what: format!(
                     "node-{index} is full in {configuration:?} of slot {slot}, but holds version {held:?} of {name}. \
                      Version {version:?} was acknowledged in a lower configuration, at {acknowledged_s:.3} s"
@@ -225,15 +227,17 @@ impl FullCovers {
     }
 
     /// Returns the suspicions that are due, as violations. Drops a suspicion if the missing write may have been
-    /// replaced by a record that can expire or be purged.
-    fn confirm(&mut self, now: Nanos) -> Vec<String> {
+    /// replaced by a record that can expire or be purged, or undone by a blackout.
+    fn confirm(&mut self, recorder: &Recorder, now: Nanos) -> Vec<String> {
         if self.is_over {
             self.suspicions.clear();
         }
         let due = |suspicion: &mut Suspicion| suspicion.due <= now;
         let due: Vec<Suspicion> = self.suspicions.extract_if(.., due).collect();
+        let losses = recorder.power_losses();
         due.into_iter()
-            .filter(|it| self.written.key(it.key).is_above_fleeting(it.version))
+            .filter(|it| self.written.key(it.key).is_above_fleeting(it.write.version))
+            .filter(|it| !losses.may_have_undone(it.write.invoked_ns, it.write.completed_ns))
             .map(|it| it.what)
             .collect()
     }

@@ -3,14 +3,15 @@
 //! nor the recorder knows of the bugs. `docs/internals/architecture.md` has a glossary of the terms.
 //!
 //! `shard-cache-sim run --seed 0 --plant no_tombstone` plants one bug in all nodes. For each bug,
-//! `sim/tests/planted.rs` has a seed whose run reveals the bug.
+//! `known` has a run that reveals the bug.
 //!
 //! - `wire`: messages from peers and the replies to them, including those of atomic updates
 //! - `slots`: replies about slots
 //! - `client_side`: requests and replies between a node and its clients
-//! - this file: the node's settings and boot id
+//! - this file: the node's settings and boot id. `crate::disk` has the bug that concerns the disk
 
 pub(crate) mod client_side;
+pub mod known;
 pub(crate) mod slots;
 pub(crate) mod wire;
 
@@ -18,7 +19,7 @@ use std::{fmt, time::Duration};
 
 use clap::ValueEnum;
 use serde::Serialize;
-use shard_cache::config::Config;
+use shard_cache::config::{Config, SyncPolicy};
 
 use crate::history::Invariant;
 
@@ -103,6 +104,14 @@ pub enum PlantedBug {
     ChangesDropped,
     /// A node does not notice that a peer has begun a new session, and has thus forgotten the node's watches.
     SessionFrozen,
+    /// A node does not notice that its machine has lost power, and keeps its boot id.
+    PowerLossIgnored,
+    /// A node does not tell its peers that it is a successor.
+    NoSuccessors,
+    /// A successor claims to be full when it answers a pull.
+    SuccessorIsFull,
+    /// With `sync: batch`, a node replies before it has synced.
+    ReplyBeforeSync,
 }
 
 impl PlantedBug {
@@ -113,7 +122,11 @@ impl PlantedBug {
             | Self::HintCounted
             | Self::EmptyPull
             | Self::FullClaimed
-            | Self::BootKept => Invariant::Durability,
+            | Self::BootKept
+            | Self::PowerLossIgnored
+            | Self::NoSuccessors
+            | Self::SuccessorIsFull
+            | Self::ReplyBeforeSync => Invariant::Durability,
             Self::AnyConfiguration | Self::PullUnsealed | Self::SettledEarly => {
                 Invariant::FullCovers
             }
@@ -140,6 +153,11 @@ impl PlantedBug {
         }
     }
 
+    /// Whether only runs with blackouts can reveal the bug.
+    pub fn needs_blackouts(self) -> bool {
+        self >= Self::PowerLossIgnored
+    }
+
     /// The start count from which the simulator derives a node's boot id. `life` is the real number of starts. With the
     /// bug `BootKept` the result is always 1, so that the node keeps its first boot id.
     pub(crate) fn boots_as(self, life: u32) -> u32 {
@@ -151,6 +169,9 @@ impl PlantedBug {
         if self == Self::TombstonePurgedEarly {
             config.tombstones.life = SHORT_TOMBSTONE_LIFE;
             config.server.cache.ghosts_max = Some(0);
+        }
+        if self == Self::ReplyBeforeSync {
+            config.persistence.sync = SyncPolicy::Second;
         }
     }
 }

@@ -19,6 +19,16 @@ pub(crate) fn tamper(
                 reply.settled |= reply.full;
             }
         }
+        PlantedBug::NoSuccessors => {
+            for reply in &mut response.replies {
+                reply.former_boots.clear();
+            }
+        }
+        PlantedBug::SuccessorIsFull => {
+            for reply in &mut response.replies {
+                reply.full |= !reply.former_boots.is_empty();
+            }
+        }
         _ => {}
     }
 }

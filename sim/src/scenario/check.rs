@@ -203,6 +203,12 @@ fn nodes_of_fault(nodes: u16, fault: &Fault, found: &mut Errors) {
         let kind = fault.kind;
         format!("the number of nodes must be {accepted} for the fault `{kind}`, not {count}")
     });
+    for node in fault.back.iter().filter(|it| !fault.nodes.contains(it)) {
+        found.add(
+            "back",
+            format!("node {node} is not one of the fault's nodes"),
+        );
+    }
     let mut seen = BTreeSet::new();
     for node in &fault.nodes {
         if *node >= nodes {
