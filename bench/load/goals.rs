@@ -99,7 +99,7 @@ const fn command(name: &'static str, over: &'static str, under: &'static str, le
     }
 }
 
-const RATIOS: [Ratio; 47] = [
+const RATIOS: [Ratio; 48] = [
     Ratio {
         name: "CPU per quorum Set: etcd put / ours",
         shape: MULTIPLEXED,
@@ -265,6 +265,12 @@ const RATIOS: [Ratio; 47] = [
         shape: "3 x redis-benchmark -c 10 -r 1000, one for each node, random fields and values",
         goal: Goal::AtLeast(20_000.0),
         source: Source::Throughput("cluster resp hset 30x30 one key"),
+    },
+    Ratio {
+        name: "quorum Sets with sync: batch, per second, without errors",
+        shape: MULTIPLEXED,
+        goal: Goal::AtLeast(20_000.0),
+        source: Source::Throughput("synced set 6x64"),
     },
     Ratio {
         name: "single PUBLISH as redis / redis PUBLISH, 50 subscribers",

@@ -94,7 +94,7 @@ struct Measure {
     /// and the permission to use real-time scheduling.
     #[arg(long)]
     realtime: bool,
-    /// Directory for RESULTS.md and RESULTS.json. Created if necessary.
+    /// Directory for RESULTS.md and RESULTS.json, and for temporary data directories. Created if necessary.
     #[arg(long, default_value = "bench")]
     output: PathBuf,
     /// Internal: the program already runs under SCHED_RR.
@@ -204,9 +204,14 @@ async fn measure(arguments: &Measure) -> Result<()> {
     std::fs::create_dir_all(&arguments.output)
         .with_context(|| format!("cannot create {}", arguments.output.display()))?;
     let folder = temporary_folder()?;
+    let disk = tempfile::Builder::new()
+        .prefix(".data-")
+        .tempdir_in(&arguments.output);
+    let disk = disk.context("cannot create a folder for data directories")?;
     let testbed = Testbed {
         binary,
         folder: folder.path(),
+        disk: disk.path(),
     };
     let mut results = Results::default();
     let commands = measure_rows(arguments, &testbed, effort, &mut results).await;

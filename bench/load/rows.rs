@@ -10,6 +10,8 @@ pub(crate) enum Name {
     Echo,
     Single,
     Cluster,
+    /// Three nodes with data directories and `persistence.sync: batch`.
+    Synced,
     Six,
     Redis,
     /// A Redis primary with two replicas. Writes wait for one replica.
@@ -24,6 +26,7 @@ impl Name {
             Self::Echo => "echo",
             Self::Single => "single",
             Self::Cluster => "cluster",
+            Self::Synced => "synced",
             Self::Six => "six",
             Self::Redis => "redis",
             Self::RedisReplicated => "redis-wait",
@@ -35,7 +38,7 @@ impl Name {
     /// The program to start. `None` for shard-cache and `Echo`.
     pub(crate) const fn program(self) -> Option<&'static str> {
         match self {
-            Self::Echo | Self::Single | Self::Cluster | Self::Six => None,
+            Self::Echo | Self::Single | Self::Cluster | Self::Synced | Self::Six => None,
             Self::Redis | Self::RedisReplicated => Some("redis-server"),
             Self::Memcached => Some("memcached"),
             Self::Etcd => Some("etcd"),
@@ -170,13 +173,14 @@ const fn open(system: Name, connections: usize, rate: f64) -> Row {
 
 /// All rows, in the order of their measurement. Rows that `goals.rs` compares with each other are close together, so
 /// that they are measured under similar conditions.
-pub(crate) const ROWS: [Row; 60] = [
+pub(crate) const ROWS: [Row; 61] = [
     row(Name::Echo, false, MANY),
     row(Name::Cluster, false, MANY),
     row(Name::Etcd, false, MANY),
     row(Name::Echo, true, MANY),
     row(Name::Cluster, true, MANY),
     row(Name::Etcd, true, MANY),
+    row(Name::Synced, false, MANY),
     row(Name::Echo, false, ALONE),
     row(Name::Cluster, false, ALONE),
     as_redis(row(Name::Cluster, false, ALONE)),

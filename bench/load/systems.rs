@@ -42,6 +42,8 @@ pub(crate) struct Testbed<'a> {
     pub(crate) binary: PathBuf,
     /// Folder for logs and data.
     pub(crate) folder: &'a Path,
+    /// Folder for data directories, which unlike `folder` is on a disk.
+    pub(crate) disk: &'a Path,
 }
 
 /// Settings of the nodes that differ from the defaults.
@@ -54,6 +56,9 @@ const SETTINGS: [&str; 4] = [
     "server.limits.cpu_threshold=1",
     "server.limits.max_concurrent_requests=5000",
 ];
+
+/// The setting of nodes that get a data directory.
+const SYNCED: &str = "persistence.sync=batch";
 
 impl System {
     /// A system without processes.
@@ -78,6 +83,7 @@ impl Testbed<'_> {
             Name::Echo => self.echo().await,
             Name::Single => self.nodes("single", 1, &[]).await,
             Name::Cluster => self.nodes("cluster", 3, &[]).await,
+            Name::Synced => self.nodes("synced", 3, &[SYNCED]).await,
             Name::Six => self.nodes("six", 6, &[]).await,
             Name::Redis => self.redis("redis", 0).await,
             Name::RedisReplicated => self.redis("redis-replicated", 2).await,
@@ -115,6 +121,9 @@ impl Testbed<'_> {
                 .arg(format!("--cluster-id=bench-{name}"));
             for setting in SETTINGS.iter().chain(settings) {
                 command.args(["--set", setting]);
+            }
+            if settings.contains(&SYNCED) {
+                command.arg("--data-dir").arg(self.disk.join(&label));
             }
             let (process, at) = self.start_telling(&label, command).await?;
             system.processes.push(process);
