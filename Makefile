@@ -26,7 +26,7 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 .DEFAULT_GOAL := help
 .PHONY: help build run-local quick stop-local docker deb deb-installed installed containers chaos-smoke chaos \
 	chaos-pods chaos-mutants planted soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
-	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-scale sim-mutants model bench \
+	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-mutants model bench \
 	bench-memory bench-hits bench-restart bench-console steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
 	profiles prometheus redis external engine ci clean
 
@@ -109,6 +109,9 @@ chaos-processes: build ## Inject faults into local processes under load, and che
 	chaos/processes
 	chaos/processes --data-dirs --min-during 0.1 rolling-restart kills scale split pause away-overflow
 
+power-cuts: docker ## Cut the power of three containers ten times with each sync policy, and check their data; needs root
+	@$(PYTHON) tests/power_cuts.py $(OR_SKIPPED)
+
 figures: build ## Measure slot reconfiguration, and update the table in chaos/reconfiguration-figures.md
 	chaos/figures --write chaos/reconfiguration-figures.md
 
@@ -119,7 +122,7 @@ PARTS ?=
 full: ## Run all checks for a release, which takes hours (PARTS="race sim" runs only these)
 	@CARGO="$(CARGO)" $(PYTHON) tests/full.py $(PARTS)
 
-test-long: ## Run the slow tests: planted bugs and all scenarios in the simulator, large memberships, more property test cases
+test-long: ## Run the slow tests: all scenarios in the simulator, large memberships, more property test cases
 	PROPTEST_CASES=20000 $(CARGO) test --profile sim --locked --no-fail-fast --package shard-cache-sim --package shard-cache-checker --package shard-cache-membership -- --include-ignored
 
 test-profiling: ## Run the tests of profiling and allocator statistics, which need the feature `profiling`
@@ -165,6 +168,9 @@ sim: ## Simulate 300 clusters for five minutes each with random faults, and chec
 sim-disks: ## Like `sim`, with data directories, disk faults, and crashes of all nodes at once
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --disks --seeds 300 --minutes 2 --jobs 2 --twice-every 30
 
+sim-blackouts: ## Like `sim-disks`, and several machines lose power at once
+	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --blackouts --seeds 300 --minutes 2 --jobs 2 --twice-every 30
+
 LOAD ?=
 bench-load: build ## Compare clusters with redis, memcached, etcd and a minimal server, and write bench/RESULTS.md (LOAD="--quick")
 	$(CARGO) run --release --locked --package shard-cache-bench-load --bin shard-cache-bench-load -- $(LOAD)
@@ -173,8 +179,9 @@ NODES ?= 1000
 sim-scale: ## Simulate membership with a thousand nodes (NODES=250), and update the table in sim/scale.md
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- scale --nodes $(NODES) --write sim/scale.md
 
-sim-mutants: ## Plant known bugs in simulated nodes, and search for seeds that detect them
+sim-mutants: ## Plant known bugs in simulated nodes and in the model of disks, and check that each is detected
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- mutants --seeds 200 --jobs 2
+	$(MODEL) --mutants --disks --seeds 400000
 
 MODEL = $(CARGO) run --quiet --profile sim --locked --package slot-model --
 model: ## Model-check the reconfiguration of one slot: random schedules, all short schedules, and planted bugs
