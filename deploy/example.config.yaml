@@ -259,7 +259,7 @@ persistence:
   # dir: /var/lib/shard-cache
   # Limit on the size of the log, at least 256MiB. It must be at least 1.6 times
   # the size of the node's data. Otherwise the node continues without a log. Not
-  # set: the log stays near 2.5 times the data, and below 3 times
+  # set: the log stays near 2.75 times the data, and below 3 times
   # server.cache.max_memory or 256MiB, whichever is more.
   # max_size: 8GiB
 

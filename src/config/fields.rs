@@ -409,7 +409,7 @@ sections! {
         /// Use the same value on all nodes.
         pub sync: SyncPolicy = SyncPolicy::Second,
         /// Limit on the size of the log, at least 256MiB. It must be at least 1.6 times the size of the node's data.
-        /// Otherwise the node continues without a log. Not set: the log stays near 2.5 times the data, and below 3
+        /// Otherwise the node continues without a log. Not set: the log stays near 2.75 times the data, and below 3
         /// times server.cache.max_memory or 256MiB, whichever is more.
         #[sample = "8GiB"]
         #[check(rules::log_size)]

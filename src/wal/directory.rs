@@ -8,6 +8,9 @@ use std::{
     sync::Arc,
 };
 
+#[cfg(target_os = "linux")]
+use rustix::fs::{Advice, fadvise};
+
 use super::disk::{Disk, File};
 use crate::workers;
 
@@ -15,6 +18,10 @@ use crate::workers;
 const MACHINE_BOOT_FILE: &str = "/proc/sys/kernel/random/boot_id";
 /// Each thread of a restore reads the whole WAL, so more threads than this gain little.
 const THREADS_MAX: usize = 8;
+/// Linux limits each advice to the device's largest request, so a prefetch asks for parts of this size.
+#[cfg(target_os = "linux")]
+const PREFETCH_BYTES: std::num::NonZeroU64 =
+    std::num::NonZeroU64::new(512 << 10).expect("not zero");
 
 pub struct Directory {
     path: PathBuf,
@@ -80,6 +87,17 @@ impl Disk for Directory {
         file.take(bytes_max).read_to_end(into).map(drop)
     }
 
+    #[cfg(target_os = "linux")]
+    fn prefetch(&self, name: &str) {
+        let Ok(file) = fs::File::open(self.path.join(name)) else {
+            return;
+        };
+        let bytes = file.metadata().map_or(0, |it| it.len());
+        for offset in (0..bytes).step_by(PREFETCH_BYTES.get() as usize) {
+            let _only_advice = fadvise(&file, offset, Some(PREFETCH_BYTES), Advice::WillNeed);
+        }
+    }
+
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
         options.append(true).create(true).mode(0o600);
@@ -122,5 +140,10 @@ impl File for fs::File {
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
         self.set_len(bytes)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn drop_cache(&self) {
+        let _only_advice = fadvise(self, 0, None, Advice::DontNeed);
     }
 }

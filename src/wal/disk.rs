@@ -14,6 +14,9 @@ pub trait Disk: Send + Sync + 'static {
     /// Replaces the contents of `into` by the first bytes of a file, at most `bytes_max`.
     fn read(&self, name: &str, bytes_max: u64, into: &mut Vec<u8>) -> io::Result<()>;
 
+    /// Starts to read a file in the background, because [`read`](Self::read) follows soon.
+    fn prefetch(&self, _name: &str) {}
+
     /// Opens a file for appending. Creates it if it does not exist.
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
 
@@ -41,6 +44,9 @@ pub trait File: Send + Sync + 'static {
     fn sync(&self) -> io::Result<()>;
 
     fn truncate(&self, bytes: u64) -> io::Result<()>;
+
+    /// Frees the memory in which the system caches the synced bytes.
+    fn drop_cache(&self) {}
 }
 
 /// Runs a job on a thread that may block. The job continues if the future is dropped.

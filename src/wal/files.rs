@@ -185,6 +185,12 @@ impl Files {
 impl SyncJob {
     pub(super) fn run(&self, disk: &dyn Disk) -> io::Result<()> {
         self.files.iter().try_for_each(|file| file.sync())?;
+        // Only a start reads the full segments. Appends to recently freed pages also cost less CPU time in virtual machines.
+        self.files
+            .iter()
+            .rev()
+            .skip(1)
+            .for_each(|file| file.drop_cache());
         if self.has_new_segment {
             disk.sync_directory()?;
         }

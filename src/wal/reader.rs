@@ -99,8 +99,11 @@ pub(super) fn read(
     };
     let (mut headers, mut end, mut tail) = (Vec::new(), first, Tail::None);
     let (mut bytes, mut last) = (Vec::new(), first);
-    for start in starts {
+    for (place, start) in starts.iter().copied().enumerate() {
         disk.read(&segment::name_of(start), SEGMENT_BYTES_MAX, &mut bytes)?;
+        if let Some(next) = starts.get(place + 1) {
+            disk.prefetch(&segment::name_of(*next));
+        }
         let mut valid = 0;
         if tail == Tail::None && start == end {
             let (header, frames, invalid) = parse(&bytes, start, &mut valid);

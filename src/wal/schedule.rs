@@ -21,7 +21,7 @@ const SAMPLED_PARTS: usize = 256;
 pub struct SizeLimit {
     /// The WAL never exceeds this size.
     pub max: u64,
-    /// Whether the WAL stays near 2.5 times its data if that is less than `max`.
+    /// Whether the WAL stays near 2.75 times its data if that is less than `max`.
     pub follows_data: bool,
 }
 
@@ -29,7 +29,7 @@ impl SizeLimit {
     /// The size below which checkpoints keep a WAL whose data has `live` bytes.
     pub(super) fn target(self, live: u64) -> u64 {
         match self.follows_data {
-            true => (live / 2 * 5).max(TARGET_BYTES_MIN).min(self.max),
+            true => (live / 4 * 11).max(TARGET_BYTES_MIN).min(self.max),
             false => self.max,
         }
     }
@@ -148,13 +148,13 @@ mod tests {
     }
 
     #[test]
-    fn by_default_the_log_stays_below_two_and_a_half_times_its_data() {
+    fn by_default_the_log_stays_below_eleven_quarters_of_its_data() {
         let (largest, rewritten) = overwrite(DEFAULT);
         assert!(
-            largest + DEFAULT.segment_bytes(LIVE) <= LIVE / 2 * 5,
+            largest + DEFAULT.segment_bytes(LIVE) <= LIVE / 4 * 11,
             "{largest}"
         );
-        assert!((6 * LIVE..9 * LIVE).contains(&rewritten), "{rewritten}");
+        assert!((5 * LIVE..7 * LIVE).contains(&rewritten), "{rewritten}");
     }
 
     #[test]

@@ -161,7 +161,9 @@ fn first_caught(arguments: &Arguments, bug: Bug) -> Option<(usize, u64, Violatio
                 violations_max: 1,
             };
             let (seed, violation) = *sweep.run().violations.first()?;
-            let is_clean = explore::schedule(None, mode, seed, false).violation.is_none();
+            let is_clean = explore::schedule(None, mode, seed, false)
+                .violation
+                .is_none();
             is_clean.then_some((number, seed, violation))
         });
         let first = caught.min_by_key(|(_, seed, _)| *seed);

@@ -117,7 +117,8 @@ impl RingController {
         let Some(ring) = loaded.ring.clone().filter(|_| is_writable) else {
             return self.start_empty(StartOutcome::Unwritable).await;
         };
-        let is_interrupted = !loaded.former_boots.is_empty() && loaded.served_end < loaded.segments.end;
+        let is_interrupted =
+            !loaded.former_boots.is_empty() && loaded.served_end < loaded.segments.end;
         let now = self.context.clock.monotonic();
         let recovery = Recovery::new(self.own, ring.roster.clone(), now);
         self.former_boots.clone_from(&loaded.former_boots);
