@@ -2,6 +2,7 @@
 //!
 //! Every request is measured from its arrival to its end, including requests that the client cancels.
 
+mod logged;
 mod pipelined;
 mod refusals;
 mod traced;
@@ -13,9 +14,7 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 
 use crate::{
     clock::{Clock, Monotonic},
-    coordinator::{
-        CommandResult, Consistency, Coordinator, Detail, RequestError, RequestOptions, Unavailable,
-    },
+    coordinator::{CommandResult, Consistency, Coordinator, Detail, RequestOptions, Unavailable},
     keyspace::Keyspace,
     notifications::Notifications,
     overload::{Admission, Class, Overloaded, Permit},
@@ -89,40 +88,21 @@ impl RequestGuard {
                 return rejected;
             }
         };
-        let mut outcome = traced::within(recorder.span.as_deref(), work).await;
-        if self.wal.has_unwritten() {
+        let work = traced::within(recorder.span.as_deref(), work);
+        let (mut outcome, needed) = logged::run(&self.wal, op, work).await;
+        if !self.wal.is_written(needed) {
             // The other requests of this thread append first, so that they share one write.
             yield_to_ready_tasks().await;
             self.wal.write();
         }
         if self.wal.is_behind()
             && outcome.is_ok()
-            && let Err(timeout) = Box::pin(self.await_disk(op)).await
+            && let Err(timeout) = Box::pin(self.await_disk(op, needed)).await
         {
-            outcome = outcome.and(Err(timeout.into()));
+            outcome = Err(timeout.into());
         }
         recorder.end(&outcome);
         outcome
-    }
-
-    /// Waits for a sync if the reply to this operation needs one. Fails after the request timeout.
-    async fn await_disk(&self, op: Op) -> Result<(), RequestError> {
-        let timeout = match op.is_write() {
-            true => RequestError::WriteTimeout {
-                stored: 0,
-                needed: 1,
-            },
-            false if self.wal.syncs_before_reads() => RequestError::ReadTimeout {
-                answered: 0,
-                needed: 1,
-            },
-            false => return Ok(()),
-        };
-        tokio::select! {
-            biased;
-            () = self.wal.sync() => Ok(()),
-            () = async { self.clock.sleep(self.limits.request_timeout).await } => Err(timeout),
-        }
     }
 
     /// Sheds a request before its message is read, if too many requests are in flight. Returns the error if the request

@@ -235,7 +235,18 @@ impl Coordinator {
             return Ok(None);
         }
         match self.write_queued(key, body, ttl, options).await {
-            Ok(done) => Ok(Some(done)),
+            Ok(done) => {
+                // Another task has stored this node's copy, so the request guard does not know that the reply needs it.
+                if let Some(disk) = self.wal.commit() {
+                    let left = options.deadline.saturating_sub(self.clock.monotonic());
+                    tokio::select! {
+                        biased;
+                        () = disk => {}
+                        () = self.clock.sleep(left) => return Err(RequestError::WriteTimeout { stored: 0, needed: 1 }),
+                    }
+                }
+                Ok(Some(done))
+            }
             Err(RequestError::Unknown { .. }) if self.clock.monotonic() < options.deadline => {
                 Ok(None)
             }

@@ -128,6 +128,18 @@ impl Wal {
         }
     }
 
+    /// The total size of all items since the process started, in bytes.
+    #[inline]
+    pub fn appended(&self) -> u64 {
+        (self.0.as_ref()).map_or(0, |it| it.writer.buffer.appended())
+    }
+
+    /// Whether the items up to an earlier result of [`appended`](Self::appended) are written.
+    #[inline]
+    pub fn is_written(&self, appended: u64) -> bool {
+        (self.0.as_ref()).is_none_or(|it| it.writer.written.load(SeqCst) >= appended)
+    }
+
     #[inline]
     pub fn has_unwritten(&self) -> bool {
         self.0.as_ref().is_some_and(|it| it.writer.has_unwritten())
@@ -157,19 +169,21 @@ impl Wal {
 
     /// Completes when all items so far are synced, and the WAL has room.
     pub fn sync(&self) -> BoxFuture<()> {
-        let writer = self.0.as_ref().map(|it| Arc::clone(&it.writer));
-        let wanted = writer.as_ref().map_or(0, |it| it.buffer.appended());
-        Box::pin(async move {
-            let Some(writer) = writer else { return };
-            writer.await_sync(wanted).await;
-            loop {
-                let progress = writer.progress.notified();
-                if !writer.is_crowded.load(SeqCst) {
-                    return;
-                }
-                progress.await;
+        let (wal, appended) = (self.clone(), self.appended());
+        Box::pin(async move { wal.sync_to(appended).await })
+    }
+
+    /// Like [`sync`](Self::sync), for the items up to an earlier result of [`appended`](Self::appended).
+    pub async fn sync_to(&self, appended: u64) {
+        let Some(shared) = &self.0 else { return };
+        shared.writer.await_sync(appended).await;
+        loop {
+            let progress = shared.writer.progress.notified();
+            if !shared.writer.is_crowded.load(SeqCst) {
+                return;
             }
-        })
+            progress.await;
+        }
     }
 
     /// Completes when the slot states are synced, with all items before them. Await this before you send a slot state,

@@ -1,0 +1,53 @@
+//! Finds out which part of the write-ahead log a reply depends on, and waits until that part is synced.
+
+use std::{future::poll_fn, pin::Pin, task::Poll};
+
+use super::RequestGuard;
+use crate::{coordinator::RequestError, telemetry::Op, wal::Wal};
+
+/// Runs a request. Also returns the appended bytes of the log on which its reply depends.
+///
+/// A Set stores this node's copy before it waits for the other owners. The items that other requests append during that
+/// last wait do not concern it, which usually saves it a write or a sync. Other requests depend on all items so far.
+#[inline]
+pub(super) fn run<'a, T>(
+    wal: &'a Wal,
+    op: Op,
+    mut work: impl Future<Output = T> + Unpin + 'a,
+) -> impl Future<Output = (T, u64)> + 'a {
+    let mut before_wait = None;
+    poll_fn(move |context| {
+        let before = wal.appended();
+        let polled = Pin::new(&mut work).poll(context);
+        let after = wal.appended();
+        let Poll::Ready(outcome) = polled else {
+            before_wait = Some(after);
+            return Poll::Pending;
+        };
+        let earlier = before_wait.filter(|_| op == Op::Set && before == after);
+        Poll::Ready((outcome, earlier.unwrap_or(after)))
+    })
+}
+
+impl RequestGuard {
+    /// Waits until `needed` appended bytes are synced, if the reply to this operation requires it. Fails after the request
+    /// timeout.
+    pub(super) async fn await_disk(&self, op: Op, needed: u64) -> Result<(), RequestError> {
+        let timeout = match op.is_write() {
+            true => RequestError::WriteTimeout {
+                stored: 0,
+                needed: 1,
+            },
+            false if self.wal.syncs_before_reads() => RequestError::ReadTimeout {
+                answered: 0,
+                needed: 1,
+            },
+            false => return Ok(()),
+        };
+        tokio::select! {
+            biased;
+            () = self.wal.sync_to(needed) => Ok(()),
+            () = async { self.clock.sleep(self.limits.request_timeout).await } => Err(timeout),
+        }
+    }
+}
