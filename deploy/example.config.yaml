@@ -257,6 +257,11 @@ persistence:
   # creates it if it does not exist. Not set: the node writes nothing to disk,
   # and restarts empty.
   # dir: /var/lib/shard-cache
+  # When the node syncs its log: second or batch. With second, a power loss of
+  # several machines can undo the writes of about the last second. With batch,
+  # each reply waits for a sync, and no acknowledged write is lost. Use the same
+  # value on all nodes.
+  sync: second
   # Limit on the size of the log, at least 256MiB. It must be at least 1.6 times
   # the size of the node's data. Otherwise the node continues without a log. Not
   # set: the log stays near 2.75 times the data, and below 3 times
