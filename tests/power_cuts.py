@@ -34,7 +34,7 @@ from collections.abc import Callable, Iterator
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent / "redis"))
 
-import wire
+import wire  # noqa: E402
 
 IMAGE = os.environ.get("SHARD_CACHE_IMAGE", "shard-cache:latest")
 PROJECT = f"shard-cache-power-{os.getpid()}"
