@@ -222,7 +222,6 @@ impl FaultInjector {
         let is_settled = settled.await.is_ok();
         if is_settled {
             self.cluster.disturbance().settle();
-            self.cluster.recorder().power_losses().settle();
             self.cluster.recorder().mark(Event::Settled);
         }
         is_settled

@@ -2,7 +2,8 @@
 //!
 //! With `sync: second`, the guarantees apply to the operations that completed before the first change that a machine had
 //! not synced. The later ones count as if their clients had received no reply. The power loss of a single machine undoes
-//! nothing, unless it overlaps with a blackout.
+//! nothing, unless the other owners can form no cover: a slot has only one owner, or another node loses data before the
+//! slots are settled.
 
 use std::ops::RangeInclusive;
 
@@ -18,8 +19,10 @@ pub type Unsynced = RangeInclusive<Nanos>;
 pub struct PowerLosses {
     /// The losses since the slots were last settled.
     recent: Vec<Unsynced>,
-    /// Whether one of them was part of a blackout.
+    /// Whether successors may count since then.
     has_blackout: bool,
+    /// The first node that has lost data since then.
+    first_node: Option<u32>,
     undone: Vec<Unsynced>,
 }
 
@@ -27,6 +30,13 @@ impl PowerLosses {
     pub fn begin_blackout(&mut self) {
         self.has_blackout = true;
         self.undone.append(&mut self.recent);
+    }
+
+    /// A node has lost some or all of its data.
+    pub fn note_loss(&mut self, node: u32, replication_factor: u8) {
+        if *self.first_node.get_or_insert(node) != node || replication_factor == 1 {
+            self.begin_blackout();
+        }
     }
 
     pub fn add(&mut self, unsynced: Unsynced) {
@@ -38,7 +48,7 @@ impl PowerLosses {
 
     /// All owners are full again.
     pub fn settle(&mut self) {
-        (self.recent, self.has_blackout) = (Vec::new(), false);
+        (self.recent, self.has_blackout, self.first_node) = (Vec::new(), false, None);
     }
 
     pub fn may_have_undone(&self, invoked_ns: Nanos, completed_ns: Nanos) -> bool {
@@ -77,5 +87,15 @@ mod tests {
         let undone = [15, 35, 45, 55, 75].map(|at| losses.may_have_undone(at, at + 1));
         assert_eq!(undone, [false, true, false, true, false]);
         assert!(losses.may_have_undone(59, 65), "its reply was in flight");
+    }
+
+    #[test]
+    fn the_loss_of_a_second_node_counts_as_a_blackout() {
+        let mut losses = PowerLosses::default();
+        losses.add(10..=20);
+        for (node, is_undone) in [(0, false), (0, false), (1, true)] {
+            losses.note_loss(node, 3);
+            assert_eq!(losses.may_have_undone(15, 16), is_undone);
+        }
     }
 }

@@ -32,6 +32,14 @@ impl Recorder {
     pub fn mark(&self, event: Event) {
         self.world.note(|| format!("{event:?}"));
         let at_ns = self.world.now();
+        match event {
+            Event::Settled => self.power_losses().settle(),
+            Event::Crash { node } | Event::Boot { node, .. } => {
+                let replication_factor = self.history().header.cluster.replication_factor;
+                self.power_losses().note_loss(node, replication_factor);
+            }
+            _ => {}
+        }
         self.history().marks.push(Mark { at_ns, event });
     }
 

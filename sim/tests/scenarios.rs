@@ -45,6 +45,11 @@ fn the_first_example_has_the_verdict_that_it_expects() {
 }
 
 #[test]
+fn a_cluster_that_syncs_each_batch_loses_nothing_in_blackouts() {
+    assert_expected_verdict(&examples().join("blackout.yaml"));
+}
+
+#[test]
 #[ignore = "long; make full runs it"]
 fn the_examples_have_the_verdict_that_they_expect() {
     let paths: Vec<_> = fs::read_dir(examples())

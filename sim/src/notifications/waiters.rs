@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use rand::rngs::SmallRng;
+use shard_cache::config::SyncPolicy;
 
 use super::{
     Workload,
@@ -19,6 +20,8 @@ use crate::{keyspace::is_ample, plan::millis, redis::Reply, world::nanos};
 const MESSAGES: i64 = 8;
 /// Timeout of BLPOP. It is much longer than the delay of the push and [`CALM_BOUND`] together.
 const POP_TIMEOUT: Duration = Duration::from_secs(2);
+/// With `sync: batch`, a pop waits for several syncs, each of which can take 300 ms.
+const SYNCED_POP_BOUND: Duration = Duration::from_millis(1500);
 
 /// Alternates between both checks as long as the workload writes. Each round uses a new channel and a new list.
 pub(super) async fn run(workload: Workload) {
@@ -97,7 +100,13 @@ async fn pop(workload: &Workload, rng: &mut SmallRng, list: &str) -> Option<()> 
         && !is_flushed
         && state.timeline.is_calm(began, world.now())
     {
-        if reply == Reply::Null || popped_at > pushed_at + nanos(CALM_BOUND) {
+        let is_synced = cluster.options().topology.sync == Some(SyncPolicy::Batch);
+        let bound = if is_synced {
+            SYNCED_POP_BOUND
+        } else {
+            CALM_BOUND
+        };
+        if reply == Reply::Null || popped_at > pushed_at + nanos(bound) {
             cluster.fail(format!(
                 "BLPOP {list} at node-{} returned {reply:?} at {popped_at} ns, after a push at {pushed_at} ns",
                 waiter.node

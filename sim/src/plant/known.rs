@@ -1,11 +1,12 @@
 //! For each planted bug, a short run that reveals it. Without the bug, the same run has no violation.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use super::PlantedBug;
 use crate::{
-    fault::FaultKind::{self, ClockJump, Join, Kill, Leave, Pause, Slow},
+    fault::FaultKind::{self, ClockJump, Isolate, Join, Kill, Leave, Pause, Slow},
     options::Options,
+    scenario::read_file,
 };
 
 /// A bug, and the run that reveals it.
@@ -23,6 +24,8 @@ struct Case {
     redis: u32,
     /// Number of clients that keep local copies. 0 for most bugs, for the same reason.
     tracking_clients: u16,
+    /// Whether the seed selects the three values above, as in a search by `mutants`.
+    is_drawn: bool,
 }
 
 const fn case(plant: PlantedBug, seed: u64, seconds: u64) -> Case {
@@ -34,6 +37,16 @@ const fn case(plant: PlantedBug, seed: u64, seconds: u64) -> Case {
         flushed: 0,
         redis: 0,
         tracking_clients: 0,
+        is_drawn: false,
+    }
+}
+
+/// A run that `mutants --search` has found with these options.
+const fn drawn(plant: PlantedBug, seed: u64, seconds: u64, faults: &'static [FaultKind]) -> Case {
+    Case {
+        faults,
+        is_drawn: true,
+        ..case(plant, seed, seconds)
     }
 }
 
@@ -42,30 +55,29 @@ const CASES: &[Case] = &[
     case(PlantedBug::NoTombstone, 0, 10),
     case(PlantedBug::AnyConfiguration, 8, 30),
     case(PlantedBug::TombstonePurgedEarly, 0, 30),
-    Case {
-        faults: &[Kill, Pause, ClockJump],
-        ..case(PlantedBug::DriftMerged, 15, 60)
-    },
+    drawn(PlantedBug::DriftMerged, 15, 60, &[Kill, Pause, ClockJump]),
     case(PlantedBug::NewerIgnored, 6, 10),
-    case(PlantedBug::HintCounted, 42, 10),
-    case(PlantedBug::HintBeyondExpiry, 42, 10),
+    drawn(PlantedBug::HintCounted, 0, 60, &[]),
+    drawn(PlantedBug::HintBeyondExpiry, 12, 60, &[]),
     case(PlantedBug::DigestSkipped, 15, 10),
     case(PlantedBug::GhostIgnored, 15, 10),
-    case(PlantedBug::EmptyPull, 57, 10),
-    case(PlantedBug::ExpiryRestarted, 13, 10),
+    drawn(PlantedBug::EmptyPull, 2, 60, &[]),
+    drawn(PlantedBug::ExpiryRestarted, 0, 60, &[]),
     case(PlantedBug::NoWriteBack, 2, 30),
     case(PlantedBug::SilentDegrade, 1, 10),
     case(PlantedBug::FailedWriteSent, 3, 10),
     case(PlantedBug::FullClaimed, 60, 10),
     case(PlantedBug::SettledEarly, 8, 30),
     case(PlantedBug::PullUnsealed, 84, 10),
-    case(PlantedBug::BootKept, 165, 30),
+    drawn(PlantedBug::BootKept, 62, 30, &[Kill, Pause, Slow, Isolate]),
     case(PlantedBug::PromiseForgotten, 0, 30),
     case(PlantedBug::UpdateRepeated, 0, 30),
-    Case {
-        faults: &[Slow, Join, Leave, Kill, Pause],
-        ..case(PlantedBug::PromisedByAnyone, 16, 30)
-    },
+    drawn(
+        PlantedBug::PromisedByAnyone,
+        16,
+        30,
+        &[Slow, Join, Leave, Kill, Pause],
+    ),
     case(PlantedBug::PromisesNotCopied, 17, 30),
     case(PlantedBug::OvertakenServed, 5, 60),
     case(PlantedBug::DoubtServed, 5, 30),
@@ -100,19 +112,30 @@ const CASES: &[Case] = &[
         tracking_clients: 4,
         ..case(PlantedBug::SessionFrozen, 12, 60)
     },
+    drawn(PlantedBug::NoSuccessors, 1, 30, &[]),
+    drawn(PlantedBug::SuccessorIsFull, 34, 30, &[]),
+    drawn(PlantedBug::ReplyBeforeSync, 13, 30, &[]),
 ];
 
 /// The options of the run that is known to reveal a bug. They do not plant it.
 pub fn options(plant: PlantedBug) -> Option<Options> {
+    if plant == PlantedBug::PowerLossIgnored {
+        // Random faults rarely cut off the right node at the moment of a power loss.
+        let file =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/power-loss-in-a-partition.yaml");
+        return Some(read_file(&file).ok()?.options(String::new()));
+    }
     let case = CASES.iter().find(|it| it.plant == plant)?;
     let duration = Duration::from_secs(case.seconds);
-    if plant.needs_blackouts() {
-        return Some(Options::with_blackouts(case.seed, duration));
+    let mut options = match plant.needs_blackouts() {
+        true => Options::with_blackouts(case.seed, duration),
+        false => Options::of_seed(case.seed, duration),
+    };
+    if !case.is_drawn {
+        options.load.flushed = case.flushed;
+        options.load.redis = case.redis;
+        options.load.tracking_clients = case.tracking_clients;
     }
-    let mut options = Options::of_seed(case.seed, duration);
-    options.load.flushed = case.flushed;
-    options.load.redis = case.redis;
-    options.load.tracking_clients = case.tracking_clients;
     if !case.faults.is_empty() {
         options.faults = case.faults.iter().copied().collect();
     }

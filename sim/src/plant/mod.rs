@@ -123,20 +123,21 @@ impl PlantedBug {
             | Self::EmptyPull
             | Self::FullClaimed
             | Self::BootKept
-            | Self::PowerLossIgnored
             | Self::NoSuccessors
-            | Self::SuccessorIsFull
-            | Self::ReplyBeforeSync => Invariant::Durability,
+            | Self::SuccessorIsFull => Invariant::Durability,
             Self::AnyConfiguration | Self::PullUnsealed | Self::SettledEarly => {
                 Invariant::FullCovers
             }
             Self::NoTombstone | Self::TombstonePurgedEarly => Invariant::NoResurrection,
             Self::NewerIgnored => Invariant::WriteOrder,
-            Self::DigestSkipped => Invariant::Convergence,
-            Self::ExpiryRestarted | Self::HintBeyondExpiry | Self::DriftMerged => Invariant::Expiry,
-            Self::NoWriteBack | Self::GhostIgnored | Self::ChangesDropped | Self::SessionFrozen => {
-                Invariant::ReadYourWrites
-            }
+            Self::DigestSkipped | Self::DriftMerged => Invariant::Convergence,
+            Self::ExpiryRestarted | Self::HintBeyondExpiry => Invariant::Expiry,
+            Self::NoWriteBack
+            | Self::GhostIgnored
+            | Self::ChangesDropped
+            | Self::SessionFrozen
+            | Self::PowerLossIgnored
+            | Self::ReplyBeforeSync => Invariant::ReadYourWrites,
             Self::SilentDegrade => Invariant::NoSilentDegrade,
             Self::FailedWriteSent => Invariant::FailedMeansFailed,
             Self::PromiseForgotten
