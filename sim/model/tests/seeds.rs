@@ -21,7 +21,7 @@ const CATCHING_DEPTH: usize = 5;
 
 /// For each planted bug that random schedules can find, the mode (an index into `MODES`) and the seed of a schedule
 /// that reveals it. `slot-model --mutants` searches for them.
-const CATCHING: [(Bug, usize, u64); 21] = [
+const CATCHING: [(Bug, usize, u64); 33] = [
     (Bug::Unsealed, 0, 124),
     (Bug::PredsOfAnswerersIgnored, 2, 999),
     (Bug::OlderPredsForgotten, 3, 1_165),
@@ -43,6 +43,18 @@ const CATCHING: [(Bug, usize, u64); 21] = [
     (Bug::EveryMentionCovered, 2, 299_346),
     (Bug::OwnPredsSalvage, 3, 65_476),
     (Bug::CoveredForgotten, 1, 3_256),
+    (Bug::ReplyBeforeWrite, 4, 87),
+    (Bug::StateBeforeSync, 6, 20_683),
+    (Bug::StateSyncedAlone, 7, 284_931),
+    (Bug::PowerLossIgnored, 6, 2),
+    (Bug::SuccessorsCountEarly, 5, 76_219),
+    (Bug::SuccessorIsFull, 5, 249_633),
+    (Bug::SuccessorDropsCopy, 7, 55),
+    (Bug::SeenForgotten, 7, 18_949),
+    (Bug::NoSuccessors, 6, 2),
+    (Bug::StaleCopyUsed, 7, 2_167),
+    (Bug::ProcessIdReused, 4, 185),
+    (Bug::ClockRestarts, 6, 61_257),
 ];
 
 #[test]
