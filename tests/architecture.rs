@@ -37,7 +37,7 @@ pacer: clock
 telemetry: clock config sync trace
 config: version
 security: clock config key pacer
-wal: clock key patch ring store telemetry version workers
+wal: clock config key patch ring store telemetry version workers
 replica: clock key operation patch ring store survey telemetry trace update version
 transport: clock clock_skew key operation patch replica ring security slot_set store survey sync telemetry
     trace update version wal workers
@@ -52,13 +52,13 @@ slot_copy: background clock cluster_map context hints key planted replica ring s
 repair: background clock context hints key planted replica ring slot_copy slot_set store sync
     telemetry transport
 coordinator: clock clock_skew cluster_map context hints key operation patch planted protocol ring slot_set
-    store sync telemetry trace transport update version workers
+    store sync telemetry trace transport update version wal workers
 keyspace: clock context coordinator key protocol ring store survey telemetry transport version
 notifications: clock context key pattern protocol ring store sync transport version
 overload: clock sync
 history: clock clock_skew store telemetry
 api: clock clock_skew collections coordinator key keyspace notifications operation overload replica security slot_copy store telemetry trace
-    transport pacer update version wal workers
+    survey transport pacer update version wal workers
 http: api clock collections config coordinator documents key keyspace profiles security store telemetry update version
     workers
 resp: api clock collections coordinator key keyspace notifications pattern security store sync telemetry update version workers
