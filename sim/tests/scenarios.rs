@@ -108,7 +108,10 @@ fn errors_for_invalid_files_have_the_position_and_the_accepted_values() {
         ),
         (
             "faults:\n  - {at: 1s, kind: burn}\n",
-            &[":2:20: unknown value `burn`", "accepted: kill, power, vanish, "],
+            &[
+                ":2:20: unknown value `burn`",
+                "accepted: kill, power, vanish, ",
+            ],
         ),
         (
             "faults:\n  - {at: soon, kind: kill}\n",
