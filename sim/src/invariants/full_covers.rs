@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     client_request::version_of,
+    cluster::Cluster,
     options::Options,
     recorder::Recorder,
     world::{Nanos, clock::EPOCH_MILLIS, nanos},
@@ -107,11 +108,12 @@ impl FullCovers {
 
     pub(super) fn sample(
         &mut self,
-        recorder: &Recorder,
+        cluster: &Cluster,
         samples: &[NodeSample],
         now: Nanos,
         has_changed: bool,
     ) -> Vec<String> {
+        let recorder = cluster.recorder();
         self.written.take(recorder);
         self.is_over |= samples.iter().any(|it| has_evicted(it.node.store()));
         let is_thorough = self.samples.is_multiple_of(THOROUGH_EVERY);
@@ -124,7 +126,15 @@ impl FullCovers {
             }
         }
         self.samples += 1;
-        self.last_sample = now;
+        // A member that is offline or recovers may return with a configuration that no sample has shown yet.
+        let is_hidden = |index: u16| {
+            cluster.disk(index).is_some()
+                && cluster.is_member(index)
+                && samples.iter().all(|it| it.index != index)
+        };
+        if !(0..cluster.options().topology.nodes).any(is_hidden) {
+            self.last_sample = now;
+        }
         self.confirm(recorder, now)
     }
 

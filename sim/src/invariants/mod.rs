@@ -154,9 +154,7 @@ impl CheckState {
             add(Invariant::OneConfiguration, self.one.sample(samples));
             self.held = held;
         }
-        let found = self
-            .covers
-            .sample(cluster.recorder(), samples, now, has_changed);
+        let found = self.covers.sample(cluster, samples, now, has_changed);
         add(Invariant::FullCovers, found);
         breaches
     }
