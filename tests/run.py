@@ -75,11 +75,12 @@ class Part:
     run: Callable[[], Outcome]
 
 
-def output_of(command: Sequence[str | pathlib.Path], package: pathlib.Path = ROOT) -> subprocess.CompletedProcess[str]:
-    """Runs a command with the environment that Cargo sets. Merges stderr into stdout."""
-    environment = {**os.environ, "CARGO_MANIFEST_DIR": str(package)}
-    return subprocess.run(command, check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, cwd=package,
-                          env=environment, timeout=PART_TIMEOUT_SECONDS)
+def output_of(command: Sequence[str | pathlib.Path],
+              package: pathlib.Path | None = None) -> subprocess.CompletedProcess[str]:
+    """Runs a command. Merges stderr into stdout. A test program of a `package` gets the environment that Cargo would set."""
+    environment = {**os.environ, "CARGO_MANIFEST_DIR": str(package)} if package else None
+    return subprocess.run(command, check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                          cwd=package or ROOT, env=environment, timeout=PART_TIMEOUT_SECONDS)
 
 
 def compile_tests() -> list[Part]:
