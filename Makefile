@@ -2,6 +2,8 @@
 
 CARGO ?= cargo
 PYTHON ?= python3
+# Incremental compilation slows down the first build. Set it to 1 if you repeat targets after small changes.
+export CARGO_INCREMENTAL ?= 0
 SCRIPTS := .ci/run .ci/fresh deploy/image.sh deploy/packages.sh deploy/debian/postinst deploy/debian/prerm \
 	deploy/debian/postrm chaos/check chaos/lib.sh chaos/own_cluster.sh chaos/kill.sh chaos/pause.sh chaos/partition.sh \
 	chaos/heal.sh chaos/slow.sh chaos/restart.sh chaos/rolling-restart.sh chaos/scale.sh chaos/flap.sh chaos/starve.sh \
