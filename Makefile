@@ -26,7 +26,7 @@ RELEASE_RUSTFLAGS = $(LINKED_RUSTFLAGS)$(if $(wildcard $(PROFILE)), -C profile-u
 OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 
 .DEFAULT_GOAL := help
-.PHONY: help build run-local quick stop-local docker deb deb-installed installed containers chaos-smoke chaos \
+.PHONY: help build run-local quick stop-local docker deb deb-installed kubernetes installed containers chaos-smoke chaos \
 	chaos-pods chaos-mutants planted soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
 	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-mutants model bench \
 	bench-memory bench-hits bench-restart bench-console steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
@@ -98,8 +98,11 @@ chaos-views: docker ## Drop gossip in one direction, and check that `cluster sta
 deb: build ## Build a Debian package and a tarball in dist/, with systemd service, manual pages and completions
 	deploy/packages.sh
 
-deb-installed: deb ## Install, upgrade and purge the Debian package in a container with a clean Debian
+deb-installed: deb ## Install the Debian package and the tarball in containers with systemd, as the manual says; needs root
 	@$(PYTHON) tests/packages.py $(OR_SKIPPED)
+
+kubernetes: docker ## Apply, scale and restart deploy/kubernetes on Kubernetes in a container; needs root and micromamba
+	@$(PYTHON) tests/kubernetes.py $(OR_SKIPPED)
 
 installed: ## Test `cargo install`, and the client as a git dependency of another program
 	CARGO="$(CARGO)" $(PYTHON) tests/installed.py

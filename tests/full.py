@@ -51,6 +51,7 @@ PARTS: dict[str, str | None] = {
     "installed": None,
     "containers": "docker",
     "deb-installed": "docker",
+    "kubernetes": "micromamba",
     "power-cuts": "docker",
     "chaos-smoke": "docker",
     "chaos-scripts": "docker",
