@@ -11,6 +11,9 @@ use crate::{
     rows::{ROWS, Row, RunSize},
 };
 
+/// The heading of the section that explains missed goals. It is the last one, and the only one that is not generated.
+const LIMITS_HEADING: &str = "\n## What limits the ratios that miss their goal\n";
+
 #[derive(Debug)]
 pub(crate) struct Document<'a> {
     pub(crate) machine: BTreeMap<&'static str, String>,
@@ -25,7 +28,9 @@ pub(crate) struct Document<'a> {
 impl Document<'_> {
     /// Writes `RESULTS.md` and `RESULTS.json`.
     pub(crate) fn write(&self, folder: &Path) -> Result<()> {
-        fs::write(folder.join("RESULTS.md"), self.markdown())?;
+        let page = folder.join("RESULTS.md");
+        let previous = fs::read_to_string(&page).unwrap_or_default();
+        fs::write(page, self.markdown() + limits(&previous))?;
         fs::write(folder.join("RESULTS.json"), by_line(&self.json()))?;
         Ok(())
     }
@@ -63,7 +68,8 @@ impl Document<'_> {
     fn markdown(&self) -> String {
         let mut text = String::from(
             "# Results of `make bench-load`\n\n\
-             Generated; do not edit. Absolute figures depend on the machine and its other load. Compare **ratios**.\n\
+             Generated, except for the last section. Absolute figures depend on the machine and its other load. Compare \
+             **ratios**.\n\
              [docs/performance.md](../docs/performance.md) describes the measurements and figures.\n\n",
         );
         self.ratios(&mut text);
@@ -169,6 +175,11 @@ impl Document<'_> {
     }
 }
 
+/// The section of an earlier page that explains missed goals. Empty if the page has none.
+fn limits(page: &str) -> &str {
+    page.find(LIMITS_HEADING).map_or("", |start| &page[start..])
+}
+
 /// Formats a JSON document with one line for each member of a top-level object, so that `diff` shows which rows of the
 /// results have changed.
 fn by_line(document: &Value) -> String {
@@ -225,6 +236,13 @@ mod tests {
 "#;
         assert_eq!(by_line(&document), expected);
         assert_eq!(serde_json::from_str::<Value>(expected).unwrap(), document);
+    }
+
+    #[test]
+    fn a_new_page_keeps_the_explanations_of_missed_goals() {
+        let section = format!("{LIMITS_HEADING}\nThe kernel.\n");
+        assert_eq!(limits(&format!("# Results\n{section}")), section);
+        assert_eq!(limits("# Results\n"), "");
     }
 
     #[test]
