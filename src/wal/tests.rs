@@ -4,6 +4,8 @@ mod faults;
 mod format;
 mod successors;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use rand::{RngExt as _, rngs::StdRng};
 
@@ -236,6 +238,26 @@ async fn a_graceful_stop_survives_a_reboot() {
     next.set(2);
     next.disk.lose_power(|| false);
     assert_eq!(next.restarted(LIMITS).await.1, Ending::PowerLoss);
+}
+
+#[tokio::test]
+async fn an_overwritten_value_leaves_the_disk_within_a_day() {
+    let node = Node::new(LIMITS, AMPLE);
+    let has_secret = || {
+        node.segments().iter().any(|name| {
+            let mut bytes = Vec::new();
+            node.disk.read(name, AMPLE, &mut bytes).unwrap();
+            memchr::memmem::find(&bytes, b"secret").is_some()
+        })
+    };
+    (node.store).write(&key(2), value(1, b"secret".to_vec()), NOW);
+    node.set(2);
+    node.upkeep();
+    assert!(has_secret());
+    node.clock.sleep(Duration::from_secs(24 * 3600 - 60)).await;
+    (0..3).for_each(|_| node.upkeep());
+    assert!(!has_secret());
+    assert_eq!(node.restarted(LIMITS).await.0.records(), node.records());
 }
 
 #[tokio::test]

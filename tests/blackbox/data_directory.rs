@@ -219,6 +219,28 @@ async fn a_directory_belongs_to_one_process_of_one_node() {
 }
 
 #[tokio::test]
+async fn the_data_stays_if_the_replication_factor_rises() {
+    let (scratch, names) = (Scratch::new(), ["n1", "n2", "n3", "n4"]);
+    let mut cluster = scratch.cluster(&names).await;
+    (0..names.len()).for_each(|node| cluster[node].kill9());
+    let cluster = Cluster::launch(names.map(|name| {
+        (scratch.launch(name, name, names.len()))
+            .setting("cluster.replication_factor", 4)
+            .setting("client.quorum.write_quorum", 3)
+            .setting("client.quorum.read_quorum", 3)
+    }))
+    .await;
+    assert_values(&cluster[0], KEYS, Some("old")).await;
+    for node in cluster.nodes() {
+        until("each node has all keys", PATIENCE, async || {
+            let entries = node.metric("shardcache_entries", &[]).await?;
+            met(entries == KEYS.len() as u64, entries.to_string())
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn a_node_with_a_copy_of_a_running_nodes_directory_exits() {
     let scratch = Scratch::new();
     let cluster = scratch.cluster(&["n1", "n2", "n3"]).await;

@@ -1,7 +1,5 @@
 //! Damaged logs, and disks that fail.
 
-use std::time::Duration;
-
 use super::*;
 
 /// A node with the values 1 to 5 in one segment, and the size of the segment after each value.
