@@ -150,8 +150,12 @@ impl Testbed<'_> {
         Process::start(label, command, &self.folder.join(format!("{label}.log")))
     }
 
+    /// An empty folder. A run starts some systems several times.
     fn data_folder(&self, label: &str) -> Result<PathBuf> {
         let folder = self.folder.join(label);
+        if folder.exists() {
+            fs::remove_dir_all(&folder)?;
+        }
         fs::create_dir(&folder)?;
         Ok(folder)
     }
