@@ -3,8 +3,8 @@
 
     kubernetes.py
 
-Applies the overlay `local`, scales and restarts it, and adds the components. The keys must survive each step. The overlays for
-production need five machines, so the API server only validates them.
+Applies the overlay `local`, scales and restarts it, and adds the components. The keys must survive each step. The overlays
+for production need five machines, so the API server only validates them.
 
 Needs the image of `make docker`, root, a Docker engine on this machine, mmdebstrap and micromamba. Exit codes: 0 passed,
 1 failed, 77 skipped because one of them is missing. Prints one line per check, then "N passed, M failed".
@@ -69,7 +69,8 @@ def check_changes(checks: Checks, on: Machine) -> None:
     for pods in (PODS + 2, PODS):
         on.prepare(f"kubectl scale statefulset shard-cache --replicas={pods}")
         on.until(f"[ $(kubectl get pods -o name | wc -l) = {pods} ]")
-        checks(on, f"scaling to {pods} pods keeps the keys", f"{ROLLED_OUT}; {READ_KEYS}; {IN_POD} cluster status", f" {pods} up")
+        checks(on, f"scaling to {pods} pods keeps the keys",
+               f"{ROLLED_OUT}; {READ_KEYS}; {IN_POD} cluster status", f" {pods} up")
     checks(on, "a rolling restart keeps the keys",
            f"kubectl rollout restart statefulset shard-cache; {ROLLED_OUT}; {READ_KEYS}")
 
@@ -77,7 +78,8 @@ def check_changes(checks: Checks, on: Machine) -> None:
 def check_persistence(checks: Checks, on: Machine) -> None:
     create_volumes(on)
     create_overlay(on, "persistence")
-    add = documented("persistence.md", "Add volumes in Kubernetes")[0].replace("deploy/kubernetes/overlays/persistent", "own")
+    [add] = documented("persistence.md", "Add volumes in Kubernetes")
+    add = add.replace("deploy/kubernetes/overlays/persistent", "own")
     have_logs = f"for n in $(seq 0 {PODS - 1}); do ls /var/lib/kubelet/volume$n/node/*.wal; done"
     checks(on, "adding volumes keeps the keys", f"{add}{ROLLED_OUT}; {have_logs}; {READ_KEYS}")
     for how, option in (("gracefully", ""), ("at once", "--now")):
@@ -103,9 +105,10 @@ def check_security(checks: Checks, on: Machine) -> None:
     on.until("grep 8081 forward.log")
     [credentials] = documented("runbooks.md", "Before you start")
     checks(on, "the runbook's credentials work",
-           f"cp tls.crt ca.crt; SHARD_CACHE_HTTP_ENDPOINT=localhost:8081\n{credentials}./shard-cache cluster health --wait 1m; metrics",
-           "shardcache_members")
-    checks(on, "a client without a token is rejected", "curl -s --cacert ca.crt https://localhost:8081/metrics", "unauthenticated")
+           f"cp tls.crt ca.crt; SHARD_CACHE_HTTP_ENDPOINT=localhost:8081\n{credentials}"
+           "./shard-cache cluster health --wait 1m; metrics", "shardcache_members")
+    checks(on, "a client without a token is rejected",
+           "curl -s --cacert ca.crt https://localhost:8081/metrics", "unauthenticated")
 
 
 def main() -> int:

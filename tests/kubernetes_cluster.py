@@ -27,8 +27,8 @@ NETWORK = f"""
 ip link add eth0 type bridge && ip address add {ADDRESS}/24 dev eth0 && ip link set eth0 up
 ip route add default dev eth0
 """
-# The kubelet writes these settings of the kernel unless they have its values. They apply to the whole host, so it sees files.
-# It also opens the kernel's log, which containers lack.
+# The kubelet writes these settings of the kernel unless they have its values. They apply to the whole host, so files
+# hide them. The kubelet also opens the kernel's log, which containers lack.
 HIDE_KERNEL_SETTINGS = """
 for it in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \\
         kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
@@ -74,7 +74,8 @@ def files(token: str) -> dict[str, str]:
             "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration", "failSwapOn": False,
             "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
             "authorization": {"mode": "AlwaysAllow"}, "clusterDNS": [ADDRESS], "clusterDomain": "cluster.local",
-            "resolvConf": "", "oomScoreAdj": 0, "imageGCHighThresholdPercent": 100, "evictionHard": {"nodefs.available": "0%"}}),
+            "resolvConf": "", "oomScoreAdj": 0, "imageGCHighThresholdPercent": 100,
+            "evictionHard": {"nodefs.available": "0%"}}),
         "/etc/containerd/config.toml": f"""version = 2
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "{PAUSE_IMAGE}"
@@ -85,7 +86,13 @@ cni.bin_dir = "/usr/lib/cni"
         "/etc/cni/net.d/pods.conflist": json.dumps({"cniVersion": "1.0.0", "name": "pods", "plugins": [{
             "type": "bridge", "isDefaultGateway": True, "hairpinMode": True,
             "ipam": {"type": "host-local", "subnet": PODS}}]}),
-        "Corefile": f".:53 {{\n bind {ADDRESS}\n kubernetes cluster.local {{\n kubeconfig /root/.kube/config test\n }}\n}}\n",
+        "Corefile": f""".:53 {{
+    bind {ADDRESS}
+    kubernetes cluster.local {{
+        kubeconfig /root/.kube/config test
+    }}
+}}
+""",
     }
 
 
