@@ -380,7 +380,7 @@ def pages_without_link() -> list[str]:
 
 def wrong_defaults(stage: Stage) -> list[str]:
     """Rows of the table of limits in docs/configuration.md with an unknown field or a wrong default."""
-    printed = stage.run("./shard-cache config print -o json")
+    printed = stage.run("env -u SHARD_CACHE_GOSSIP_PORT ./shard-cache config print -o json")
     if printed.returncode != 0:
         return [f"config print: exit code {printed.returncode}:\n{printed.stdout}"]
     config, wrong = json.loads(printed.stdout)["config"], []
