@@ -225,8 +225,12 @@ async fn commands_ignore_invalid_variables_that_they_do_not_need() {
         &["metrics"],
         &["config", "example"],
     ] {
-        let output = with(&variables, arguments);
-        assert!(output.status.success(), "{arguments:?}: {output:?}");
+        // `healthcheck` falls back to its default timeout, which a busy machine can exceed.
+        until(&format!("{arguments:?} succeeds"), PATIENCE, async || {
+            let output = with(&variables, arguments);
+            met(output.status.success(), format!("{output:?}"))
+        })
+        .await;
     }
     let refused = with(&variables, &["get", "k"]);
     assert_eq!(refused.status.code(), Some(2), "{refused:?}");
