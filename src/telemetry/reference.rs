@@ -94,7 +94,8 @@ Other values of labels that are not obvious:
 - `connections_ended_total`: `idle` (no request for too long), `room` (there were too many connections, and this one had
   been idle longest), `address` (there were too many connections from its IP address, and this one had been idle
   longest), `handshakes` (there were too many TLS handshakes at once), `header` (the header of a request did not arrive
-  in time), `unread` (the client did not read its Redis replies)
+  in time), `unread` (the client did not read its Redis replies), `backlog` (it did not read its messages or
+  invalidations), `killed` (by `CLIENT KILL`)
 - `coordinator_operations_total`: `ok` (enough owners took part), `degraded` (too few owners took part, which the client
   or the configuration had allowed), `unavailable` (too few owners could be reached, and nothing was changed), `unknown`
   (a write was sent, but may not have taken effect), `timeout` (too few owners answered before the deadline)
@@ -145,7 +146,7 @@ These work differently in shard-cache:
 - **Conflicting writes.** The coordinator retries a write with a higher version if an owner holds a newer one
   (`restamps_total`).
 - **Token range movements.** Slots change their owners one by one (`slots_unsettled`, `slot_handoff_records_total`).
-- **Compaction and disks.** All data is in memory.
+- **Compaction and disks.** All data is in memory. A node reads its optional [log](persistence.md) only when it starts.
 "#;
 
 /// All metrics, sorted by name.
