@@ -27,7 +27,7 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 
 .DEFAULT_GOAL := help
 .PHONY: help build run-local quick stop-local docker deb deb-installed kubernetes installed containers chaos-smoke chaos \
-	chaos-pods chaos-mutants planted soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
+	compose-variants chaos-pods chaos-mutants planted soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
 	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-mutants model bench \
 	bench-memory bench-hits bench-restart bench-console steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
 	profiles prometheus redis external engine ci clean
@@ -65,6 +65,9 @@ docker: build ## Build the image shard-cache:latest from ./shard-cache, without 
 
 containers: docker ## Test the image and docker-compose.yml with a Docker engine
 	$(PYTHON) tests/containers.py
+
+compose-variants: docker ## Test the profiles and additions of docker-compose.yml, and deploy/Dockerfile; needs root
+	@CARGO="$(CARGO)" $(PYTHON) tests/compose_variants.py $(OR_SKIPPED)
 
 chaos-smoke: docker ## Kill, pause and partition containers under load, and check that no acknowledged write is lost
 	chaos/smoke.sh

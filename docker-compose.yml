@@ -8,7 +8,7 @@
 # The nodes announce their published ports to Redis Sentinel and cluster clients (docs/redis-failover.md). If these
 # clients run in the Compose network, remove SHARD_CACHE__SERVER__RESP__ANNOUNCE.
 #
-# The profile observability adds tracing, metrics and dashboards. It pulls images, and the tests do not cover it:
+# The profile observability adds tracing, metrics and dashboards. It pulls images, which the tests do not cover:
 #   docker-compose --profile observability up -d
 # Jaeger is at http://localhost:16686, Prometheus at :9090, Grafana at :3000, and the collector's OTLP port at :4317.
 x-node: &node

@@ -1,7 +1,8 @@
 # Compiles shard-cache in Docker, for machines without a Rust toolchain. Pulls the official Rust image:
 #   docker build -f deploy/Dockerfile -t shard-cache:latest .
-# The tests do not cover this file. They use the image of `make docker`, which packages a binary compiled on the host.
-FROM rust:1-bookworm AS build
+# To use another image with Rust, make and a C compiler, add --build-arg RUST_IMAGE=NAME.
+ARG RUST_IMAGE=rust:1-bookworm
+FROM $RUST_IMAGE AS build
 WORKDIR /src
 COPY . .
 RUN make build \

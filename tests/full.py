@@ -50,6 +50,7 @@ PARTS: dict[str, str | None] = {
     "redis": None,
     "installed": None,
     "containers": "docker",
+    "compose-variants": "docker",
     "deb-installed": "docker",
     "kubernetes": "micromamba",
     "power-cuts": "docker",

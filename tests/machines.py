@@ -10,6 +10,7 @@ import textwrap
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from typing import Protocol
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 MIRROR = "http://deb.debian.org/debian"
@@ -94,13 +95,19 @@ def machine(name: str, image: str, options: Sequence[str], command: Sequence[str
         subprocess.run(["docker", "rm", "--force", "--volumes", container], check=False, stdout=subprocess.DEVNULL)
 
 
+class Shell(Protocol):
+    """A place in which commands run."""
+
+    def run(self, script: str) -> subprocess.CompletedProcess[str]: ...
+
+
 class Checks:
     """Runs checks and counts the results."""
 
     def __init__(self) -> None:
         self.passed = self.failed = 0
 
-    def __call__(self, on: Machine, what: str, script: str, expected: str = "") -> None:
+    def __call__(self, on: Shell, what: str, script: str, expected: str = "") -> None:
         """Checks that commands succeed and that their output matches the pattern `expected`."""
         done = on.run(script)
         if done.returncode == 0 and re.search(expected, done.stdout):
