@@ -24,10 +24,19 @@ KEYS, PODS = 200, 3
 ROLLED_OUT = "kubectl rollout status statefulset shard-cache"
 IN_POD = "kubectl exec shard-cache-0 -- /shard-cache"
 SERVICE = "http://$(kubectl get service shard-cache -o jsonpath={.spec.clusterIP}):8081"
-# A Service routes to a new pod shortly after the pod is ready.
-CURL = "curl -fsS --retry 30 --retry-delay 1 --retry-all-errors"
-WRITE_KEYS = f'url={SERVICE}; for n in $(seq {KEYS}); do {CURL} -X PUT --data "value$n" "$url/v1/keys/key$n"; done'
-READ_KEYS = f'url={SERVICE}; for n in $(seq {KEYS}); do [ "$({CURL} "$url/v1/keys/key$n")" = "value$n" ]; done'
+# A Service routes to a new pod shortly after the pod is ready. `request` therefore retries connection errors and the status
+# 503. Any other status is final, so that a miss fails the check.
+REQUEST = f"""url={SERVICE}/v1/keys
+request() {{
+    for try in $(seq 30); do
+        status=$(curl -s --max-time 10 --output body --write-out '%{{http_code}}' "$@") || status=000
+        case $status in 2*) return ;; 000 | 503) sleep 1 ;; *) break ;; esac
+    done
+    echo "$*: status $status"; exit 1
+}}
+"""
+WRITE_KEYS = f'{REQUEST}for n in $(seq {KEYS}); do request -X PUT --data "value$n" "$url/key$n"; done'
+READ_KEYS = f'{REQUEST}for n in $(seq {KEYS}); do request "$url/key$n"; [ "$(cat body)" = "value$n" ]; done'
 
 
 def create_overlay(on: Machine, *components: str) -> None:
