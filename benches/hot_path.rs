@@ -201,6 +201,7 @@ fn operation(number: u64) -> peer::Operation {
         }),
         write_back: false,
         update: false,
+        base: None,
     };
     peer::Operation {
         token: number,
