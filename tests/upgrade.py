@@ -29,6 +29,7 @@ RELEASED = [
     "956c9686b5254a45dffad9d9025b484fb5818c73",
     "a5552cca0e5b00d11bd0e33baf159498270b1c29",
     "29d8a8016c485d3c0ab13ce5b0cb86c8055a63b1",
+    # The node of 18e3300f has the same code.
     "b49e63aaaa2698498acf5c896e0698205f66ce10",
 ]
 SCENARIOS = ["upgrade", "upgrade-kills"]
