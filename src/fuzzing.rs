@@ -22,6 +22,7 @@ use shard_cache_membership::{
 };
 use shard_cache_proto::{cache as pb, peer};
 
+pub use crate::resp::fuzzing::redis_commands;
 use crate::{
     api::{Limits, cache::KeyMessage, convert::Window},
     config,
@@ -33,12 +34,13 @@ use crate::{
 pub type Check = fn(&[u8]);
 
 /// All fuzz targets with their names. The seeds of each are in the folder `fuzz/seeds/NAME`.
-pub const CHECKS: [(&str, Check); 7] = [
+pub const CHECKS: [(&str, Check); 8] = [
     ("gossip", gossip),
     ("frames", frames),
     ("calls", calls),
     ("records", hint_records),
     ("requests", requests),
+    ("resp", redis_commands),
     ("config", config_file),
     ("units", units),
 ];

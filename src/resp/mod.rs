@@ -36,6 +36,8 @@ mod entry;
 mod expiry;
 mod expiry_commands;
 mod fault;
+#[cfg(any(feature = "fuzzing", all(test, not(feature = "race"))))]
+pub(crate) mod fuzzing;
 mod hashes;
 mod identity;
 mod in_process;
