@@ -57,8 +57,9 @@ VARIABLES = {"$__rate_interval": "10s", "$job": JOB, "$instance": ".*"}
 # Commands of runbooks that change something: only their form is checked.
 CHANGING = re.compile(r"\b(forget|accept-losses|drain|drop|reload)\b")
 SUFFIXES = ("_bucket", "_sum", "_count")
-# Endings of names in documents that look like metrics: fields of messages, and of the simulator's scenarios.
-NO_METRICS = ("value_bytes", "hint_bytes", "memory_bytes", "tombstone_bytes", "copied_bytes", "queue_bytes")
+# Endings of names in documents that look like metrics: fields of messages, of INFO, and of the simulator's scenarios.
+NO_METRICS = ("value_bytes", "hint_bytes", "memory_bytes", "tombstone_bytes", "copied_bytes", "queue_bytes",
+              "mem_fragmentation_ratio")
 
 
 class Cluster:
