@@ -34,7 +34,8 @@ EXPECTED = {
 
 def top(url: str, home: str) -> str:
     """What `go tool pprof -top` makes of the profile, with the functions that others call, too."""
-    environment = {**os.environ, "PPROF_TMPDIR": home}
+    # Newer versions of Go compile pprof at its first use. It needs no C compiler.
+    environment = {**os.environ, "PPROF_TMPDIR": home, "CGO_ENABLED": "0"}
     done = subprocess.run(["go", "tool", "pprof", "-top", "-cum", "-nodecount=400", url], env=environment, text=True,
                           capture_output=True, timeout=120, check=False)
     if done.returncode != 0:
