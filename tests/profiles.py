@@ -22,7 +22,8 @@ sys.dont_write_bytecode = True
 from nodes import endpoints, local_nodes  # noqa: E402
 
 SKIPPED = 77
-LOAD_SECONDS = 30
+# An upper bound: the test stops the load when it has all profiles.
+LOAD_SECONDS = 1800
 # What has to be in each profile: names of functions or tasks, and what is measured.
 CPU_SECONDS = 3
 EXPECTED = {
@@ -37,7 +38,7 @@ def top(url: str, home: str) -> str:
     # Newer versions of Go compile pprof at its first use. It needs no C compiler.
     environment = {**os.environ, "PPROF_TMPDIR": home, "CGO_ENABLED": "0"}
     done = subprocess.run(["go", "tool", "pprof", "-top", "-cum", "-nodecount=400", url], env=environment, text=True,
-                          capture_output=True, timeout=120, check=False)
+                          capture_output=True, timeout=600, check=False)
     if done.returncode != 0:
         raise RuntimeError(f"go tool pprof {url}: exit code {done.returncode}: {done.stderr.strip()}")
     return done.stdout
