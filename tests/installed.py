@@ -7,8 +7,8 @@
   installed binary must start a local cluster in an empty directory.
 - Builds a program outside the repository with the client as a git dependency. It must be able to use that cluster.
 
-Tests the current commit, without uncommitted changes. Compiles the optimised binary twice, which is slow. The last line is
-"N passed, M failed".
+Tests the current commit, without uncommitted changes. Compiles without optimisation, because that would take half an hour.
+The last line is "N passed, M failed".
 """
 
 import json
@@ -32,11 +32,13 @@ edition = "2024"
 shard-cache-client = {{ git = "{url}" }}
 tokio = {{ version = "1", features = ["macros", "rt"] }}
 """
+UNOPTIMISED = {"CARGO_PROFILE_RELEASE_OPT_LEVEL": "0", "CARGO_PROFILE_RELEASE_LTO": "off",
+               "CARGO_PROFILE_RELEASE_DEBUG": "false"}
 
 
 def output_of(*command: str | pathlib.Path, folder: pathlib.Path) -> str:
     """Runs a command in this directory, without SHARD_CACHE variables. Returns its output."""
-    environment = {name: text for name, text in os.environ.items() if not name.startswith("SHARD_CACHE")}
+    environment = {name: text for name, text in os.environ.items() if not name.startswith("SHARD_CACHE")} | UNOPTIMISED
     return subprocess.run(command, cwd=folder, env=environment, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
