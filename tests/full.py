@@ -12,6 +12,7 @@ import argparse
 import os
 import pathlib
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -83,6 +84,8 @@ def main() -> int:
     wanted = parser.parse_args().parts or list(PARTS)
     if unknown := [part for part in wanted if part not in PARTS]:
         parser.error(f"unknown part: {', '.join(unknown)}; choose from {', '.join(PARTS)}")
+    # A script's background job inherits an ignored SIGINT, but `chaos-scripts` needs this signal.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     ran: list[str] = []
     failed: list[str] = []
     skipped: list[str] = []
