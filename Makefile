@@ -52,9 +52,13 @@ run-local: ## Start three nodes on this machine, write a key through one and rea
 	./shard-cache local status 2>/dev/null || ./shard-cache local up -n 3
 	./shard-cache local demo
 
+# rustc runs faster if its allocator uses huge pages.
+ifneq ($(filter %-linux-gnu,$(HOST)),)
+HUGE_PAGES = MALLOC_CONF=thp:always,metadata_thp:always
+endif
 quick:
 	@echo "compiling an unoptimised binary; the first build takes minutes"
-	$(CARGO) build --locked --no-default-features --package shard-cache --bin shard-cache
+	$(HUGE_PAGES) $(CARGO) build --locked --no-default-features --package shard-cache --bin shard-cache
 	@cp "$${CARGO_TARGET_DIR:-target}/debug/shard-cache" .shard-cache.new && mv .shard-cache.new shard-cache
 
 stop-local: ## Stop the local nodes and remove their files
