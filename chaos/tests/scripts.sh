@@ -84,13 +84,16 @@ undone_after() {
 
 # Interrupts kill.sh while the node drains. The script must wait until the container has exited before it starts it again.
 interrupted_while_draining() {
-    local container before script code=0
+    local container before script code=0 deadline=$((SECONDS + 120))
     container=$(find_node 2)
     container=${container#* }
     before=$(inspect '{{.State.StartedAt}}' "$container")
     "$here/kill.sh" 2 --signal TERM --for 60 >/dev/null 2>&1 &
     script=$!
-    until docker logs --since "$before" "$container" 2>&1 | grep -q '"draining"'; do sleep 0.1; done
+    until [[ $(docker logs --since "$before" "$container" 2>&1) == *'"shutting down"'* ]]; do
+        [ "$SECONDS" -lt "$deadline" ] || fail "node 2 did not log that it is shutting down"
+        sleep 0.1
+    done
     # Signal the process group, like a terminal.
     kill -s INT -- "-$script"
     wait "$script" || code=$?
