@@ -4,7 +4,7 @@
 #
 # chaos/tests/scripts.sh
 #
-# Starts three containers. SHARD_CACHE_IMAGE names the image. Takes about a minute. The last line is "N passed, M failed".
+# Starts three containers. SHARD_CACHE_IMAGE names the image. Takes a few minutes. The last line is "N passed, M failed".
 # The exit code is 0 if all checks passed.
 set -euo pipefail
 # With job control, background jobs do not ignore SIGINT.
@@ -122,10 +122,10 @@ exits_with() {
 start_cluster 3
 disconnect=("$here/partition.sh" 2 --by disconnect)
 cut=("$here/partition.sh" 2 --by nft)
-undone_after end "exited connected" "$here/kill.sh" 2 --for 1
+undone_after end "exited connected" "$here/kill.sh" 2 --for 5
 undone_after TERM "exited connected" "$here/kill.sh" node2 --for 60
 undone_after INT "paused connected" "$here/pause.sh" shardcache-node2 --for 60
-undone_after end "paused connected" "$here/pause.sh" 2 --for 1
+undone_after end "paused connected" "$here/pause.sh" 2 --for 5
 undone_after HUP "running" "${disconnect[@]}" --for 60
 interrupted_while_draining
 stays_until_healed "exited connected" "$here/kill.sh" 2
@@ -135,9 +135,9 @@ container=$(find_node 2)
 if can_nft "${container#* }"; then
     undone_after TERM "running connected rules" "${cut[@]}" --for 60
     undone_after INT "running connected rules" "${cut[@]}" --for 60 --direction in
-    undone_after end "running connected rules" "${cut[@]}" --for 1 --from 3 --direction out
+    undone_after end "running connected rules" "${cut[@]}" --for 5 --from 3 --direction out
     stays_until_healed "running connected rules" "${cut[@]}"
-    undone_after end "running connected rules" "${cut[@]}" --for 1 --protocol udp
+    undone_after end "running connected rules" "${cut[@]}" --for 5 --protocol udp
     undone_after TERM "running connected rules" "$here/slow.sh" 2 --loss 30 --for 60
     undone_after INT "running connected bad" "$here/slow.sh" 2 --rate 1mbit --for 60
     stays_until_healed "running connected bad" "$here/slow.sh" 2 --mtu 1280
@@ -147,7 +147,7 @@ else
     echo "faults that need nft: SKIPPED, a tool or a privilege is missing"
 fi
 undone_after TERM "running connected starved" "$here/starve.sh" 2 --cpus 0.5 --for 60
-undone_after end "running connected starved" "$here/starve.sh" 2 --memory 128m --for 1
+undone_after end "running connected starved" "$here/starve.sh" 2 --memory 128m --for 5
 stays_until_healed "running connected starved" "$here/starve.sh" 2 --cpus 0.5 --memory 128m
 undone_after end "running connected" "$here/flap.sh" 2 --down 0 --up 1 --for 1
 undone_after end "running connected" "$here/restart.sh" 2
