@@ -55,8 +55,13 @@ fn report_document(report: &NodeReport) -> Value {
             })
         })
         .collect();
+    let problems = report.problems.iter();
+    let problems = problems.map(
+        |it| json!({ "kind": it.kind, "text": it.text, "risk": it.risk, "advice": it.advice }),
+    );
     json!({
         "status": report.status,
+        "problems": Vec::from_iter(problems),
         "reason": report.reason,
         "version": report.version,
         "uptime_seconds": report.uptime_seconds,

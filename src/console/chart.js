@@ -8,9 +8,9 @@ import { parameter } from './route.js';
 const COLORS = 6;
 const HEIGHT = 100;
 const SEVERITIES = {
-  unreachable: 'critical', down: 'critical', slots_lost: 'critical',
+  unreachable: 'critical', down: 'critical', slots_lost: 'critical', log_failed: 'critical', disk_stalled: 'critical',
   suspected: 'warning', rejecting: 'warning', clock_offset: 'warning', certificate_expiry: 'warning',
-  joined: 'ok', up: 'ok',
+  joined: 'ok', up: 'ok', resolved: 'ok',
 };
 
 /** Each chart has its lines: a name, and a function from the rates of one second to a value or null. */

@@ -9,6 +9,8 @@ const historyOf = (name) => cluster.latest.nodes.find(({ node }) => node === nam
 
 export function stateOf({ member, report }) {
   if (!report) return element('span', { class: 'critical' }, '✕ unreachable');
+  const [problem] = report.problems;
+  if (problem) return element('span', { class: 'critical' }, `● up, ${problem.kind.replaceAll('_', ' ')}`);
   // All nodes are degraded while one is unreachable, although nothing is wrong with them.
   const isOk = report.status === 'ok' || (report.status === 'degraded' && cluster.latest.status.nodes.some((it) => !it.report));
   return [

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use shard_cache_proto::cluster::Event;
+use shard_cache_proto::cluster::{Event, Problem};
 
 use crate::clock_skew::OFFSET_MAX_MILLIS;
 
@@ -38,6 +38,8 @@ impl MemberState {
 pub struct Observation {
     /// The members by name, including the node itself.
     pub members: BTreeMap<String, MemberState>,
+    /// The problems of the node itself.
+    pub problems: Vec<Problem>,
     pub are_slots_moving: bool,
     /// Counters since the start of the node.
     pub slots_lost: u64,
@@ -143,6 +145,13 @@ impl EventDetector {
     ) {
         let has_passed =
             |since: Option<u64>, millis| since.is_none_or(|since| now_millis >= since + millis);
+        for begun in without(&present.problems, &self.previous.problems) {
+            add(&begun.kind, begun.text.clone());
+        }
+        for ended in without(&self.previous.problems, &present.problems) {
+            let name = ended.kind.replace('_', " ");
+            add("resolved", format!("no longer reports \"{name}\""));
+        }
         let lost = present.slots_lost.saturating_sub(self.previous.slots_lost);
         if lost > 0 {
             add("slots_lost", format!("has declared {lost} slots lost"));
@@ -176,4 +185,9 @@ impl EventDetector {
             );
         }
     }
+}
+
+/// The problems whose kinds are not among `others`.
+fn without<'a>(problems: &'a [Problem], others: &[Problem]) -> impl Iterator<Item = &'a Problem> {
+    (problems.iter()).filter(move |it| others.iter().all(|other| other.kind != it.kind))
 }

@@ -3,9 +3,11 @@
 //! - [`History`]: the samples and events that a node keeps about itself.
 //! - `sampler`: turns counters into samples. `events`: turns changes of the node's state into events.
 //! - `cluster`: the histories that a node has collected from all members. `summary`: the cluster's state in a sentence.
+//! - `problem`: the problems that a node reports about itself.
 
 mod cluster;
 mod events;
+mod problem;
 mod sampler;
 mod summary;
 #[cfg(test)]
@@ -18,6 +20,7 @@ use shard_cache_proto::cluster::{Event, NodeHistory, Sample};
 pub use self::{
     cluster::ClusterHistory,
     events::{EventDetector, MemberState, Observation},
+    problem::Problem,
     sampler::Sampler,
     summary::{Situation, summarize},
 };

@@ -1,6 +1,6 @@
 //! The state of the cluster in one sentence: the problem, the risk to data, and the next step.
 
-use shard_cache_proto::cluster::{NodeStatus, StatusResponse, Summary};
+use shard_cache_proto::cluster::{NodeStatus, Problem, StatusResponse, Summary};
 
 /// A sentence names at most this many nodes, and counts the rest.
 const NAMES_MAX: usize = 3;
@@ -35,6 +35,7 @@ pub fn summarize(status: &StatusResponse, situation: &Situation) -> Summary {
         true => all_up(status, situation),
         false => unreachable(status, &missing, situation),
     };
+    add_problem(&mut summary, status, missing.is_empty());
     if situation.awaits_acceptance {
         summary.severity = "critical".into();
         summary.risk = "some slots have lost their data, and are unavailable".into();
@@ -46,12 +47,46 @@ pub fn summarize(status: &StatusResponse, situation: &Situation) -> Summary {
     summary
 }
 
-fn all_up(status: &StatusResponse, situation: &Situation) -> Summary {
-    let count = status.nodes.len();
-    let up = match count {
-        1 => "1 of 1 nodes is up".to_owned(),
-        _ => format!("{count} of {count} nodes are up"),
+/// Adds the first problem that a node reports about itself, and names the other nodes with a problem of that kind.
+fn add_problem(summary: &mut Summary, status: &StatusResponse, are_all_up: bool) {
+    let first = |node| Some((node, problems(node).first()?));
+    let Some((node, problem)) = status.nodes.iter().find_map(first) else {
+        return;
     };
+    let has_it = |it: &&NodeStatus| problems(it).iter().any(|it| it.kind == problem.kind);
+    let others = status.nodes.iter().filter(|it| name(it) != name(node));
+    let others = Vec::from_iter(others.filter(has_it));
+    let mut state = format!("{} {}", name(node), problem.text);
+    if !others.is_empty() {
+        state.push_str(&format!(", like {}", names(&others)));
+    }
+    if !are_all_up {
+        // The time of the failure follows the state, so the unreachable nodes come last.
+        summary.state = format!("{state}, and {}", summary.state);
+        return;
+    }
+    summary.state = format!("{}, but {state}", up(status));
+    if summary.severity != "critical" {
+        let is_everywhere = others.len() + 1 == status.nodes.len();
+        summary.severity = if is_everywhere { "critical" } else { "warning" }.into();
+        summary.risk.clone_from(&problem.risk);
+    }
+    summary.advice.clone_from(&problem.advice);
+}
+
+fn problems(node: &NodeStatus) -> &[Problem] {
+    node.report.as_ref().map_or(&[], |it| &it.problems)
+}
+
+fn up(status: &StatusResponse) -> String {
+    match status.nodes.len() {
+        1 => "1 of 1 nodes is up".to_owned(),
+        count => format!("{count} of {count} nodes are up"),
+    }
+}
+
+fn all_up(status: &StatusResponse, situation: &Situation) -> Summary {
+    let (count, up) = (status.nodes.len(), up(status));
     let problem = status.nodes.iter().find_map(|node| {
         let (name, report) = (name(node), node.report.as_ref()?);
         match (report.status.as_str(), report.hints_pending) {

@@ -218,7 +218,8 @@ fn lasting_conditions_are_reported_once() {
     );
 }
 
-/// The severity and the sentence for nodes n1, n2, ... with these statuses. An empty status stands for no answer.
+/// The severity and the sentence for nodes n1, n2, ... with these statuses. An empty status stands for no answer, and
+/// `full` for a full disk.
 fn sentence(statuses: &[&str], is_in_ring: bool, situation: &Situation) -> String {
     let node = |(number, status): (u32, &&str)| NodeStatus {
         member: Some(Member {
@@ -229,6 +230,7 @@ fn sentence(statuses: &[&str], is_in_ring: bool, situation: &Situation) -> Strin
         report: (!status.is_empty()).then(|| NodeReport {
             status: (*status).to_owned(),
             reason: if *status == "ok" { "" } else { "why" }.to_owned(),
+            problems: Vec::from_iter((*status == "full").then(|| log_failed().to_proto())),
             ..NodeReport::default()
         }),
         error: String::new(),
@@ -278,6 +280,48 @@ fn the_summary_names_the_node_the_risk_and_the_next_step() {
     ];
     for (statuses, is_in_ring, situation, expected) in cases {
         let sentence = sentence(statuses, is_in_ring, situation);
+        assert!(sentence.starts_with(expected), "{sentence}");
+    }
+}
+
+fn log_failed() -> Problem {
+    let cause = "disk full".to_owned();
+    Problem::LogFailed { cause }
+}
+
+#[test]
+fn a_problem_has_one_event_when_it_begins_and_one_when_it_ends() {
+    let mut detector = EventDetector::new("a");
+    let mut observe = |problems: &[Problem]| {
+        let observation = Observation {
+            problems: problems.iter().map(Problem::to_proto).collect(),
+            ..Observation::default()
+        };
+        let events = detector.observe(observation, 0).into_iter();
+        Vec::from_iter(events.map(|it| format!("{}: {}", it.kind, it.text)))
+    };
+    let stalled = |seconds| Problem::DiskStalled { seconds };
+    let begun = "disk_stalled: a has waited 3 s for its disk";
+    assert_eq!(observe(&[stalled(3)]), [begun]);
+    assert_eq!(observe(&[stalled(4)]), [""; 0]);
+    let changed = [
+        "log_failed: a cannot write its log (disk full)",
+        "resolved: a no longer reports \"disk stalled\"",
+    ];
+    assert_eq!(observe(&[log_failed()]), changed);
+}
+
+#[test]
+fn the_summary_names_a_problem_before_its_effects_on_other_nodes() {
+    let calm = Situation::default();
+    #[rustfmt::skip]
+    let cases: [(&[&str], _); 3] = [
+        (&["degraded", "full", "ok"], "warning: 3 of 3 nodes are up, but n2 cannot write its log (disk full); a node without"),
+        (&["full"; 3], "critical: 3 of 3 nodes are up, but n1 cannot write its log (disk full), like n2 and n3; a node"),
+        (&["degraded", "full", ""], "warning: n2 cannot write its log (disk full), and n3 is unreachable; no data"),
+    ];
+    for (statuses, expected) in cases {
+        let sentence = sentence(statuses, true, &calm);
         assert!(sentence.starts_with(expected), "{sentence}");
     }
 }

@@ -6,7 +6,7 @@
 //! This holds under three conditions. All nodes use the same ring. All members of the ring are present (alive or
 //! suspect) with the boot ids that the ring lists. Every node reports that its slots are *settled*, which means that no
 //! owner lacks acknowledged writes. Each violation is a reason against stopping, and so is a node that does not
-//! respond.
+//! respond, or reports a problem of its own.
 
 use shard_cache_proto::cluster as pb;
 
@@ -39,7 +39,11 @@ pub(super) fn reasons_against(own: &OwnSafety, nodes: &[pb::NodeStatus]) -> Vec<
         };
         let (node, error) = (&member.name, &status.error);
         match &status.report {
-            Some(report) => reasons.extend(reason_in_report(ring_hash, node, report)),
+            Some(report) => {
+                reasons.extend(reason_in_report(ring_hash, node, report));
+                let problems = report.problems.iter();
+                reasons.extend(problems.map(|it| format!("{node} {}", it.text)));
+            }
             // A node that is down matters only if it is a member of the ring, and then `absent` already names it.
             None if member.liveness == "down" => {}
             None => reasons.push(format!("{node} did not report its status: {error}")),
@@ -136,6 +140,17 @@ mod tests {
                 "this node has 2 undelivered hints",
             ]
         );
+    }
+
+    #[test]
+    fn a_problem_of_any_node_is_a_reason() {
+        let stalled = crate::history::Problem::DiskStalled { seconds: 4 };
+        let nodes = [
+            node("n1", |_| {}),
+            node("n2", |report| report.problems = vec![stalled.to_proto()]),
+        ];
+        let reasons = reasons_against(&own(), &nodes);
+        assert_eq!(reasons, ["n2 has waited 4 s for its disk"]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod cluster;
 mod health;
 pub(super) mod history;
+mod problems;
 pub(super) mod reload;
 mod scrape;
 
@@ -231,6 +232,7 @@ impl ClusterQueries for NodeStatus {
             hot_keys: hot_keys(self.coordinator.hot_keys(HOT_KEYS_MAX)),
             security: mode.as_str().to_owned(),
             secrets,
+            problems: self.problems(),
         }
     }
 

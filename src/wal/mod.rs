@@ -29,6 +29,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
+    time::Duration,
 };
 
 use shard_cache_membership::identity::BootId;
@@ -58,6 +59,9 @@ use crate::{
     telemetry::Metrics,
     workers::Workers,
 };
+
+/// If changes have waited this long for a sync, the disk counts as stalled.
+const STALL_TIME: Duration = Duration::from_secs(3);
 
 /// The WAL of a node. Clones share it. The default is a node without a data directory, whose methods do nothing.
 #[derive(Clone, Default)]
@@ -224,6 +228,17 @@ impl Wal {
                 State::Loading { .. } => true,
                 State::Failed(_) | State::Closed => false,
             })
+    }
+
+    /// Why the WAL was given up. `None` again when a new one is complete. Does not wait for the disk.
+    pub fn failure(&self) -> Option<String> {
+        lock(&self.0.as_ref()?.writer.failure).clone()
+    }
+
+    /// How long changes have waited for a sync, if the disk counts as stalled. Does not wait for the disk.
+    pub fn stall(&self) -> Option<Duration> {
+        let seconds = self.0.as_ref()?.writer.metrics.persistence_unsynced.get();
+        Some(Duration::from_secs_f64(seconds)).filter(|it| *it >= STALL_TIME)
     }
 
     /// Deletes the WAL, and begins a new one for a node without data.

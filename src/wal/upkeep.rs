@@ -165,6 +165,7 @@ impl Shared {
             }
         }
         if files.is_complete() && writer.metrics.persistence_failed.set(0) == 1 {
+            *lock(&writer.failure) = None;
             tracing::info!("the log is complete again");
         }
         let size = files.end - files.start;

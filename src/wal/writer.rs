@@ -79,6 +79,8 @@ pub(super) struct Writer {
     pub(super) durable_mark: AtomicU64,
     /// Whether writes must wait, because the WAL is near its limit.
     pub(super) is_crowded: AtomicBool,
+    /// The cause of the last failure, until a new WAL is complete. Never locked during a system call.
+    pub(super) failure: Mutex<Option<String>>,
     /// Notifies the tasks that wait for a sync or for room.
     pub(super) progress: Notify,
     pub(super) sync_wanted: Notify,
@@ -114,6 +116,7 @@ impl Writer {
             checkpoint_bytes: AtomicU64::new(0),
             durable_mark: AtomicU64::new(0),
             is_crowded: AtomicBool::new(false),
+            failure: Mutex::default(),
             progress: Notify::new(),
             sync_wanted: Notify::new(),
             checkpoint_wanted: Notify::new(),
@@ -282,6 +285,7 @@ impl Writer {
     /// Gives the WAL up, and deletes it if possible.
     pub(super) fn fail(&self, output: &mut Output, error: &io::Error) {
         self.end(output, State::Failed(self.clock.monotonic()));
+        *lock(&self.failure) = Some(error.to_string());
         let is_deleted = files::remove_segments(&*self.disk).is_ok();
         // Otherwise a power loss could bring the segments back.
         let _fails_on_a_broken_disk = self.disk.sync_directory();

@@ -117,6 +117,25 @@ pub struct NodeReport {
     /// The host:port at which Redis cluster clients reach server.resp.cluster_port. Empty if the node has no such port.
     #[prost(string, tag = "24")]
     pub redis_cluster_address: ::prost::alloc::string::String,
+    /// The node's own problems, the most severe first. With any, the status is not ok. Empty from older releases.
+    #[prost(message, repeated, tag = "25")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
+}
+/// A condition of one node that needs an operator.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Problem {
+    /// log_failed or disk_stalled. Later releases may add kinds.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// Follows the name of the node in a sentence, as in "cannot write its log".
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    /// What can happen to data or clients.
+    #[prost(string, tag = "3")]
+    pub risk: ::prost::alloc::string::String,
+    /// The next step.
+    #[prost(string, tag = "4")]
+    pub advice: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HotKey {
@@ -312,7 +331,7 @@ pub struct Event {
     #[prost(uint64, tag = "1")]
     pub at_millis: u64,
     /// joined, draining, left, unreachable, suspected, down, up, slots_moving, slots_settled, slots_lost, rejecting,
-    /// clock_offset or certificate_expiry
+    /// clock_offset, certificate_expiry, the kind of a Problem when it begins, or resolved when it ends
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     /// The member that the event concerns. Empty if it concerns the cluster.

@@ -91,6 +91,9 @@ impl Model {
         let samples = report.and(self.samples.get(name));
         let state = match (report, samples) {
             (None, _) => "unreachable".to_owned(),
+            (Some(report), _) if !report.problems.is_empty() => {
+                report.problems[0].kind.replace('_', " ")
+            }
             (Some(report), None) => format!("{}, no history", report.status),
             (Some(report), Some(_)) => report.status.clone(),
         };

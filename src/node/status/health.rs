@@ -83,7 +83,10 @@ impl NodeStatus {
             Vec::from_iter(names).join(", ")
         };
         let clock = clock_difference.map(|off| format!("clock: {off}"));
+        let own = self.problems().into_iter();
+        let own = Vec::from_iter(own.map(|it| format!("this node {}", it.text)));
         let problems = [
+            own.join("; "),
             clock.unwrap_or_default(),
             labelled("absent: ", names(&mut absent.into_iter())),
             labelled("no link to: ", names(&mut unlinked.into_iter())),
@@ -94,9 +97,9 @@ impl NodeStatus {
         if problems.iter().all(String::is_empty) {
             return (Condition::Ok, String::new(), is_ready);
         }
-        let [clock, absent, unlinked, unavailable] = problems;
+        let [own, clock, absent, unlinked, unavailable] = problems;
         let moving = moving(slots.wanting, slots.unsettled);
-        let reasons = [clock, absent, unlinked, moving, unavailable];
+        let reasons = [own, clock, absent, unlinked, moving, unavailable];
         let reasons: Vec<String> = reasons.into_iter().filter(|it| !it.is_empty()).collect();
         (Condition::Degraded, reasons.join("; "), is_ready)
     }

@@ -99,6 +99,7 @@ impl NodeStatus {
         let members = members.map(|it| (view.name_of(it.node_id), self.member_state(it)));
         let observation = Observation {
             members: members.collect(),
+            problems: self.problems(),
             are_slots_moving: self.slots.are_moving(),
             slots_lost: metrics.slots_lost.get(),
             rejected: metrics.requests_shed.each().map(|(_, it)| it.get()).sum(),

@@ -95,7 +95,7 @@ fn clients(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
     );
 }
 
-/// The values are those of a Redis server that has never saved its data.
+/// The log stands for the append-only file. The other values are those of a Redis server that has never saved its data.
 fn persistence(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
     // Clients wait and retry while `loading` is 1.
     fields.add(
@@ -107,15 +107,21 @@ fn persistence(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
         "async_loading rdb_bgsave_in_progress rdb_saves rdb_last_cow_size",
     );
     fields.add_all(-1, "rdb_last_bgsave_time_sec rdb_current_bgsave_time_sec");
+    let (wal, metrics) = (&port.guard.wal, &port.guard.metrics);
+    fields.add("aof_enabled", u8::from(wal.is_enabled()));
     fields.add_all(
         0,
-        "aof_enabled aof_rewrite_in_progress aof_rewrite_scheduled aof_last_cow_size",
+        "aof_rewrite_in_progress aof_rewrite_scheduled aof_last_cow_size",
     );
     fields.add_all(-1, "aof_last_rewrite_time_sec aof_current_rewrite_time_sec");
-    fields.add_all(
-        "ok",
-        "rdb_last_bgsave_status aof_last_bgrewrite_status aof_last_write_status",
-    );
+    fields.add_all("ok", "rdb_last_bgsave_status aof_last_bgrewrite_status");
+    let is_stalled = wal.stall().is_some();
+    let is_ok = wal.failure().is_none() && !is_stalled;
+    fields.add("aof_last_write_status", if is_ok { "ok" } else { "err" });
+    if wal.is_enabled() {
+        fields.add("aof_current_size", metrics.persistence_bytes.get());
+        fields.add("aof_pending_bio_fsync", u8::from(is_stalled));
+    }
 }
 
 fn stats(Source { port, snapshot, .. }: &Source<'_>, fields: &mut Fields) {

@@ -96,6 +96,7 @@ async fn a_failing_disk_ends_the_log_until_a_new_one_is_complete() {
         node.set(6);
         node.upkeep();
         assert_eq!(node.metrics.persistence_failed.get(), 1, "{fault:?}");
+        assert_eq!(node.wal.failure(), Some(format!("{fault:?}")));
         assert!(!node.wal.is_complete() && node.wal.commit().is_none());
         // If the old log is still there, peers recognise it as stale.
         let left = inspect(&node.disk).unwrap();
@@ -109,6 +110,7 @@ async fn a_failing_disk_ends_the_log_until_a_new_one_is_complete() {
         node.clock.sleep(Duration::from_secs(30)).await;
         (0..3).for_each(|_| node.upkeep());
         assert_eq!(node.metrics.persistence_failed.get(), 0, "{fault:?}");
+        assert_eq!(node.wal.failure(), None);
         assert_eq!(node.restarted(LIMITS).await.0.records().len(), 7);
     }
 }
@@ -154,6 +156,7 @@ async fn writes_wait_while_syncs_are_late() {
         assert!(futures_util::poll!(&mut watch).is_pending());
     }
     assert!(node.metrics.persistence_unsynced.get() > 2.0);
+    assert!(node.wal.stall().is_some());
     let mut synced = node.wal.commit().expect("the reply must wait");
     assert!(futures_util::poll!(&mut synced).is_pending());
     node.shared().writer.sync();

@@ -1,0 +1,20 @@
+//! Detects the problems that this node reports about itself.
+
+use shard_cache_proto::cluster as pb;
+
+use super::NodeStatus;
+use crate::history::Problem;
+
+impl NodeStatus {
+    /// The present problems, the most severe first. Does not wait for the disk.
+    pub(super) fn problems(&self) -> Vec<pb::Problem> {
+        let wal = &self.context.wal;
+        let problems = [
+            wal.failure().map(|cause| Problem::LogFailed { cause }),
+            (wal.stall()).map(|it| Problem::DiskStalled {
+                seconds: it.as_secs(),
+            }),
+        ];
+        problems.iter().flatten().map(Problem::to_proto).collect()
+    }
+}
