@@ -369,6 +369,23 @@ impl SlotTable {
         self.unsettled.iter().filter(is_lost).collect()
     }
 
+    /// The slots among [`lost`](Self::lost) of which this node has every acknowledged write. Empty unless this node is the
+    /// only member of the ring.
+    pub fn complete_on_last_member(&self) -> SlotSet {
+        if self
+            .ring
+            .as_ref()
+            .is_none_or(|it| it.members() != [self.own])
+        {
+            return SlotSet::new();
+        }
+        let is_complete = |slot: &Slot| {
+            let declared = self.state(*slot).and_then(|state| self.declaration(state));
+            declared.is_some_and(|(_, after)| after == AfterLoss::KeepCopy)
+        };
+        self.lost().iter().filter(is_complete).collect()
+    }
+
     /// The state of the slot after a declaration of loss; `None` if this node must not declare the slot lost, or not
     /// yet.
     fn declaration(&self, state: &SlotState) -> Option<(SlotState, AfterLoss)> {

@@ -140,7 +140,7 @@ impl SlotHandoff {
         let questions = polled.questions;
         if !polled.has_replies {
             // The only owner of a slot needs no reply.
-            self.poller.slots.recover();
+            self.decide_slots();
             return Outcome {
                 questions,
                 ..Outcome::default()
@@ -148,14 +148,19 @@ impl SlotHandoff {
         }
         let copy_time = ROUND_COPY_TIME.max(asked_for * ROUND_COPY_TIMES);
         let outcome = self.copy_some(polled.copies, copy_time).await;
-        self.poller.slots.recover();
-        self.poller
-            .slots
-            .declare_losses(self.context.clock.wall_millis());
+        self.decide_slots();
         Outcome {
             questions,
             ..outcome
         }
+    }
+
+    /// Recovers the slots whose owners have ended, or declares them lost.
+    fn decide_slots(&self) {
+        let slots = &self.poller.slots;
+        slots.recover();
+        slots.continue_alone();
+        slots.declare_losses(self.context.clock.wall_millis());
     }
 
     /// Copies all slots that requests wait for, and the others until `copy_time` has passed.

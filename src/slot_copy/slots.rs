@@ -433,6 +433,28 @@ impl Slots {
         }
     }
 
+    /// If this node is the last member, begins new roots for the slots of which it has every acknowledged write. This is
+    /// no loss, so it needs no operator.
+    pub(super) fn continue_alone(&self) {
+        let mut table = lock(&self.table);
+        let complete = table.complete_on_last_member();
+        if complete.is_empty() {
+            return;
+        }
+        self.close(&mut table, &complete);
+        for slot in complete.iter() {
+            table.declare_lost(slot);
+        }
+        self.apply_changes(&mut table);
+        drop(table);
+        self.forget_hints(&complete);
+        let slots = complete.len();
+        tracing::info!(
+            slots,
+            "this node is the last member, and continues with all data"
+        );
+    }
+
     /// Declares slots lost whose data cannot be recovered.
     pub(super) fn declare_losses(&self, now_millis: u64) {
         let mut table = lock(&self.table);
