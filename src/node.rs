@@ -357,6 +357,31 @@ impl Node {
         std::future::pending().await
     }
 
+    /// Completes when the disk has failed while the node was loading or continuing its log. The log is intact, and this
+    /// process should exit. Cancel-safe.
+    pub async fn start_failure(&self) -> StartError {
+        let mut phase = self.status.ring_controller.node_phase.clone();
+        let failed = phase.wait_for(|it| it.start_failure.is_some());
+        let error = failed.await.ok().and_then(|it| it.start_failure.clone());
+        let Some(error) = error else {
+            return std::future::pending().await;
+        };
+        let path = self
+            .status
+            .config
+            .persistence
+            .dir
+            .clone()
+            .unwrap_or_default();
+        DirectoryError::Unusable(path, std::io::Error::new(error.kind(), error)).into()
+    }
+
+    /// Whether [`start_failure`](Self::start_failure) would complete at once.
+    pub fn has_failed_to_start(&self) -> bool {
+        let phase = self.status.ring_controller.node_phase.borrow();
+        phase.start_failure.is_some()
+    }
+
     /// Executes the requests of clients.
     pub fn coordinator(&self) -> &Arc<Coordinator> {
         &self.status.coordinator

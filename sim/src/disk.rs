@@ -85,10 +85,24 @@ impl SimDisk {
         unsynced_since.take()
     }
 
-    /// Flips one bit of one file.
+    /// The segments of the log, the oldest first.
+    fn segments(&self) -> Vec<String> {
+        let names = self.list().unwrap_or_default().into_iter();
+        names
+            .filter(|it| it.strip_suffix(".wal").is_some())
+            .collect()
+    }
+
+    pub fn lose_oldest_segment(&self) {
+        if let Some(name) = self.segments().first() {
+            drop(self.remove(name));
+        }
+    }
+
+    /// Flips one bit of one segment.
     pub fn flip_bit(&self) {
         let rng = &mut self.state().rng;
-        if let Some(name) = self.list().unwrap_or_default().choose(rng) {
+        if let Some(name) = self.segments().choose(rng) {
             self.files.damage(name, |bytes| {
                 let at = rng.random_range(0..bytes.len().max(1));
                 bytes
@@ -116,6 +130,18 @@ impl Disk for SimDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.files.remove(name)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.files.rename(from, to)
+    }
+
+    fn size(&self, name: &str) -> io::Result<u64> {
+        self.files.size(name)
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.files.free_bytes()
     }
 
     fn sync_directory(&self) -> io::Result<()> {

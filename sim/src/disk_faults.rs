@@ -43,7 +43,7 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
             cluster.note_disk_fault(node, true);
             world.sleep(fault.lasts.0.max(MARK_TIME)).await;
             disk.files.set_fault(None);
-            // The node deletes a log that it could not delete during the fault.
+            // The node sets aside a log that it could not rename during the fault.
             world.sleep(Duration::from_millis(300)).await;
             cluster.note_disk_fault(node, false);
             // If the old log is still there and no peer knows better, the guarantees exclude a restart.
@@ -59,12 +59,11 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
             match rng.random_range(0..3) {
                 0 => drop(wal::discard(&disk)),
                 1 => disk.flip_bit(),
-                _ => disk.files.set_fault(Some(DiskFault::FailingRead)),
+                _ => disk.lose_oldest_segment(),
             }
             world.sleep(fault.lasts.0).await;
             start(cluster, node);
             world.sleep(Duration::from_secs(1)).await;
-            disk.files.set_fault(None);
             cluster.note_disk_fault(node, false);
         }
         FaultKind::DiskOld => {

@@ -1,5 +1,7 @@
 //! `shard-cache data`.
 
+mod aside;
+
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -11,10 +13,10 @@ use super::{
 };
 use crate::{
     ring::RingMember,
-    wal::{self, Directory, DirectoryError, Ending, Loaded, Tail},
+    wal::{self, Directory, DirectoryError, Ending, Loaded, ReadError, Tail},
 };
 
-/// Examine or empty the data directory of a node that does not run.
+/// Examine, restore or empty the data directory of a node that does not run.
 #[derive(Debug, Subcommand)]
 pub(super) enum DataCommand {
     /// Show whose data a directory has, and what a start would do with it.
@@ -35,13 +37,36 @@ pub(super) enum DataCommand {
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
+    /// List the logs that the node has set aside.
+    ///
+    /// A node sets its log aside if it cannot use it. Changes nothing.
+    List {
+        /// The data directory.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        #[command(flatten)]
+        output: OutputArguments,
+    },
+    /// Bring back a log that was set aside, so that the next start loads it.
+    ///
+    /// Sets the present log aside.
+    Restore {
+        /// The data directory.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// The number that `data list` shows. Default: the highest.
+        number: Option<u32>,
+    },
     /// Delete the log, so that the node starts empty.
     ///
-    /// Other files in the directory stay.
+    /// Logs that are set aside and other files in the directory stay.
     Discard {
         /// The data directory.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
+        /// Delete the log that was set aside under this number instead. The node may be running.
+        #[arg(long, value_name = "NUMBER")]
+        aside: Option<u32>,
         /// Confirm the deletion.
         #[arg(long, required = true)]
         yes: bool,
@@ -64,6 +89,13 @@ pub(super) fn run(command: &DataCommand) -> Result<Exit, Failure> {
     match command {
         DataCommand::Inspect { directory, output } => inspect(directory, output.format)?,
         DataCommand::Verify { directory } => verify(directory)?,
+        DataCommand::List { directory, output } => aside::list(directory, *output)?,
+        DataCommand::Restore { directory, number } => aside::restore(directory, *number)?,
+        DataCommand::Discard {
+            directory,
+            aside: Some(number),
+            ..
+        } => aside::discard(directory, *number)?,
         DataCommand::Discard { directory, .. } => {
             let discarded = wal::discard(&Directory::open(directory)?.locked()?);
             discarded.map_err(|error| Failure::system("cannot delete the log", &error))?;
@@ -75,10 +107,11 @@ pub(super) fn run(command: &DataCommand) -> Result<Exit, Failure> {
 
 /// `None` if the directory has no log.
 fn read(directory: &Path) -> Result<Option<Loaded>, Failure> {
-    wal::inspect(&Directory::open(directory)?).map_err(|error| {
-        Failure::new(Exit::Failed, "DAMAGED", error.to_string()).with_hint(
-            "a node starts empty with this directory, and copies its slots from other nodes",
-        )
+    wal::inspect(&Directory::open(directory)?).map_err(|error| match error {
+        ReadError::Io(error) => DirectoryError::Unusable(directory.into(), error).into(),
+        _ => Failure::new(Exit::Failed, "DAMAGED", error.to_string()).with_hint(
+            "a node sets this log aside, starts empty, and copies its slots from other nodes",
+        ),
     })
 }
 
@@ -103,10 +136,11 @@ fn verify(directory: &Path) -> Result<(), Failure> {
 }
 
 fn inspect(directory: &Path, format: Format) -> Result<(), Failure> {
-    let fields = match read(directory)? {
+    let mut fields = match read(directory)? {
         Some(loaded) => describe(&loaded),
         None => vec![("start", json!("empty: the directory has no log"))],
     };
+    fields.push(("logs_set_aside", json!(aside::logs(directory)?.len())));
     if format != Format::Table {
         let document = fields
             .into_iter()

@@ -300,6 +300,7 @@ async fn serve(
             duplicate = node.superseded() => {
                 return Err(Failure::failed(format!("the node ended: {duplicate}")));
             }
+            error = node.start_failure() => return Err(start_failure(error)),
             // `reload` logs its own result.
             _ = reload.recv() => drop(node.reload()),
             request = requests.next(&*clock) => request.response(|| node.reload()),

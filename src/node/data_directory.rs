@@ -18,7 +18,7 @@ const LOG_MEMORY_MULTIPLE: u64 = 3;
 /// How long a node waits for the lock. A killed process holds it until the system has freed its memory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Creates the directory if it does not exist, and locks it.
+/// Creates the directory if it does not exist, locks it, and checks that the node can use it.
 pub(super) async fn lock(path: &Path, clock: &dyn Clock) -> Result<Directory, DirectoryError> {
     let deadline = clock.monotonic() + LOCK_TIMEOUT;
     loop {
@@ -26,7 +26,13 @@ pub(super) async fn lock(path: &Path, clock: &dyn Clock) -> Result<Directory, Di
             Err(DirectoryError::InUse(_)) if clock.monotonic() < deadline => {
                 clock.sleep(LOCK_TIMEOUT / 250).await;
             }
-            locked => return locked,
+            locked => {
+                let directory = locked?;
+                let usable =
+                    wal::check_access(&directory).and_then(|()| wal::finish_moves(&directory));
+                usable.map_err(|error| DirectoryError::Unusable(path.into(), error))?;
+                return Ok(directory);
+            }
         }
     }
 }

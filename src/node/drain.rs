@@ -111,7 +111,9 @@ impl Node {
     async fn leave(&self, settle_deadline: Monotonic) -> Drained {
         self.status.departure.stopping.cancel();
         // Once the other nodes know that this one leaves, they keep no tombstones for it, so its data must not return.
-        self.context.wal.close().await;
+        let was_recovering = self.context.wal.is_recovering();
+        let has_data = was_recovering || self.context.store.stats().entries > 0;
+        self.context.wal.close(has_data).await;
         self.status.departure.leaving.cancel();
         self.status.slots.leave();
         self.context
@@ -133,6 +135,9 @@ impl Node {
             outcome = outcome.map(|_| LeaveOutcome::Confirmed);
         }
         let drained = drained(remaining, outcome, self.pending_hints(|_target| true));
+        if drained == Drained::Clean && has_others && !was_recovering {
+            self.context.wal.note_handed_over().await;
+        }
         self.report_result(&drained).await;
         self.close_connections().await;
         drained

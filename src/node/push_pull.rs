@@ -1,7 +1,7 @@
 //! Push-pull: two nodes exchange their states, which consist of the members, the ring and the operator commands
 //! (`cluster forget` and `cluster accept-losses`).
 
-use std::{fmt, net::SocketAddr, sync::Arc};
+use std::{fmt, io, net::SocketAddr, sync::Arc};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
@@ -42,6 +42,8 @@ pub(super) struct NodePhase {
     pub(super) ring_changes: u64,
     /// `None` after the node has decided whether it continues the ring in its data directory.
     pub(super) recovery: Option<RecoveryPhase>,
+    /// The error of the disk that has stopped the start.
+    pub(super) start_failure: Option<Arc<io::Error>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

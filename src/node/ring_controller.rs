@@ -46,6 +46,7 @@ use crate::{
         pull::{Pull, PullPlan},
         slots::Slots,
     },
+    telemetry::StartOutcome,
     transport::PeerTarget,
     version::{DRIFT_MAX_MILLIS, Stamp},
     wal::SavedRing,
@@ -160,6 +161,7 @@ impl RingController {
             refusal: None,
             ring_changes: 0,
             recovery: parts.directory.as_ref().map(|_| RecoveryPhase::Loading),
+            start_failure: None,
         });
         let (state_exchange, receivers) =
             StateExchange::new(parts.membership.clone(), context.wal.clone());
@@ -198,7 +200,7 @@ impl RingController {
     pub(super) async fn run(mut self, mut targets: mpsc::Receiver<SocketAddr>) {
         let mut attempt = 0;
         self.load(&mut targets).await;
-        loop {
+        while self.node_phase.borrow().start_failure.is_none() {
             self.step(&mut attempt).await;
             let wait = self.next_pause();
             tokio::select! {
@@ -258,7 +260,8 @@ impl RingController {
             }
             Some(RosterEffect::Superseded { by }) => {
                 tracing::warn!(%by, "another ring is older: discarding this node's ring and store");
-                self.start_over().await;
+                self.start_over(self.aside_reason(StartOutcome::OtherRing))
+                    .await;
             }
             None => {}
         }
@@ -496,7 +499,7 @@ impl RingController {
                 tracing::info!(bootstrap = ?state.bootstrap(), "adopted a ring");
                 // Removes any data of a previous ring, including writes that were still in progress when this node
                 // discarded that ring.
-                self.discard_data();
+                self.discard_data(None);
                 self.adopt_time(Stamp::default());
             }
             Err(AdoptError::HaveRing) => {}
@@ -587,14 +590,15 @@ impl RingController {
             tracing::warn!(
                 "an operator has removed this node from the cluster: discarding its data"
             );
-            self.start_over().await;
+            self.start_over(self.aside_reason(StartOutcome::NotMember))
+                .await;
         }
     }
 
     /// Discards the ring and the data, and continues as an empty node with a new boot id.
-    async fn start_over(&mut self) {
+    async fn start_over(&mut self, aside_reason: Option<&'static str>) {
         self.take_new_boot_id();
-        self.discard_data();
+        self.discard_data(aside_reason);
         self.announce_boot_id().await;
     }
 
@@ -612,10 +616,16 @@ impl RingController {
         self.pull = PullState::NotStarted;
     }
 
-    /// Empties the store and the write-ahead log, which ends a recovery.
-    fn discard_data(&mut self) {
+    /// The reason under which the log is set aside. `None` if the store shows that the log has no values.
+    fn aside_reason(&self, outcome: StartOutcome) -> Option<&'static str> {
+        (self.context.store.stats().entries > 0).then_some(outcome.describe().1)
+    }
+
+    /// Empties the store and begins a new write-ahead log, which ends a recovery. With a reason, sets the present log
+    /// aside.
+    fn discard_data(&mut self, aside_reason: Option<&'static str>) {
         self.context.store.clear();
-        self.context.wal.clear(self.own.boot_id);
+        self.context.wal.clear(self.own.boot_id, aside_reason);
         self.waiting = None;
         self.former_boots.clear();
         self.end_recovery();

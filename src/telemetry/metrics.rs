@@ -231,6 +231,8 @@ metrics! {
     pull_retries: Handles<RetryReason, Counter>,
     /// Size of this node's write-ahead log on disk. 0 without a data directory.
     persistence_bytes: Gauge,
+    /// Size of the logs that this node has set aside in its data directory. `shard-cache data list DIR` shows them.
+    persistence_aside_bytes: Gauge,
     /// Bytes that this node has written to its log. Checkpoints repeat data from memory, so that older parts of the log
     /// can be deleted.
     persistence_written_bytes: Handles<WalSource, Counter>,

@@ -11,14 +11,13 @@ pub enum StartOutcome {
     Missing,
     Damaged,
     Incomplete,
-    Unwritable,
     Stale,
     NotMember,
     OtherRing,
 }
 
 /// Each outcome with the values of the labels `memory` and `reason`, and its explanation. In the order of the enum.
-const OUTCOMES: [(StartOutcome, &str, &str, &str); 11] = [
+const OUTCOMES: [(StartOutcome, &str, &str, &str); 10] = [
     (
         StartOutcome::Stopped,
         "same",
@@ -60,12 +59,6 @@ const OUTCOMES: [(StartOutcome, &str, &str, &str); 11] = [
         "new",
         "incomplete",
         "the log lacks some slots",
-    ),
-    (
-        StartOutcome::Unwritable,
-        "new",
-        "unwritable",
-        "the log cannot be changed",
     ),
     (
         StartOutcome::Stale,

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, DirBuilder, OpenOptions, TryLockError},
-    io::{self, Read as _, Write as _},
+    io::{self, ErrorKind, Read as _, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
@@ -33,8 +33,29 @@ pub struct Directory {
 pub enum DirectoryError {
     #[error("another process uses the data directory {0}: give each node its own directory")]
     InUse(PathBuf),
-    #[error("cannot open the data directory {0}: {1}")]
+    #[error("cannot use the data directory {path}: {cause}. {remedy}", path = .0.display(), cause = .1, remedy = remedy(.1))]
     Unusable(PathBuf, io::Error),
+}
+
+/// What an operator can do about an error of the environment.
+fn remedy(error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::PermissionDenied => format!(
+            "Give user {} read and write access to the directory and its files, for example with `chown -R`",
+            rustix::process::geteuid().as_raw()
+        ),
+        ErrorKind::ReadOnlyFilesystem => "Mount the volume with write access".to_owned(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+            "Enlarge the volume, or free space. `shard-cache data list DIR` shows the logs that you can delete".to_owned()
+        }
+        _ => "Check the path and the disk. To start empty instead, use another directory".to_owned(),
+    }
+}
+
+/// Adds the path of a file to its error.
+fn at<T>(path: PathBuf, call: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    call(&path)
+        .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
 }
 
 impl Directory {
@@ -81,10 +102,12 @@ impl Disk for Directory {
     }
 
     fn read(&self, name: &str, bytes_max: u64, into: &mut Vec<u8>) -> io::Result<()> {
-        let file = fs::File::open(self.path.join(name))?;
-        into.clear();
-        into.reserve_exact(usize::try_from(file.metadata()?.len().min(bytes_max)).unwrap_or(0));
-        file.take(bytes_max).read_to_end(into).map(drop)
+        at(self.path.join(name), |path| {
+            let file = fs::File::open(path)?;
+            into.clear();
+            into.reserve_exact(usize::try_from(file.metadata()?.len().min(bytes_max)).unwrap_or(0));
+            file.take(bytes_max).read_to_end(into).map(drop)
+        })
     }
 
     #[cfg(target_os = "linux")]
@@ -101,14 +124,31 @@ impl Disk for Directory {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
         options.append(true).create(true).mode(0o600);
-        Ok(Arc::new(options.open(self.path.join(name))?))
+        Ok(Arc::new(at(self.path.join(name), |path| {
+            options.open(path)
+        })?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        match fs::remove_file(self.path.join(name)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        match at(self.path.join(name), |path| fs::remove_file(path)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             removed => removed,
         }
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        at(self.path.join(from), |path| {
+            fs::rename(path, self.path.join(to))
+        })
+    }
+
+    fn size(&self, name: &str) -> io::Result<u64> {
+        at(self.path.join(name), |path| Ok(fs::metadata(path)?.len()))
+    }
+
+    fn free_bytes(&self) -> u64 {
+        let system = rustix::fs::fstatvfs(&self.handle);
+        system.map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize))
     }
 
     fn sync_directory(&self) -> io::Result<()> {

@@ -23,7 +23,16 @@ pub trait Disk: Send + Sync + 'static {
     /// Succeeds if the file does not exist.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Makes the creation and removal of files survive a power loss.
+    /// Replaces the file `to` if it exists.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+
+    /// The length of a file in bytes.
+    fn size(&self, name: &str) -> io::Result<u64>;
+
+    /// The bytes that can still be written. `u64::MAX` if the system does not tell.
+    fn free_bytes(&self) -> u64;
+
+    /// Makes the creation, renaming and removal of files survive a power loss.
     fn sync_directory(&self) -> io::Result<()>;
 
     /// Text that changes whenever the machine loses its page cache. Empty if the system provides none.

@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, io, sync::Arc};
 
 use super::{
+    aside,
     disk::{Disk, File},
     reader::{Segments, segment_starts},
     schedule::Schedule,
@@ -11,6 +12,8 @@ use super::{
 
 /// A file that shows that a node has used the directory. Without it, a node that starts empty has lost nothing.
 const USED: &str = "used";
+/// A file that a starting node creates and removes, to test its access to the directory.
+const PROBE: &str = "probe.tmp";
 
 pub(super) struct Files {
     /// The position and the time of creation of each segment that is not obsolete, the oldest first. Not empty.
@@ -19,6 +22,8 @@ pub(super) struct Files {
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) synced: u64,
+    /// Whether a sync has succeeded that began when the WAL had all parts.
+    pub(super) is_durable: bool,
     pub(super) schedule: Schedule,
     /// The segments with unsynced bytes. The last one is appended to.
     open: Vec<Arc<dyn File>>,
@@ -40,6 +45,21 @@ pub fn was_used(disk: &dyn Disk) -> bool {
         .is_ok_and(|it| it.iter().any(|name| name == USED))
 }
 
+/// Checks that this process may read and change the directory and the files of its log. Changes no log.
+///
+/// # Errors
+/// The first operation that fails.
+pub fn check_access(disk: &dyn Disk) -> io::Result<()> {
+    for name in disk.list()? {
+        if name == USED || segment::start_of(&name).is_some() {
+            disk.read(&name, segment::HEADER_BYTES_MAX, &mut Vec::new())?;
+            disk.open(&name)?;
+        }
+    }
+    disk.open(PROBE)?;
+    disk.remove(PROBE)
+}
+
 /// Removes the segments, the oldest first, so that a rest is recognised as incomplete.
 pub(super) fn remove_segments(disk: &dyn Disk) -> io::Result<()> {
     for start in segment_starts(disk)? {
@@ -48,20 +68,20 @@ pub(super) fn remove_segments(disk: &dyn Disk) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes all that a node has written. Other files stay.
+/// Removes all that a node has written, except for the logs that are set aside. Other files stay.
 ///
 /// # Errors
 /// If a file cannot be removed.
 pub fn discard(disk: &dyn Disk) -> io::Result<()> {
+    aside::finish_moves(disk)?;
     remove_segments(disk)?;
     disk.remove(USED)?;
     disk.sync_directory()
 }
 
 impl Files {
-    /// Replaces all segments by a new WAL that begins at `start`.
+    /// Begins a WAL at `start`. The directory must have no segments.
     pub(super) fn create(disk: &dyn Disk, header: &Header, start: u64) -> io::Result<Self> {
-        remove_segments(disk)?;
         disk.open(USED)?;
         disk.sync_directory()?;
         let origin = if header.starts_empty { start } else { 0 };
@@ -113,6 +133,7 @@ impl Files {
             start: positions.start,
             end: positions.end,
             synced: positions.end,
+            is_durable: false,
             schedule,
             open: Vec::new(),
             has_new_segment: false,
@@ -120,11 +141,10 @@ impl Files {
     }
 
     pub(super) fn begin_segment(&mut self, disk: &dyn Disk, header: &Header) -> io::Result<()> {
-        let (file, bytes) = (
-            disk.open(&segment::name_of(self.end))?,
-            header.encode(self.end),
-        );
-        file.append(&bytes)?;
+        let (name, bytes) = (segment::name_of(self.end), header.encode(self.end));
+        let file = disk.open(&name)?;
+        // A part of a header would make the WAL look damaged.
+        (file.append(&bytes)).inspect_err(|_| drop(disk.remove(&name)))?;
         self.segments.push_back((self.end, header.created_millis));
         self.end += bytes.len() as u64;
         self.open.push(file);

@@ -32,6 +32,8 @@ pub struct Contents {
     files: BTreeMap<String, FileContents>,
     /// Removed files, which can return until the directory is synced.
     removed: BTreeMap<String, FileContents>,
+    /// The old and new names of renamed files, which can get the old one back until the directory is synced.
+    renamed: Vec<(String, String)>,
     boots: u64,
     fault: Option<DiskFault>,
 }
@@ -83,7 +85,8 @@ impl MemoryDisk {
 
     /// Replaces the files by those of a backup.
     pub fn restore(&self, backup: Contents) {
-        self.contents().files = backup.files;
+        let mut contents = self.contents();
+        (contents.files, contents.renamed) = (backup.files, Vec::new());
     }
 
     /// Changes the bytes of a file.
@@ -100,6 +103,13 @@ impl MemoryDisk {
         contents.boots += 1;
         let removed = std::mem::take(&mut contents.removed).into_iter();
         contents.files.extend(removed.filter(|_| !is_kept()));
+        for (old, new) in std::mem::take(&mut contents.renamed).into_iter().rev() {
+            if !is_kept()
+                && let Some(file) = contents.files.remove(&new)
+            {
+                contents.files.insert(old, file);
+            }
+        }
         contents.files.retain(|_, file| file.is_listed || is_kept());
         for file in contents.files.values_mut() {
             let mut end = file.synced;
@@ -148,9 +158,31 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let mut contents = self.unless(&[DiskFault::ReadOnly])?;
+        let file = contents.files.remove(from).ok_or(io::ErrorKind::NotFound)?;
+        contents.files.insert(to.to_owned(), file);
+        contents.renamed.push((from.to_owned(), to.to_owned()));
+        Ok(())
+    }
+
+    fn size(&self, name: &str) -> io::Result<u64> {
+        let size = self
+            .contents()
+            .files
+            .get(name)
+            .map(|it| it.bytes.len() as u64);
+        Ok(size.ok_or(io::ErrorKind::NotFound)?)
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.unless(&[DiskFault::Full]).map_or(0, |_| u64::MAX)
+    }
+
     fn sync_directory(&self) -> io::Result<()> {
         let mut contents = self.unless(&[DiskFault::FailingSync])?;
         contents.removed.clear();
+        contents.renamed.clear();
         (contents.files.values_mut()).for_each(|file| file.is_listed = true);
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! a change, it *writes* the buffer. Written items survive the end of the process. Once per second or before each
 //! reply, the node *syncs* the WAL. Synced items also survive a power loss. The node reads its WAL only when it starts.
 
+mod aside;
 mod buffer;
 mod directory;
 mod disk;
@@ -14,6 +15,7 @@ mod load;
 mod memory_disk;
 mod reader;
 mod resume;
+mod retire;
 mod schedule;
 mod segment;
 mod state;
@@ -34,14 +36,11 @@ use std::{
 
 use shard_cache_membership::identity::BootId;
 
-use self::{
-    buffer::lock,
-    writer::{State, Writer},
-};
 pub use self::{
+    aside::{AsideLog, finish_moves},
     directory::{Directory, DirectoryError},
     disk::{Disk, File},
-    files::{discard, was_used},
+    files::{check_access, discard, was_used},
     load::{Ending, Loaded, inspect, load},
     memory_disk::{Contents, DiskFault, MemoryDisk},
     reader::{ReadError, Segments, Tail, last_header},
@@ -49,6 +48,10 @@ pub use self::{
     segment::{FORMAT_VERSION, Header, Identity},
     state::{Marks, SavedPeer, SavedRing},
     upkeep::CheckpointSlot,
+};
+use self::{
+    buffer::lock,
+    writer::{State, Writer},
 };
 use crate::{
     clock::{BoxFuture, Clock, Monotonic},
@@ -221,13 +224,7 @@ impl Wal {
 
     /// Whether a restart would find all data of the node.
     pub fn is_complete(&self) -> bool {
-        self.0
-            .as_ref()
-            .is_some_and(|it| match &it.writer.output().state {
-                State::Open(files) => files.is_complete(),
-                State::Loading { .. } => true,
-                State::Failed(_) | State::Closed => false,
-            })
+        (self.0.as_ref()).is_some_and(|it| it.writer.output().is_complete())
     }
 
     /// Why the WAL was given up. `None` again when a new one is complete. Does not wait for the disk.
@@ -241,13 +238,18 @@ impl Wal {
         Some(Duration::from_secs_f64(seconds)).filter(|it| *it >= STALL_TIME)
     }
 
-    /// Deletes the WAL, and begins a new one for a node without data.
-    pub fn clear(&self, boot_id: BootId) {
+    /// Begins a new WAL for a node without data. Sets the present one aside under `aside_reason`, a word of lower-case
+    /// letters and underscores. Without a reason, deletes it.
+    pub fn clear(&self, boot_id: BootId, aside_reason: Option<&'static str>) {
         let Some(shared) = &self.0 else { return };
         lock(&shared.state).retain(|kind, _| ![items::ROSTER, items::FORMER_BOOTS].contains(kind));
         let mut output = shared.writer.output();
         output.identity.boot_id = boot_id;
+        if let Some(reason) = aside_reason {
+            output.retirement.keep(reason);
+        }
         shared.writer.begin(&mut output, true);
+        output.retirement.note_data_discarded();
         drop(output);
         shared.repeat_state();
     }
@@ -265,18 +267,32 @@ impl Wal {
         disk::run(&*shared.writer.disk, end).await;
     }
 
-    /// Deletes the WAL for good, because the node leaves the cluster.
-    pub async fn close(&self) {
+    /// Ends the WAL for good, because the node leaves the cluster. If it `has_data`, sets it aside until
+    /// [`note_handed_over`](Self::note_handed_over).
+    pub async fn close(&self, has_data: bool) {
         let Some(shared) = &self.0 else { return };
         let writer = Arc::clone(&shared.writer);
         let close = move || {
             let mut output = writer.output();
+            writer.write_buffer(&mut output);
+            if has_data && output.is_complete() {
+                output.retirement.keep(aside::LEFT);
+            }
             writer.end(&mut output, State::Closed);
-            if let Err(error) = discard(&*writer.disk) {
-                tracing::error!(%error, "cannot delete the log");
+            let retired = writer.retire(&mut output);
+            if let Err(error) = retired.and_then(|()| discard(&*writer.disk)) {
+                tracing::error!(%error, "cannot remove the log");
             }
         };
         disk::run(&*shared.writer.disk, close).await;
+    }
+
+    /// Deletes the log that [`close`](Self::close) has set aside, because other nodes have all of its data.
+    pub async fn note_handed_over(&self) {
+        let Some(shared) = &self.0 else { return };
+        let writer = Arc::clone(&shared.writer);
+        let delete = move || writer.output().retirement.delete_redundant(&*writer.disk);
+        disk::run(&*shared.writer.disk, delete).await;
     }
 
     pub fn append_slot(&self, slot: Slot, saved: &SavedSlot) {

@@ -5,12 +5,12 @@ use std::{io, sync::Arc, sync::atomic::Ordering::SeqCst};
 use shard_cache_membership::identity::BootId;
 
 use super::{
-    Header, Loaded, Wal,
+    Header, Loaded, Wal, aside,
     buffer::lock,
     disk::{self, Disk},
     files::Files,
-    items, last_header,
-    segment::{FRAME_HEADER_BYTES, HEADER_BYTES_MAX},
+    items,
+    segment::FRAME_HEADER_BYTES,
     state,
     writer::State,
 };
@@ -35,11 +35,11 @@ impl Loaded {
 impl Wal {
     /// Continues the WAL that was loaded. If `boot_id` is a new one, call [`Loaded::prepare_successor`] first.
     ///
-    /// Returns `false` if the files can be neither continued nor deleted. The node must then take a new boot id, because
-    /// its next start would take them for its latest state.
-    pub fn resume(&self, loaded: &Loaded, boot_id: BootId) -> BoxFuture<bool> {
+    /// # Errors
+    /// If the disk fails. The log stays intact, and the node must not start.
+    pub fn resume(&self, loaded: &Loaded, boot_id: BootId) -> BoxFuture<io::Result<()>> {
         let Some(shared) = self.0.clone() else {
-            return Box::pin(std::future::ready(false));
+            return Box::pin(std::future::ready(Ok(())));
         };
         *lock(&shared.marks) = loaded.marks.clone();
         if !loaded.former_boots.is_empty() {
@@ -54,16 +54,13 @@ impl Wal {
             let (writer, disk) = (&shared.writer, &*shared.writer.disk);
             let mut output = writer.output();
             let State::Loading { is_outdated } = output.state else {
-                return false;
+                return Ok(());
             };
             (output.is_resuming, output.identity.boot_id) = (true, boot_id);
             let header = Header {
                 is_recovering: true,
                 ..writer.header(&output.identity, false)
             };
-            // A failed attempt may have added the headers of segments, and the frame.
-            let added_max =
-                2 * HEADER_BYTES_MAX + succession.as_ref().map_or(0, |it| it.len() as u64);
             let resumed = match succession {
                 None => Files::resume(disk, &header, (&segments, schedule)),
                 Some(frame) => {
@@ -77,21 +74,13 @@ impl Wal {
                     resumed.and_then(|files| succeed(files, disk, frame, &header))
                 }
             };
-            match resumed {
-                Ok(files) => {
-                    writer.durable_mark.store(served_end, SeqCst);
-                    output.state = State::Open(files);
-                    if is_outdated {
-                        writer.begin(&mut output, false);
-                    }
-                    true
-                }
-                Err(error) => {
-                    writer.durable_mark.store(segments.end + added_max, SeqCst);
-                    writer.fail(&mut output, &error);
-                    last_header(disk).is_none()
-                }
+            output.state = State::Open(resumed?);
+            writer.durable_mark.store(served_end, SeqCst);
+            if is_outdated {
+                output.retirement.keep(aside::REPLACED);
+                writer.begin(&mut output, false);
             }
+            Ok(())
         })
     }
 }

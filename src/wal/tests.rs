@@ -1,5 +1,6 @@
 //! Writes a WAL to a disk in memory, and loads it into another store.
 
+mod aside;
 mod faults;
 mod format;
 mod successors;
@@ -76,7 +77,7 @@ impl Node {
 
     fn new(limits: Limits, max: u64) -> Self {
         let node = Self::on(&MemoryDisk::default(), limits, max);
-        node.wal.clear(BootId(7));
+        node.wal.clear(BootId(7), None);
         node.wal.end_recovery();
         node
     }
@@ -94,7 +95,7 @@ impl Node {
         let next = Self::on(&self.disk, limits, self.shared().writer.limit.max);
         let loaded = next.load().await.unwrap().expect("a log");
         assert!(loaded.is_complete());
-        assert!(next.wal.resume(&loaded, loaded.boot_id()).await);
+        next.wal.resume(&loaded, loaded.boot_id()).await.unwrap();
         next.wal.end_recovery();
         (next, loaded.ending)
     }
@@ -125,6 +126,11 @@ impl Node {
         remnants.ghosts.retain(|it| Some(it.1) > flushed);
         remnants.promises.retain(|it| Some(it.1) > flushed);
         remnants
+    }
+
+    fn aside_reasons(&self) -> Vec<String> {
+        let logs = AsideLog::list(&self.disk).unwrap();
+        logs.into_iter().map(|it| it.reason).collect()
     }
 
     fn segments(&self) -> Vec<String> {
@@ -261,11 +267,14 @@ async fn an_overwritten_value_leaves_the_disk_within_a_day() {
 }
 
 #[tokio::test]
-async fn a_node_that_leaves_deletes_its_log() {
+async fn a_node_that_leaves_deletes_its_log_after_the_handover() {
     let node = Node::new(LIMITS, AMPLE);
     node.set(1);
-    node.wal.close().await;
+    node.wal.close(true).await;
     node.set(2);
     node.upkeep();
+    assert!(node.segments().is_empty());
+    assert_eq!(node.aside_reasons(), ["left"]);
+    node.wal.note_handed_over().await;
     assert_eq!(node.disk.list().unwrap(), Vec::<String>::new());
 }

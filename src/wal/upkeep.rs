@@ -8,7 +8,7 @@ use std::{
 use super::{
     Shared,
     buffer::lock,
-    disk, files, items,
+    disk, items,
     writer::{Output, State},
 };
 use crate::{
@@ -143,12 +143,14 @@ impl Shared {
                 writer.fail(output, &writer.too_small(live / 2 * 3))
             }
             State::Failed(since) if now.monotonic >= since + RETRY_INTERVAL && limit.fits(live) => {
+                output.retirement.make_room(&*writer.disk, live, limit.max);
                 writer.begin(output, false);
             }
-            // The disk may have been read-only at the failure. Until the old WAL is deleted, only peers can reject it.
-            State::Failed(_) => drop(files::remove_segments(&*writer.disk)),
+            // The disk may have been read-only at the failure. Until the old WAL is set aside, only peers can reject it.
+            State::Failed(_) => drop(writer.retire(output)),
             _ => {}
         }
+        (output.retirement).measure(&*writer.disk, &writer.metrics, now.monotonic);
         output.segment_bytes = limit.segment_bytes(live);
         let State::Open(files) = &mut output.state else {
             return false;
@@ -167,6 +169,9 @@ impl Shared {
         if files.is_complete() && writer.metrics.persistence_failed.set(0) == 1 {
             *lock(&writer.failure) = None;
             tracing::info!("the log is complete again");
+        }
+        if files.is_durable {
+            output.retirement.delete_redundant(&*writer.disk);
         }
         let size = files.end - files.start;
         let is_crowded = size.max(files.schedule.peak(files.end, live)) > limit.crowded();

@@ -16,10 +16,12 @@ use std::{
 use tokio::sync::Notify;
 
 use super::{
+    aside,
     buffer::{Buffer, lock},
     disk::Disk,
-    files::{self, Files},
+    files::Files,
     items,
+    retire::Retirement,
     schedule::SizeLimit,
     segment::{FORMAT_VERSION, FRAME_HEADER_BYTES, Header, Identity},
 };
@@ -58,7 +60,19 @@ pub(super) struct Output {
     pub(super) is_resuming: bool,
     /// Whether the node has recorded its graceful stop. Each later frame repeats that record, and is synced at once.
     pub(super) has_stopped: bool,
+    pub(super) retirement: Retirement,
     spare: Vec<u8>,
+}
+
+impl Output {
+    /// Whether a restart would find all data of the node.
+    pub(super) fn is_complete(&self) -> bool {
+        match &self.state {
+            State::Open(files) => files.is_complete(),
+            State::Loading { .. } => true,
+            State::Failed(_) | State::Closed => false,
+        }
+    }
 }
 
 pub(super) struct Writer {
@@ -108,6 +122,7 @@ impl Writer {
                 segment_bytes: limit.segment_bytes(0),
                 is_resuming: false,
                 has_stopped: false,
+                retirement: Retirement::default(),
                 spare: Vec::new(),
             }),
             syncing: Mutex::default(),
@@ -249,6 +264,7 @@ impl Writer {
         let State::Open(files) = &mut output.state else {
             return;
         };
+        let is_complete = files.is_complete();
         let job = files.begin_sync(files.schedule.needed_from());
         drop(output);
         let result = job.run(&*self.disk);
@@ -258,6 +274,7 @@ impl Writer {
             match result {
                 Ok(()) => {
                     (files.start, files.synced) = (job.kept.start, job.kept.end);
+                    files.is_durable = is_complete;
                     if is_serving {
                         self.durable_mark.fetch_max(files.synced, SeqCst);
                     }
@@ -282,17 +299,25 @@ impl Writer {
         self.progress.notify_waiters();
     }
 
-    /// Gives the WAL up, and deletes it if possible.
+    /// Removes the segments of a WAL that has ended. See [`Retirement`].
+    pub(super) fn retire(&self, output: &mut Output) -> io::Result<()> {
+        output.retirement.run(&*self.disk, self.limit.max)
+    }
+
+    /// Gives the WAL up, and sets it aside if possible.
     pub(super) fn fail(&self, output: &mut Output, error: &io::Error) {
+        if matches!(&output.state, State::Open(files) if files.is_complete()) {
+            output.retirement.keep(aside::FAILED);
+        }
         self.end(output, State::Failed(self.clock.monotonic()));
         *lock(&self.failure) = Some(error.to_string());
-        let is_deleted = files::remove_segments(&*self.disk).is_ok();
+        let is_removed = self.retire(output).is_ok();
         // Otherwise a power loss could bring the segments back.
         let _fails_on_a_broken_disk = self.disk.sync_directory();
         if self.metrics.persistence_failed.set(1) == 0 {
             tracing::error!(
                 %error,
-                is_deleted,
+                is_removed,
                 "cannot write the log: continuing in memory, and a restart would begin empty"
             );
         }
@@ -307,7 +332,8 @@ impl Writer {
         self.write_buffer(output);
         let header = self.header(&output.identity, starts_empty);
         let start = self.durable_mark.load(SeqCst).max(1);
-        match Files::create(&*self.disk, &header, start) {
+        let retired = self.retire(output);
+        match retired.and_then(|()| Files::create(&*self.disk, &header, start)) {
             Ok(files) => output.state = State::Open(files),
             Err(error) => self.fail(output, &error),
         }

@@ -1,11 +1,15 @@
 //! A node with a data directory keeps its data across restarts, and never serves data that is damaged or outdated.
 
+mod aside;
+mod members;
+
 use std::{
     fs,
     ops::Range,
     path::{Path, PathBuf},
 };
 
+use futures_util::future::join_all;
 use shard_cache_client::{CallOptions, Ttl, Value};
 
 use crate::harness::{
@@ -43,6 +47,13 @@ impl Scratch {
         let cluster = Cluster::launch(names.iter().map(launch)).await;
         set(&cluster[0], KEYS, "old").await;
         cluster
+    }
+
+    async fn aside_reasons(&self, name: &str) -> Vec<String> {
+        let logs = self.data(&["list", "-o", "json"], name).await.json();
+        let logs = logs.as_array().expect("a list").iter();
+        logs.map(|it| it["reason"].as_str().expect("a word").to_owned())
+            .collect()
     }
 
     async fn data(&self, arguments: &[&str], name: &str) -> command::Ended {
@@ -87,6 +98,31 @@ async fn assert_values(node: &NodeProcess, keys: Range<usize>, text: Option<&str
         let expected = text.map(|it| Value::Text(it.to_owned()));
         assert_eq!(read.await.hit.map(|it| it.value), expected, "{key}");
     }
+}
+
+/// Writes other keys until each of the nodes has synced three times. The first sync may have begun before the call. The
+/// second raises the durable mark, and with the third, the peers have it in their own logs.
+async fn write_until_synced(writer: &NodeProcess, nodes: &[NodeProcess]) {
+    let count = async |node: &NodeProcess| {
+        let text = node.http("/metrics").await.expect("metrics").body;
+        let name = "shardcache_persistence_sync_duration_seconds_count ";
+        let count = text
+            .lines()
+            .find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
+        count.expect("the number of syncs")
+    };
+    let syncs = async || join_all(nodes.iter().map(count)).await;
+    let before = syncs().await;
+    until("three syncs", PATIENCE, async || {
+        set(writer, KEYS.end..KEYS.end + 10, "later").await;
+        let now = syncs().await;
+        let is_synced = now
+            .iter()
+            .zip(&before)
+            .all(|(now, before)| *now >= before + 3);
+        met(is_synced, format!("{now:?}"))
+    })
+    .await;
 }
 
 async fn until_metric(node: &NodeProcess, name: &str, labels: &[(&str, &str)]) {
@@ -169,6 +205,7 @@ async fn a_node_with_a_damaged_log_starts_empty() {
     cluster[0].restart().await;
     started(&cluster[0], "new", "damaged").await;
     assert_values(&cluster[0], KEYS, None).await;
+    assert_eq!(scratch.aside_reasons("n1").await, ["damaged"]);
 }
 
 #[tokio::test]
@@ -182,10 +219,16 @@ async fn a_restored_backup_is_not_used() {
     // Each quorum includes n2, so n1 learns its durable mark.
     cluster[2].kill9();
     set(&cluster[0], KEYS, "new").await;
+    write_until_synced(&cluster[0], &cluster.nodes()[..2]).await;
     cluster[1].kill9();
     copy(&scratch.of("backup"), &scratch.of("n2"));
     cluster[1].restart().await;
     started(&cluster[1], "new", "stale").await;
+    until("the log is set aside", PATIENCE, async || {
+        let reasons = scratch.aside_reasons("n2").await;
+        met(reasons == ["stale"], reasons.join(" "))
+    })
+    .await;
     cluster[2].restart().await;
     assert_values(&cluster[1], KEYS, Some("new")).await;
 }

@@ -9,7 +9,7 @@ use super::{Cluster, lock, ring_member};
 use crate::{
     disk::SimDisk,
     history::Event,
-    world::{HostId, HostState},
+    world::{HostId, HostState, nanos},
 };
 
 /// What the simulator knows of a node's directory.
@@ -168,9 +168,11 @@ impl Cluster {
         self.directory(index, record).unwrap_or(boot_id)
     }
 
-    /// Waits until a node that has just started has decided what becomes of its data, and checks the decision.
+    /// Waits until a node that has just started has decided what becomes of its data, and checks the decision. If its
+    /// disk stops the start, restarts it as a supervisor would.
     pub(super) async fn watch_start(self, index: u16) {
         let life = self.world().life(HostId(index));
+        let restart_at = self.world().now() + nanos(Duration::from_secs(1));
         while let Some(node) = self
             .node(index)
             .filter(|_| self.world().life(HostId(index)) == life)
@@ -178,7 +180,15 @@ impl Cluster {
             if !node.wal().is_recovering() {
                 return self.finish_start(index, &node);
             }
+            let has_failed = node.has_failed_to_start();
             drop(node);
+            if has_failed && self.world().now() >= restart_at {
+                self.crash(index, HostState::Ended);
+                if let Err(error) = self.start(index) {
+                    self.fail(format!("node-{index} does not start: {error}"));
+                }
+                return;
+            }
             self.world().sleep(Duration::from_millis(20)).await;
         }
     }

@@ -3,10 +3,14 @@
 //! - If the WAL has all that the node has written, the node continues under its boot id. To the other nodes, this looks
 //!   like a pause.
 //! - After a power loss, the node takes a new boot id. It keeps the synced data and slot states as a *successor*.
-//! - In all other cases the node starts empty, because the data could bring deleted values back.
+//! - In all other cases the node starts empty, because the data could bring deleted values back. It sets the log
+//!   aside.
+//!
+//! If the disk reports an error, the node does not start, and the log stays as it is.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io,
     net::SocketAddr,
     sync::Arc,
 };
@@ -23,7 +27,7 @@ use crate::{
         roster::{ADOPT_INTERVAL, DatedRoster, Decision, Obsolete, Recovery, RosterState},
     },
     telemetry::StartOutcome,
-    wal::{self, Ending, Loaded, SavedPeer, SavedRing},
+    wal::{self, Ending, Loaded, ReadError, SavedPeer, SavedRing},
 };
 
 /// Largest number of members that a waiting node asks at a time.
@@ -69,15 +73,19 @@ impl RingController {
             .metrics
             .persistence_loaded_records
             .set(records as i64);
+        let is_newer = matches!(loaded, Err(ReadError::NewerFormat(_)));
         let outcome = match loaded {
-            _ if self.phase() == Phase::Leaving => return self.discard_data(),
+            _ if self.phase() == Phase::Leaving => return self.discard_data(None),
+            Err(ReadError::Io(error)) => return self.fail_start(error),
             Ok(Some(loaded)) if loaded.boot_id() != self.own.boot_id => StartOutcome::Damaged,
             Ok(Some(loaded)) if !loaded.is_complete() => StartOutcome::Incomplete,
-            Ok(Some(loaded)) if loaded.ring.is_none() => StartOutcome::NotMember,
-            Ok(Some(loaded)) => {
-                tracing::info!(records, ?took, ending = ?loaded.ending, "loaded the data directory");
-                return self.keep(loaded).await;
-            }
+            Ok(Some(mut loaded)) => match loaded.ring.take() {
+                Some(ring) => {
+                    tracing::info!(records, ?took, ending = ?loaded.ending, "loaded the data directory");
+                    return self.keep(loaded, ring).await;
+                }
+                None => StartOutcome::NotMember,
+            },
             Ok(None) if was_used => StartOutcome::Missing,
             Ok(None) => StartOutcome::First,
             Err(error) => {
@@ -85,16 +93,26 @@ impl RingController {
                 StartOutcome::Damaged
             }
         };
-        if directory.boot_id.is_some() {
-            return self.start_empty(outcome).await;
-        }
+        let aside_reason = match outcome {
+            _ if is_newer => Some("newer_format"),
+            StartOutcome::Damaged | StartOutcome::Incomplete => Some(outcome.describe().1),
+            _ => self.aside_reason(outcome),
+        };
         self.note_start(outcome);
-        self.discard_data();
+        if directory.boot_id.is_some() {
+            return self.start_over(aside_reason).await;
+        }
+        self.discard_data(aside_reason);
         self.announce(Phase::Joining).await;
     }
 
+    /// Ends this task, so that the node never serves and never changes its log.
+    fn fail_start(&self, error: io::Error) {
+        (self.node_phase).send_modify(|it| it.start_failure = Some(Arc::new(error)));
+    }
+
     /// Keeps the loaded data until the other nodes show whether it may be used.
-    async fn keep(&mut self, mut loaded: Loaded) {
+    async fn keep(&mut self, mut loaded: Loaded, ring: SavedRing) {
         let clock = &self.context.node_clock;
         let newest = loaded.newest.millis().saturating_sub(DRIFT_MAX_MILLIS);
         let logged_millis = newest.max(loaded.clock_millis);
@@ -113,10 +131,9 @@ impl RingController {
             loaded.prepare_successor();
             self.take_new_boot_id();
         }
-        let is_writable = self.context.wal.resume(&loaded, self.own.boot_id).await;
-        let Some(ring) = loaded.ring.clone().filter(|_| is_writable) else {
-            return self.start_empty(StartOutcome::Unwritable).await;
-        };
+        if let Err(error) = self.context.wal.resume(&loaded, self.own.boot_id).await {
+            return self.fail_start(error);
+        }
         let is_interrupted =
             !loaded.former_boots.is_empty() && loaded.served_end < loaded.segments.end;
         let now = self.context.clock.monotonic();
@@ -142,7 +159,7 @@ impl RingController {
 
     async fn start_empty(&mut self, outcome: StartOutcome) {
         self.note_start(outcome);
-        self.start_over().await;
+        self.start_over(self.aside_reason(outcome)).await;
     }
 
     fn note_start(&self, outcome: StartOutcome) {
@@ -194,7 +211,7 @@ impl RingController {
         let now = self.context.clock.monotonic();
         let is_early = self.context.clock.wall_millis() < waiting.not_before_millis;
         match waiting.recovery.decide(view, &self.commands, now) {
-            _ if self.phase() == Phase::Leaving => self.discard_data(),
+            _ if self.phase() == Phase::Leaving => self.discard_data(None),
             Decision::Resume(_) if is_early || self.context.clocks.awaits_exact_sample(now) => {
                 self.wait_for(view, &[])
             }

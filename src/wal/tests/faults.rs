@@ -107,10 +107,12 @@ async fn a_failing_disk_ends_the_log_until_a_new_one_is_complete() {
         node.set(7);
         node.upkeep();
         assert!(!node.wal.is_complete() && node.segments().is_empty());
+        assert_eq!(node.aside_reasons(), ["failed"], "{fault:?}");
         node.clock.sleep(Duration::from_secs(30)).await;
         (0..3).for_each(|_| node.upkeep());
         assert_eq!(node.metrics.persistence_failed.get(), 0, "{fault:?}");
         assert_eq!(node.wal.failure(), None);
+        assert_eq!(node.aside_reasons(), [""; 0], "{fault:?}");
         assert_eq!(node.restarted(LIMITS).await.0.records().len(), 7);
     }
 }
@@ -125,7 +127,7 @@ async fn interrupted_recoveries_do_not_hide_that_a_log_is_stale() {
         let next = Node::on(&node.disk, LIMITS, AMPLE);
         let loaded = next.load().await.unwrap().expect("a log");
         assert!(loaded.served_end < node.wal.durable_mark());
-        assert!(next.wal.resume(&loaded, loaded.boot_id()).await);
+        next.wal.resume(&loaded, loaded.boot_id()).await.unwrap();
     }
     let (active, _) = node.restarted(LIMITS).await;
     let loaded = inspect(&node.disk).unwrap().expect("a log");
@@ -142,7 +144,8 @@ fn data_that_outgrows_the_limit_ends_the_log() {
         node.upkeep();
     }
     assert_eq!(node.metrics.persistence_failed.get(), 1);
-    assert_eq!((node.disk.bytes(), node.records().len()), (0, 1999));
+    assert_eq!((node.segments().len(), node.records().len()), (0, 1999));
+    assert_eq!(node.aside_reasons(), ["failed"]);
 }
 
 #[tokio::test]
@@ -161,4 +164,37 @@ async fn writes_wait_while_syncs_are_late() {
     assert!(futures_util::poll!(&mut synced).is_pending());
     node.shared().writer.sync();
     synced.await;
+}
+
+#[tokio::test]
+async fn a_disk_that_fails_during_a_start_leaves_the_log_intact() {
+    for fault in [DiskFault::Full, DiskFault::ReadOnly, DiskFault::FailingSync] {
+        let (node, _) = with_five_values();
+        node.disk.set_fault(Some(fault));
+        let next = Node::on(&node.disk, LIMITS, AMPLE);
+        let loaded = next.load().await.unwrap().expect("a log");
+        assert!(
+            next.wal.resume(&loaded, BootId(7)).await.is_err(),
+            "{fault:?}"
+        );
+        next.upkeep();
+        node.disk.set_fault(None);
+        assert_eq!(
+            node.restarted(LIMITS).await.0.records().len(),
+            5,
+            "{fault:?}"
+        );
+    }
+}
+
+#[test]
+fn the_access_check_finds_files_that_cannot_be_read_or_changed() {
+    let (node, _) = with_five_values();
+    let names = node.disk.list().unwrap();
+    check_access(&node.disk).unwrap();
+    for fault in [DiskFault::FailingRead, DiskFault::ReadOnly] {
+        node.disk.set_fault(Some(fault));
+        assert!(check_access(&node.disk).is_err(), "{fault:?}");
+    }
+    assert_eq!(node.disk.list().unwrap(), names);
 }

@@ -37,7 +37,7 @@ async fn succeed(disk: &MemoryDisk, boot_id: u64) -> Node {
     let mut loaded = node.load().await.unwrap().expect("a log");
     assert_eq!(loaded.ending, Ending::PowerLoss);
     loaded.prepare_successor();
-    assert!(node.wal.resume(&loaded, BootId(boot_id)).await);
+    node.wal.resume(&loaded, BootId(boot_id)).await.unwrap();
     node
 }
 
@@ -86,7 +86,7 @@ async fn a_power_loss_right_after_a_recovery_does_not_make_the_log_stale() {
 #[tokio::test]
 async fn a_node_that_starts_empty_succeeds_no_boot_id() {
     let node = succeed(&after_power_loss(), 8).await;
-    node.wal.clear(BootId(9));
+    node.wal.clear(BootId(9), None);
     node.wal.end_recovery();
     node.upkeep();
     assert_eq!(inspect(&node.disk).unwrap().unwrap().former_boots, []);
