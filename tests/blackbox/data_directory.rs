@@ -104,7 +104,8 @@ async fn assert_values(node: &NodeProcess, keys: Range<usize>, text: Option<&str
 /// second raises the durable mark, and with the third, the peers have it in their own logs.
 async fn write_until_synced(writer: &NodeProcess, nodes: &[NodeProcess]) {
     let count = async |node: &NodeProcess| {
-        let text = node.http("/metrics").await.expect("metrics").body;
+        let body = node.http("/metrics").await.expect("metrics").body;
+        let text = String::from_utf8_lossy(&body);
         let name = "shardcache_persistence_sync_duration_seconds_count ";
         let count = text
             .lines()
