@@ -72,6 +72,17 @@ pub fn thread_cpu_time() -> Duration {
     Duration::try_from(time).unwrap_or_default()
 }
 
+/// A monotonic time that advances in steps of a few milliseconds. It needs no system call, so a Lua script reads
+/// [`thread_cpu_time`] only after this time has advanced.
+#[must_use]
+pub fn coarse_time() -> Duration {
+    #[cfg(target_os = "linux")]
+    let clock = rustix::time::ClockId::MonotonicCoarse;
+    #[cfg(not(target_os = "linux"))]
+    let clock = rustix::time::ClockId::Monotonic;
+    Duration::try_from(rustix::time::clock_gettime(clock)).unwrap_or_default()
+}
+
 /// A seed from which each component derives its own random stream.
 #[derive(Clone, Copy, Debug)]
 pub struct Entropy {

@@ -380,7 +380,9 @@ impl<'a> Entries<'a> {
         if let [place] = *self.places {
             let before = self.all[place].clone();
             return apply(self).unwrap_or_else(|fault| {
-                self.all[place] = before;
+                // The next command must not draw the same random numbers as the failed one.
+                let context = self.all[place].context;
+                self.all[place] = Entry { context, ..before };
                 fault.into()
             });
         }

@@ -130,12 +130,13 @@ impl Port {
     #[must_use]
     pub fn new(guard: Arc<RequestGuard>, number: u16) -> Arc<Self> {
         let memory_bytes = guard.queries.snapshot().memory_limit_bytes;
-        let seed = guard.clock.system_millis() << 20;
+        // Nodes that start at the same time must not draw the same random numbers.
+        let seed = xxh3_64_with_seed(guard.node.as_bytes(), guard.clock.system_millis() << 20);
         let script_timeout = guard.limits.script_timeout.as_millis();
         Arc::new(Self {
             script_timeout_millis: u32::try_from(script_timeout).unwrap_or(u32::MAX),
             unread: UnreadBudget::new(memory_bytes, guard.metrics.unread_bytes.clone()),
-            clients: Clients::new(xxh3_64_with_seed(guard.node.as_bytes(), seed)),
+            clients: Clients::new(seed),
             monitoring: monitoring::Monitoring::new(&guard),
             guard,
             number,

@@ -59,6 +59,8 @@ pub(super) struct ScriptStep {
     pub(super) is_read_only: bool,
     database: Database,
     access: Access,
+    /// The seed of `math.random` if the script runs as a transaction. All runs of this call use it.
+    seed: u64,
 }
 
 impl std::fmt::Debug for ScriptStep {
@@ -107,6 +109,7 @@ impl ScriptStep {
             is_read_only: call.is_read_only,
             database,
             access,
+            seed: port.next_seeds(),
         })
     }
 
@@ -132,6 +135,7 @@ impl ScriptStep {
             state,
             missing: Missing::default(),
             questions: 0,
+            seed: self.seed,
         };
         let (result, mut host) = lua::run(script, &self.names, &self.arguments, host);
         if result.is_err() {
@@ -205,7 +209,10 @@ fn call_on_one_key(
     let names = vec![name];
     let is_read_only = is_read_only || lua::is_read_only(&script.text);
     let mut call = Call::on_key_at(command, 3, move |entry| {
+        // Advances the seed of the entry, which the next command of a pipeline also uses.
+        let seed = entry.random(usize::MAX) as u64;
         let host = SingleKey {
+            seed,
             name: names[0].clone(),
             entry: entry.clone(),
             is_read_only,

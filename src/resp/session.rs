@@ -312,7 +312,7 @@ impl Session {
             seed: port.next_seeds(),
             script_timeout_millis: port.script_timeout_millis,
         });
-        caller.seed += 1;
+        caller.seed = caller.seed.wrapping_add(1);
         caller.protocol = self.protocol;
         *caller
     }

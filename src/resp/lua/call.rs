@@ -10,6 +10,9 @@ use super::{
     state::{State, VALUE},
 };
 
+/// Maximum number of values that one call can return.
+pub(super) const RETURNED_MAX: usize = 7900;
+
 /// A call with its arguments, which are numbered from 1.
 pub(super) struct Call<'a> {
     pub(super) lua: &'a Lua,
@@ -77,6 +80,11 @@ impl Call<'_> {
             return Ok(default);
         }
         self.integer(number)
+    }
+
+    pub(super) fn table(&self, number: usize) -> Result<&Table, Failure> {
+        let table = self.value(number).as_table();
+        table.ok_or_else(|| self.wrong_type(number, "table"))
     }
 
     fn wrong_type(&self, number: usize, expected: &str) -> Failure {

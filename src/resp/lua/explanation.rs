@@ -4,13 +4,9 @@ use mlua::{Error, Lua, Value};
 
 use super::{
     MEMORY_BYTES_MAX, ScriptError,
-    failure::{LuaError, describe, error_field},
+    failure::{LuaError, SANDBOX, describe, error_field},
     state::OUT_OF_MEMORY,
 };
-
-/// Chunk name of `sandbox.lua`, which prepares the interpreter. The position in an error message skips its stack
-/// frames, and names the calling line of the script.
-pub(super) const SANDBOX: &str = "=sandbox";
 
 pub(super) struct Explanation {
     message: String,

@@ -2,7 +2,13 @@
 
 use std::fmt;
 
-use mlua::{Error, Lua, Value};
+use mlua::{Error, Lua, LuaString, Value};
+
+/// Chunk name of `sandbox.lua`, which prepares the interpreter. The position in an error message skips its stack
+/// frames, and names the calling line of the script.
+pub(super) const SANDBOX: &str = "=sandbox";
+/// Maximum number of bytes that an error message takes from a string of a script. The rest is cut off.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Why a function fails.
 pub(super) enum Failure {
@@ -32,6 +38,17 @@ impl Failure {
 
     pub(super) fn argument(number: usize, reason: impl Into<String>) -> Self {
         Self::Argument(number, reason.into())
+    }
+
+    /// Size of the message in bytes, if the failure owns one.
+    pub(super) fn message_bytes(&self) -> usize {
+        match self {
+            Self::At(text) | Self::Argument(_, text) | Self::Plain(text) | Self::Reply(text) => {
+                text.len()
+            }
+            Self::Interpreter(Error::RuntimeError(text)) => text.len(),
+            Self::Stopped | Self::Interpreter(_) => 0,
+        }
     }
 
     /// Converts the failure to an error for the interpreter. Call this before the failing function returns, because the
@@ -126,15 +143,21 @@ pub(super) fn caught(lua: &Lua, (error, as_table): (Value, bool)) -> mlua::Resul
 /// The field `err` of a table, which is the text of an error reply.
 pub(super) fn error_field(table: &mlua::Table) -> Option<String> {
     match table.raw_get("err") {
-        Ok(Value::String(message)) => Some(message.to_string_lossy()),
+        Ok(Value::String(message)) => Some(message_of(&message)),
         _ => None,
     }
+}
+
+/// A string of a script as the text of an error or a status.
+pub(super) fn message_of(text: &LuaString) -> String {
+    let text = text.as_bytes();
+    String::from_utf8_lossy(&text[..text.len().min(MESSAGE_BYTES_MAX)]).into_owned()
 }
 
 /// The text of a value that was raised as an error.
 pub(super) fn describe(value: &Value) -> String {
     match value {
-        Value::String(text) => text.to_string_lossy(),
+        Value::String(text) => message_of(text),
         Value::Nil => "nil".to_owned(),
         Value::Boolean(flag) => flag.to_string(),
         Value::Integer(number) => number.to_string(),
@@ -153,7 +176,11 @@ pub(super) fn type_name(value: &Value) -> &'static str {
 
 /// Where the running function was called. Empty if no line of a script has called it.
 fn position(lua: &Lua) -> String {
-    let position = lua.inspect_stack(1, |caller| {
+    let is_wrapped = lua.inspect_stack(1, |caller| {
+        caller.source().source.is_some_and(|name| name == SANDBOX)
+    });
+    let level = if is_wrapped == Some(true) { 2 } else { 1 };
+    let position = lua.inspect_stack(level, |caller| {
         let source = caller.source().short_src?.into_owned();
         Some(format!("{source}:{}: ", caller.current_line()?))
     });

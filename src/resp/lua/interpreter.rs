@@ -4,6 +4,7 @@ use std::{
     any::Any,
     cell::{Cell, RefCell},
     rc::Rc,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -17,19 +18,27 @@ use mlua::{
 
 use super::{
     Host, MEMORY_BYTES_MAX, Script, ScriptError, bits,
-    explanation::{Explanation, SANDBOX, explain, explain_error},
-    failure::{Failure, LuaError, caught},
+    call::{Call, function},
+    explanation::{Explanation, explain, explain_error},
+    failure::{Failure, LuaError, SANDBOX, caught, describe},
     json::{self, SharedSettings},
     msgpack, random, redis,
     replies::ReplyBuilder,
     shebang,
-    state::State,
-    strings, structs,
+    state::{COMMAND, ELEMENT, State},
+    strings, structs, tables,
 };
 use crate::resp::reply::Reply;
 
-/// Number of Lua VM instructions between two checks of the time limit (`server.resp.script_timeout`).
-const INSTRUCTIONS: u32 = 1000;
+/// Number of Lua VM instructions between two checks of the CPU time. One instruction on a large string takes
+/// milliseconds, so this number determines how far a script can exceed its time limit.
+const INSTRUCTIONS: u32 = 100;
+/// Number of such checks for one call of [`Host::is_over`].
+const CHECKS_PER_INTERVAL: u32 = 10;
+/// Maximum CPU time for compiling a script. Some texts take a time that is quadratic in their length.
+const COMPILE_TIME_MAX: Duration = Duration::from_millis(500);
+/// The compiler is not interrupted for a text of up to this many bytes.
+const SHORT_TEXT_BYTES: usize = 4096;
 /// Maximum number of compiled scripts that an interpreter caches, and maximum total size of their texts in bytes.
 const COMPILED_MAX: usize = 500;
 const COMPILED_BYTES_MAX: usize = 1 << 20;
@@ -49,6 +58,10 @@ pub(super) struct Interpreter {
     is_frugal: Rc<Cell<bool>>,
     /// Runs a script, given as a function, with its keys and arguments.
     run: Function,
+    /// `loadstring` as scripts see it, which checks the time limit while it compiles.
+    load: Function,
+    /// Bytes in use after the last collection between two scripts.
+    settled_bytes: usize,
     /// Cache of compiled scripts, by the SHA-1 of their text.
     compiled: LruCache<String, Compiled>,
     compiled_bytes: usize,
@@ -75,12 +88,15 @@ impl Interpreter {
             explained.replace(Some(explain(lua, &error)));
             Ok(())
         })?;
-        let caught = lua.create_function(caught)?;
         let libraries = libraries(&lua, &state, &json)?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name(SANDBOX);
-        let (environment, run): (Table, Function) = sandbox.call((libraries, caught, explain))?;
+        let (environment, run): (Table, Function) =
+            sandbox.call((libraries, helpers(&lua, &state)?, explain))?;
+        let load = environment.get("loadstring")?;
         lua.set_globals(environment)?;
         let interpreter = Self {
+            settled_bytes: lua.used_memory(),
+            load,
             lua,
             state,
             json,
@@ -99,11 +115,14 @@ impl Interpreter {
     fn set_hook(&self) -> mlua::Result<()> {
         let (state, is_frugal) = (Rc::clone(&self.state), Rc::clone(&self.is_frugal));
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
+        let checks = Cell::new(0);
         self.lua.set_global_hook(triggers, move |lua, _| {
             state.guard(lua, || {
-                if state.is_over() {
-                    return Err(Failure::Stopped);
+                checks.set((checks.get() + 1) % CHECKS_PER_INTERVAL);
+                if checks.get() > 0 {
+                    return Ok(VmState::Continue);
                 }
+                state.count_interval()?;
                 if !is_frugal.get() && state.free_bytes(lua) < MEMORY_BYTES_MAX - FRUGAL_BYTES {
                     is_frugal.set(true);
                     set_growth(lua, FRUGAL_GROWTH);
@@ -135,11 +154,7 @@ impl Interpreter {
                 .unwrap_or_else(|| explain(&self.lua, &error))),
             Err(error) => Err(explain_error(&self.lua, error)),
         };
-        self.state.end();
-        if self.is_frugal.take() {
-            set_growth(&self.lua, GROWTH);
-            self.lua.gc_collect()?;
-        }
+        self.end()?;
         result.map_err(|explanation| explanation.error(&script.digest))
     }
 
@@ -150,14 +165,38 @@ impl Interpreter {
         arguments: &[Bytes],
         host: Rc<RefCell<dyn Host>>,
     ) -> mlua::Result<(bool, Value)> {
-        let keys = self.lua.create_sequence_from(keys.iter().map(Text))?;
-        let arguments = self.lua.create_sequence_from(arguments.iter().map(Text))?;
-        let memory_limit = self.lua.used_memory() + MEMORY_BYTES_MAX;
-        self.state.begin(host, memory_limit);
-        self.lua.set_memory_limit(memory_limit)?;
+        self.state.begin(host);
+        let (keys, arguments) = (self.list(keys)?, self.list(arguments)?);
+        self.state.limit_memory(&self.lua)?;
         let outcome = self.run.call((function, keys, arguments));
         self.lua.set_memory_limit(0)?;
         outcome
+    }
+
+    /// Creates `KEYS` or `ARGV`. This counts towards the time limit, because strings with equal hashes take a time that
+    /// is quadratic in their number.
+    fn list(&self, texts: &[Bytes]) -> mlua::Result<Table> {
+        /// Number of strings between two checks of the time limit.
+        const BATCH: usize = 256;
+        let Self { lua, state, .. } = self;
+        let list = lua.create_sequence_from(texts.iter().take(BATCH).map(Text))?;
+        for text in texts.iter().skip(BATCH) {
+            state.guard(lua, || state.spend(lua, ELEMENT))?;
+            list.raw_push(Text(text))?;
+        }
+        Ok(list)
+    }
+
+    /// Ends a run or a compilation. Collects the garbage if there is much, because the memory limit of the next script
+    /// is added to the memory in use.
+    fn end(&mut self) -> mlua::Result<()> {
+        self.state.end();
+        if self.is_frugal.take() || self.lua.used_memory() > self.settled_bytes + FRUGAL_BYTES {
+            set_growth(&self.lua, GROWTH);
+            self.lua.gc_collect()?;
+            self.settled_bytes = self.lua.used_memory();
+        }
+        Ok(())
     }
 
     /// Takes the panic of a Rust function that the last script called, if there was one.
@@ -185,26 +224,61 @@ impl Interpreter {
         Ok(function)
     }
 
-    pub(super) fn compile(&self, text: &[u8]) -> Result<Function, ScriptError> {
+    pub(super) fn compile(&mut self, text: &[u8]) -> Result<Function, ScriptError> {
         let code = shebang::parse(text)?.code;
-        let compile = || {
-            self.lua
-                .set_memory_limit(self.lua.used_memory() + MEMORY_BYTES_MAX)?;
-            let chunk = self.lua.load(code).set_name("@user_script");
-            let function = chunk.set_mode(ChunkMode::Text).into_function();
-            self.lua.set_memory_limit(0)?;
-            function
-        };
-        compile().map_err(|error| {
-            let message = match error {
-                Error::SyntaxError { message, .. } => message,
-                other => LuaError::of(&other).to_string(),
+        self.state.begin_compilation(COMPILE_TIME_MAX);
+        self.state.limit_memory(&self.lua)?;
+        let compiled = self.parse(code);
+        self.lua.set_memory_limit(0)?;
+        self.end()?;
+        compiled.map_err(|error| {
+            let message = match (LuaError::of(&error), error) {
+                (_, Error::SyntaxError { message, .. }) => message,
+                (LuaError::Stopped, _) => format!(
+                    "compiling its {} bytes takes more than {COMPILE_TIME_MAX:?} of CPU time",
+                    text.len()
+                ),
+                (other, _) => other.to_string(),
             };
             ScriptError(format!(
                 "ERR Error compiling script (new function): {message}"
             ))
         })
     }
+
+    fn parse(&self, code: &[u8]) -> mlua::Result<Function> {
+        const NAME: &str = "@user_script";
+        if code.len() <= SHORT_TEXT_BYTES {
+            let chunk = self.lua.load(code).set_name(NAME);
+            return chunk.set_mode(ChunkMode::Text).into_function();
+        }
+        match self.load.call((self.lua.create_string(code)?, NAME))? {
+            (Some(function), _) => Ok(function),
+            (None, message) => Err(Error::runtime(describe(&message))),
+        }
+    }
+}
+
+/// The functions that only `sandbox.lua` calls.
+fn helpers(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
+    let helpers = lua.create_table()?;
+    let convert = |call: &Call<'_>| -> Result<Value, Failure> {
+        let as_table = call.value(2).as_boolean() == Some(true);
+        Ok(caught(call.lua, (call.value(1).clone(), as_table))?)
+    };
+    helpers.raw_set("caught", function(lua, state, convert)?)?;
+    // Each function that `function` creates checks the time limit.
+    helpers.raw_set("check_time", function(lua, state, |_| Ok(()))?)?;
+    let count = |call: &Call<'_>| call.state.spend(call.lua, COMMAND);
+    helpers.raw_set("count_coroutine", function(lua, state, count)?)?;
+    let is_native = |call: &Call<'_>| {
+        let function = call.value(1).as_function();
+        Ok(function.is_some_and(|function| function.info().what == "C"))
+    };
+    helpers.raw_set("is_native", function(lua, state, is_native)?)?;
+    helpers.raw_set("gmatch", function(lua, state, strings::text_and_pattern)?)?;
+    helpers.raw_set("next_match", function(lua, state, strings::next_match)?)?;
+    Ok(helpers)
 }
 
 fn libraries(lua: &Lua, state: &Rc<State>, json: &SharedSettings) -> mlua::Result<Table> {
@@ -215,6 +289,7 @@ fn libraries(lua: &Lua, state: &Rc<State>, json: &SharedSettings) -> mlua::Resul
     libraries.raw_set("struct", structs::library(lua, state)?)?;
     libraries.raw_set("bit", bits::library(lua, state)?)?;
     libraries.raw_set("string", strings::functions(lua, state)?)?;
+    libraries.raw_set("table", tables::functions(lua, state)?)?;
     libraries.raw_set("math", random::functions(lua, state)?)?;
     Ok(libraries)
 }

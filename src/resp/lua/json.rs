@@ -10,7 +10,7 @@ use mlua::{IntoLuaMulti, Lua, Table, Value};
 
 use super::{
     call::{Call, function},
-    failure::Failure,
+    failure::{Failure, message_of},
     state::State,
 };
 
@@ -183,7 +183,7 @@ fn flag(call: &Call<'_>, setting: &mut bool) -> Result<bool, Failure> {
         Value::String(text) if *text == "on" => *setting = true,
         Value::String(text) if *text == "off" => *setting = false,
         _ => {
-            let option = call.text(1)?.to_string_lossy();
+            let option = message_of(&call.text(1)?);
             return Err(Failure::argument(1, format!("invalid option '{option}'")));
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! - `interpreter`: the interpreter of a thread. `sandbox.lua`: the environment of scripts. `state`: the running
 //!   script.
-//! - `redis`, `json`, `msgpack`, `structs`, `bits`, `strings`, `random`: functions for scripts.
+//! - `redis`, `json`, `msgpack`, `structs`, `bits`, `strings`, `tables`, `random`: functions for scripts.
 //! - `replies`: converts replies and results. `fields`: table fields that mark the type of a reply. `numbers`: converts
 //!   numbers as C does. `patterns`: searches strings.
 //! - `call`: calls of these functions. `failure`: their errors. `explanation`: errors that end a script.
@@ -10,8 +10,24 @@
 //! A script cannot leave anything behind for the next one: all tables that outlive it are read-only, and the random
 //! number generator and the settings of the libraries are reset.
 //!
-//! Lua code, searches and conversions are interrupted when the time limit is exceeded. Other functions are not
-//! interrupted. They take at most some milliseconds, because the memory limit bounds their arguments.
+//! Lua code, the compiler, searches and conversions are interrupted when the time limit is exceeded. A single
+//! instruction or a function of Lua's C library is not. `sandbox.lua` therefore refuses or replaces each such function
+//! whose run time the memory limit does not bound.
+//!
+//! # Known faults of Lua 5.1 and the libraries of Redis
+//!
+//! `harm_tests` has a test for each row.
+//!
+//! | fault | protection |
+//! |---|---|
+//! | the range of `unpack` overflows (CVE-2025-46817) | the sandbox checks the range |
+//! | a collection frees the name of a chunk that is being loaded (CVE-2025-49844) | scripts cannot supply the reader, and the name stays on the stack |
+//! | scripts change environments or shared metatables (CVE-2025-46818, CVE-2022-24735) | no `getfenv`, `setfenv` or `newproxy`, and read-only tables |
+//! | the length of a long-string delimiter overflows (CVE-2025-46819) | the memory limit bounds the text |
+//! | crafted bytecode (CVE-2015-4335) | only source text is loaded |
+//! | a vararg function with many parameters overflows the stack (CVE-2014-5461) | patched in the crate `lua-src` |
+//! | overflows in `cjson`, `cmsgpack`, `struct`, `bit` and replies (CVE-2015-8080, CVE-2018-11218, CVE-2018-11219, CVE-2020-14147, CVE-2021-32626, CVE-2022-24834, CVE-2024-31449) | these parts are safe Rust, with limits on depth and size |
+//! | long strings with equal hashes make a script slow | the time limit, which also covers the creation of `ARGV` |
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -27,6 +43,8 @@ mod call;
 mod explanation;
 mod failure;
 mod fields;
+#[cfg(test)]
+mod harm_tests;
 mod interpreter;
 mod json;
 mod msgpack;
@@ -39,6 +57,7 @@ mod shebang;
 mod state;
 mod strings;
 mod structs;
+mod tables;
 #[cfg(test)]
 mod tests;
 
@@ -75,6 +94,13 @@ pub(super) trait Host: 'static {
     /// Whether the script has exceeded its time limit. Called after every 1000 instructions or an equivalent amount of
     /// work in library functions, which is about every 20 microseconds.
     fn is_over(&self) -> bool;
+
+    /// Whether the script must stop although [`Self::is_over`] is not due, because single operations are slow. Called
+    /// after every 100 instructions and before each Rust function, so it must be cheap. It counts no work.
+    fn is_overdue(&self) -> bool;
+
+    /// The seed of `math.random`. It differs between the calls of a script, and is the same if one call is retried.
+    fn seed(&self) -> u64;
 }
 
 pub(super) struct Script {
@@ -97,7 +123,7 @@ impl From<mlua::Error> for ScriptError {
 /// Checks the syntax of a script, as SCRIPT LOAD does.
 pub(super) fn check(text: &[u8]) -> Result<(), ScriptError> {
     check_size(text)?;
-    let interpreter = take_interpreter()?;
+    let mut interpreter = take_interpreter()?;
     let compiled = interpreter.compile(text).map(|_| ());
     INTERPRETER.set(Some(interpreter));
     compiled

@@ -5,17 +5,15 @@ use std::rc::Rc;
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::{
-    call::{Call, Indexes, function},
+    call::{Call, Indexes, RETURNED_MAX, function},
     failure::Failure,
     numbers::to_i64,
-    state::{OUTPUT_BYTES_MAX, State, VALUE, out_of_memory},
+    state::{State, VALUE},
 };
 
 /// Maximum depth of nested tables. Deeper tables are packed as nil.
 const PACKED_DEPTH_MAX: usize = 16;
 const UNPACKED_DEPTH_MAX: usize = 3000;
-/// Maximum number of values that one call can return.
-const RETURNED_MAX: usize = 7900;
 
 pub(super) fn library(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let library = lua.create_table()?;
@@ -48,9 +46,7 @@ fn write(
     output: &mut Vec<u8>,
 ) -> Result<(), Failure> {
     call.state.spend(call.lua, VALUE)?;
-    if output.len() > OUTPUT_BYTES_MAX {
-        return Err(out_of_memory());
-    }
+    call.state.check_output(output.len())?;
     match value {
         Value::Boolean(flag) => output.push(if *flag { 0xc3 } else { 0xc2 }),
         Value::Integer(number) => write_integer(*number, output),
@@ -58,7 +54,7 @@ fn write(
         Value::String(text) => {
             let text = text.as_bytes();
             write_length(text.len(), (0xa0, 32), [0xd9, 0xda, 0xdb], output);
-            output.extend_from_slice(&text);
+            call.state.append(output, &text)?;
         }
         Value::Table(table) if depth < PACKED_DEPTH_MAX => {
             let indexes = Indexes::of(call, table)?;
@@ -305,6 +301,7 @@ impl<'a> Reader<'a> {
 
     fn text(&mut self, length: usize) -> Result<Item, Failure> {
         let text = self.take(length)?;
+        self.call.state.spend_on_copy(self.call.lua, length)?;
         Ok(Item::Value(Value::String(
             self.call.lua.create_string(text)?,
         )))

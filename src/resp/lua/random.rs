@@ -1,7 +1,9 @@
 //! `math.random` and `math.randomseed` with the generator of Redis: `lrand48`.
 
-use mlua::{Lua, Table};
 use std::rc::Rc;
+
+use mlua::{Lua, Table};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     call::{Call, function},
@@ -20,7 +22,12 @@ pub(super) fn functions(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     Ok(functions)
 }
 
-pub(super) fn seeded(seed: i32) -> u64 {
+/// The state of the generator at the start of a script. Adjacent seeds give unrelated states.
+pub(super) fn initial(seed: u64) -> u64 {
+    xxh3_64(&seed.to_le_bytes()) & MASK
+}
+
+fn seeded(seed: i32) -> u64 {
     (u64::from(seed as u32) << 16) | 0x330e
 }
 

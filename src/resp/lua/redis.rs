@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use mlua::{FromLua, Lua, Table, Value, Variadic};
+use mlua::{BorrowedBytes, FromLua, Lua, Table, Value, Variadic};
 use sha1::{Digest as _, Sha1};
 
 use super::{
     call::{Call, function},
-    failure::Failure,
+    failure::{Failure, message_of},
     numbers::general,
     replies::ValueBuilder,
     state::{COMMAND, State},
@@ -61,6 +61,7 @@ fn caller(lua: &Lua, state: &Rc<State>, raises: bool) -> mlua::Result<mlua::Func
     lua.create_function(move |lua, arguments: Variadic<Argument>| {
         state.guard(lua, || {
             state.spend(lua, COMMAND)?;
+            state.check_command(arguments.iter().map(|it| it.as_ref().len()).sum())?;
             match execute(&state, &arguments) {
                 Reply::Error(message) if raises => Err(Failure::Reply(message.into())),
                 // Most replies are integers, which allocate no memory in the interpreter.
@@ -95,10 +96,13 @@ fn execute(state: &State, arguments: &[Argument]) -> Reply {
     }
 }
 
-/// An argument of a command. The bytes are copied, because `mlua` limits the number of Lua strings that Rust code can
-/// refer to at once.
+/// An argument of a command.
 enum Argument {
+    /// A copy of a number or a short string. `mlua` limits the number of Lua strings that Rust code can refer to at
+    /// once.
     Bytes(Vec<u8>),
+    /// A long string. It is not copied before the size of the whole command has been checked.
+    Long(BorrowedBytes),
     Invalid,
 }
 
@@ -106,8 +110,13 @@ impl FromLua for Argument {
     fn from_lua(value: Value, _: &Lua) -> mlua::Result<Self> {
         /// Integers of this magnitude or more are printed with an exponent.
         const PLAIN_MAX: u64 = 10_u64.pow(17);
+        /// Strings of up to this many bytes are copied.
+        const SHORT_BYTES: usize = 2048;
         Ok(match value {
-            Value::String(text) => Self::Bytes(text.as_bytes().to_vec()),
+            Value::String(text) => match text.as_bytes() {
+                long if long.len() > SHORT_BYTES => Self::Long(long),
+                short => Self::Bytes(short.to_vec()),
+            },
             Value::Integer(number) if number.unsigned_abs() < PLAIN_MAX => {
                 Self::Bytes(number.to_string().into())
             }
@@ -122,6 +131,7 @@ impl AsRef<[u8]> for Argument {
     fn as_ref(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) => bytes,
+            Self::Long(bytes) => bytes,
             Self::Invalid => &[],
         }
     }
@@ -137,7 +147,7 @@ fn reply_table(
     let table = call.lua.create_table()?;
     match call.value(1) {
         Value::String(given) if call.count() == 1 => {
-            table.raw_set(name, text(given.to_string_lossy()))?;
+            table.raw_set(name, text(message_of(given)))?;
         }
         _ => table.raw_set("err", "ERR wrong number or type of arguments")?,
     }

@@ -2,13 +2,13 @@
 
 mod encoded;
 
-use std::mem::size_of;
+use std::{collections::HashMap, ffi::c_void, mem::size_of};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use mlua::{Lua, LuaString, Table, Value};
 
 use super::{
-    failure::Failure,
+    failure::{Failure, message_of},
     numbers::to_i64,
     state::{State, VALUE},
 };
@@ -16,9 +16,11 @@ use crate::resp::reply::{Protocol, Reply, double};
 
 /// Maximum depth of nested tables in a result.
 const DEPTH_MAX: usize = 128;
-/// Maximum size of a result, in bytes. A result can be larger than the memory of the script, because the reply has a
-/// separate copy of a table or string for each reference to it.
+/// Maximum size of a result, in bytes. A result can be larger than the memory of the script, because the reply
+/// repeats a table or string for each reference to it.
 const RESULT_BYTES_MAX: usize = 4 * super::MEMORY_BYTES_MAX;
+/// A string of at least this many bytes is copied only once for a result.
+const SHARED_BYTES_MIN: usize = 256;
 
 /// Makes values of Lua from the parts of replies.
 #[derive(Clone, Copy)]
@@ -67,6 +69,7 @@ impl ValueBuilder<'_> {
     }
 
     fn text(self, text: impl AsRef<[u8]>) -> Result<Value, Failure> {
+        self.state.spend_on_copy(self.lua, text.as_ref().len())?;
         Ok(Value::String(self.lua.create_string(text)?))
     }
 
@@ -148,15 +151,18 @@ pub(super) struct ReplyBuilder<'a> {
     state: &'a State,
     bytes: usize,
     depth: usize,
+    /// The copies of long strings, by the address of the string. The result keeps these strings alive.
+    shared: HashMap<*const c_void, Bytes>,
 }
 
 impl<'a> ReplyBuilder<'a> {
-    pub(super) const fn new(lua: &'a Lua, state: &'a State) -> Self {
+    pub(super) fn new(lua: &'a Lua, state: &'a State) -> Self {
         Self {
             lua,
             state,
             bytes: 0,
             depth: 0,
+            shared: HashMap::new(),
         }
     }
 
@@ -190,9 +196,20 @@ impl<'a> ReplyBuilder<'a> {
     }
 
     fn bytes(&mut self, text: &LuaString) -> Result<Bytes, Failure> {
-        let text = text.as_bytes();
-        self.count(text.len())?;
-        Ok(Bytes::copy_from_slice(&text))
+        let bytes = text.as_bytes();
+        self.count(bytes.len())?;
+        let copy = || Bytes::copy_from_slice(&bytes);
+        if bytes.len() < SHARED_BYTES_MIN {
+            return Ok(copy());
+        }
+        let shared = self.shared.entry(text.to_pointer());
+        Ok(shared.or_insert_with(copy).clone())
+    }
+
+    /// Counts a string that is copied for each reference to it, such as a status. These copies count four times, so
+    /// that they total at most the memory of a script.
+    fn count_copy(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.count(bytes * (RESULT_BYTES_MAX / super::MEMORY_BYTES_MAX))
     }
 
     /// RESP2 has no boolean. Unless the script has chosen RESP3, true is 1 and false is null.
@@ -213,10 +230,12 @@ impl<'a> ReplyBuilder<'a> {
     fn table(&mut self, table: &Table) -> Result<Reply, Failure> {
         let fields = &self.state.fields;
         if let Value::String(text) = table.raw_get(&fields.err)? {
-            let text = text.to_string_lossy();
+            let text = message_of(&text);
+            self.count_copy(text.len())?;
             return Ok(Reply::error(text.trim_end_matches(['\r', '\n'])));
         }
         if let Value::String(text) = table.raw_get(&fields.ok)? {
+            self.count_copy(text.as_bytes().len())?;
             return Ok(Reply::Encoded(line(b'+', &text.as_bytes())));
         }
         if let Value::Number(_) | Value::Integer(_) = table.raw_get(&fields.double)? {
@@ -235,6 +254,7 @@ impl<'a> ReplyBuilder<'a> {
         }
         if let Value::String(number) = table.raw_get(&fields.big_number)? {
             let number = self.bytes(&number)?;
+            self.count_copy(number.len())?;
             let encoded = line(b'(', &number);
             return Ok(Reply::Typed(Box::new(Reply::Bytes(number)), encoded));
         }
@@ -243,6 +263,7 @@ impl<'a> ReplyBuilder<'a> {
             && let Value::String(text) = verbatim.raw_get("string")?
         {
             let text = self.bytes(&text)?;
+            self.count_copy(text.len())?;
             let encoded = verbatim_string(&format.as_bytes(), &text);
             return Ok(Reply::Typed(Box::new(Reply::Bytes(text)), encoded));
         }

@@ -1,12 +1,27 @@
--- Prepares the interpreter. Receives the libraries written in Rust, and functions for caught errors (`caught`) and for
--- errors that end a script (`explain`). Returns the environment of scripts and the function that runs a script.
-local libraries, caught, explain = ...
+-- Prepares the interpreter. Receives the libraries written in Rust, the Rust functions that only this file calls, and
+-- the handler of errors that end a script. Returns the environment of scripts and the function that runs a script.
+local libraries, helpers, explain = ...
+local caught, check_time, count_coroutine, gmatch, is_native, next_match =
+    helpers.caught, helpers.check_time, helpers.count_coroutine, helpers.gmatch, helpers.is_native, helpers.next_match
 
 -- Scripts replace neither these functions nor the ones that they call.
-local error, getmetatable, loadstring, next, rawset, select, setmetatable, tostring, type =
-    error, getmetatable, loadstring, next, rawset, select, setmetatable, tostring, type
-local byte, collectgarbage, concat, insert, pcall, resume, sort, tonumber, xpcall =
-    string.byte, collectgarbage, table.concat, table.insert, pcall, coroutine.resume, table.sort, tonumber, xpcall
+local error, getmetatable, load, loadstring, next, rawget, rawset, select, setmetatable, tostring, type, unpack =
+    error, getmetatable, load, loadstring, next, rawget, rawset, select, setmetatable, tostring, type, unpack
+local byte, collectgarbage, find, pcall, resume, sub, tonumber, xpcall =
+    string.byte, collectgarbage, string.find, pcall, coroutine.resume, string.sub, tonumber, xpcall
+local concat, insert, remove, sort = libraries.table.concat, table.insert, table.remove, table.sort
+
+-- The C library converts positions to 32-bit integers.
+local POSITION_MAX = 2 ^ 31 - 1
+-- Maximum number of values that a C function can return.
+local RESULTS_MAX = 8000
+-- Maximum length of a table whose elements the C library moves. Only a table with holes can be longer, and its length
+-- can be 2^29 with a few dozen elements.
+local LENGTH_MAX = 2 ^ 22
+-- The time limit is checked before the elements of a longer table are moved.
+local SHORT_LENGTH = 10000
+-- Number of bytes that the compiler reads between two checks of the time limit.
+local PIECE_BYTES = 1024
 
 local READ_ONLY = "Attempt to modify a readonly table"
 
@@ -31,12 +46,15 @@ local function extended(library, additions)
     return fields
 end
 
--- Errors of Rust functions reach scripts as strings or tables.
+-- Errors of Rust functions reach scripts as strings or tables. After the time limit, `caught` fails for every error.
 local function results(as_table, is_ok, ...)
     if is_ok then return true, ... end
-    local failure = ...
-    if type(failure) == "string" then return false, failure end
-    return false, caught(failure, as_table)
+    return false, caught((...), as_table)
+end
+
+-- Raises an error at the line of the script that has called a function of this file.
+local function refuse_type(number, name, expected, value)
+    error("bad argument #" .. number .. " to '" .. name .. "' (" .. expected .. " expected, got " .. type(value) .. ")", 3)
 end
 
 local globals = {
@@ -55,8 +73,21 @@ local globals = {
     tonumber = tonumber,
     tostring = tostring,
     type = type,
-    unpack = unpack,
 }
+
+-- The C function overflows when it computes the size of a large range, and then writes beyond the stack.
+function globals.unpack(t, first, last)
+    if type(t) ~= "table" then refuse_type(1, "unpack", "table", t) end
+    local from, to = 1, #t
+    if first ~= nil then from = tonumber(first) or refuse_type(2, "unpack", "number", first) end
+    if last ~= nil then to = tonumber(last) or refuse_type(3, "unpack", "number", last) end
+    if to - from <= -1 then return end
+    -- This condition is also true for NaN.
+    if not (to - from < RESULTS_MAX - 3 and from >= -POSITION_MAX and to < POSITION_MAX) then
+        error("too many results to unpack", 2)
+    end
+    return unpack(t, from, to)
+end
 
 function globals.pcall(f, ...)
     return results(false, pcall(f, ...))
@@ -84,10 +115,28 @@ function globals.collectgarbage(option)
     return 0
 end
 
--- Compiled code is not checked, and could crash the process.
-function globals.loadstring(text, ...)
-    if type(text) == "string" and byte(text) == 27 then return nil, "attempt to load compiled code" end
-    return loadstring(text, ...)
+-- Compiles a long text in pieces, because the compiler can only be interrupted while it reads.
+local function load_pieces(text, name)
+    -- The compiler does not protect the name from the garbage collector. The argument of `load` does, provided that it
+    -- is the same string. The compiler cuts the name at a NUL, so the argument must not contain one.
+    name = sub(name, 1, (find(name, "\0", 1, true) or 0) - 1)
+    local at = 1
+    local compiled, failure = load(function()
+        check_time()
+        at = at + PIECE_BYTES
+        return sub(text, at - PIECE_BYTES, at - 1)
+    end, name)
+    if compiled then return compiled end
+    return nil, caught(failure, false)
+end
+
+function globals.loadstring(text, name)
+    check_time()
+    if type(text) ~= "string" then return loadstring(text, name) end
+    -- Compiled code is not checked, and could crash the process.
+    if byte(text) == 27 then return nil, "attempt to load compiled code" end
+    if #text <= PIECE_BYTES then return loadstring(text, name) end
+    return load_pieces(text, name or text)
 end
 
 function globals.load(read, name)
@@ -101,38 +150,111 @@ function globals.load(read, name)
 end
 
 local strings = extended(string, libraries.string)
+
+function strings.gmatch(...)
+    local text, pattern = gmatch(...)
+    local at = 0
+    local function advance(next_at, ...)
+        at = next_at
+        return ...
+    end
+    return function() return advance(next_match(text, pattern, at)) end
+end
+strings.gfind = strings.gmatch
+
 globals.string = read_only(strings)
 globals.math = read_only(extended(math, libraries.math))
 
-local function check_table(t, name)
-    if type(t) ~= "table" then
-        error("bad argument #1 to '" .. name .. "' (table expected, got " .. type(t) .. ")", 3)
+local tables = extended(table, libraries.table)
+
+-- Call this before the C library moves the elements of a table that is longer than SHORT_LENGTH.
+local function check_length(t, name)
+    if #t > LENGTH_MAX then
+        error("bad argument #1 to '" .. name .. "' (length " .. #t .. " exceeds the limit of " .. LENGTH_MAX .. ")", 3)
+    end
+    check_time()
+end
+
+-- Wraps a C function in a Lua function. A loop in C can only be interrupted while it calls a Lua function.
+local function interruptible(f)
+    if not is_native(f) then return f end
+    return function(one, other) return (f(one, other)) end
+end
+
+function tables.insert(t, ...)
+    if is_read_only[t] then error(READ_ONLY, 0) end
+    if type(t) ~= "table" then refuse_type(1, "insert", "table", t) end
+    if select("#", ...) > 1 then
+        -- The C function would move everything from a negative position on.
+        local position = tonumber((...)) or 0
+        if not (position >= 0 and position <= POSITION_MAX) then
+            error("bad argument #2 to 'insert' (position out of bounds)", 2)
+        end
+        if #t > SHORT_LENGTH then check_length(t, "insert") end
+    end
+    return insert(t, ...)
+end
+
+function tables.remove(t, position)
+    if type(t) ~= "table" then refuse_type(1, "remove", "table", t) end
+    if position ~= nil and #t > SHORT_LENGTH then check_length(t, "remove") end
+    return remove(t, position)
+end
+
+-- Whether the C library sorts a table quickly in any order. In the worst case, it compares each element with all others.
+local function is_quick_to_sort(t)
+    local length, bytes = #t, 0
+    if length > SHORT_LENGTH then return false end
+    for index = 1, length do
+        local element = rawget(t, index)
+        local kind = type(element)
+        if kind == "string" then
+            if #element > 1024 then return false end
+            bytes = bytes + #element
+        elseif kind == "table" and getmetatable(element) ~= nil then
+            return false
+        end
+    end
+    return length * bytes < 2e8
+end
+
+local function ascending(one, other)
+    return one < other
+end
+
+function tables.sort(t, is_less)
+    if type(t) ~= "table" then refuse_type(1, "sort", "table", t) end
+    check_length(t, "sort")
+    if is_less ~= nil then return sort(t, interruptible(is_less)) end
+    return sort(t, not is_quick_to_sort(t) and ascending or nil)
+end
+
+for _, name in next, { "foreach", "foreachi" } do
+    local visit_all = table[name]
+    tables[name] = function(t, f)
+        if type(t) ~= "table" then refuse_type(1, name, "table", t) end
+        if type(f) ~= "function" then refuse_type(2, name, "function", f) end
+        return visit_all(t, interruptible(f))
     end
 end
 
-globals.table = read_only(extended(table, {
-    insert = function(t, ...)
-        if is_read_only[t] then error(READ_ONLY, 0) end
-        check_table(t, "insert")
-        -- It would move everything from this position on.
-        if select("#", ...) > 1 and (tonumber((...)) or 0) < 0 then
-            error("bad argument #2 to 'insert' (position out of bounds)", 2)
-        end
-        return insert(t, ...)
-    end,
-    sort = function(t, is_less)
-        check_table(t, "sort")
-        -- A long comparison can only be interrupted in a Lua function.
-        if is_less == nil and #t > 10000 then
-            is_less = function(one, other) return one < other end
-        end
-        return sort(t, is_less)
-    end,
-}))
+globals.table = read_only(tables)
 
-globals.coroutine = read_only(extended(coroutine, {
+local coroutines = extended(coroutine, {
     resume = function(...) return results(true, resume(...)) end,
-}))
+})
+
+-- Each coroutine counts its instructions from 0, so a short one ends before the first check of the time limit.
+for _, name in next, { "create", "wrap" } do
+    local start = coroutine[name]
+    coroutines[name] = function(f)
+        if type(f) ~= "function" then error("bad argument #1 to '" .. name .. "' (Lua function expected)", 2) end
+        count_coroutine()
+        return start(f)
+    end
+end
+
+globals.coroutine = read_only(coroutines)
 for _, name in next, { "bit", "cjson", "cmsgpack", "redis", "struct" } do
     globals[name] = read_only(libraries[name])
 end

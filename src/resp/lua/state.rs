@@ -6,22 +6,29 @@ use std::{
     cell::{Cell, RefCell},
     panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
+    time::Duration,
 };
 
 use mlua::{Function, Lua};
 
 use super::{Host, failure::Failure, fields::Fields};
-use crate::resp::reply::Protocol;
+use crate::{clock::thread_cpu_time, resp::reply::Protocol};
 
 /// Units of work that Rust functions do between two checks of a script's time and memory limits. This work takes about
 /// 20 microseconds. Lua code is checked at a similar interval.
 const UNITS: u32 = 5_000;
-/// Cost in units of work of one searched byte, one converted value, and one command.
+/// Cost in units of work of one searched byte, one copied element of a list, one converted value, and one command.
 pub(super) const BYTE: u32 = 1;
+pub(super) const ELEMENT: u32 = 5;
 pub(super) const VALUE: u32 = 25;
 pub(super) const COMMAND: u32 = 250;
-/// Maximum size of a string that a Rust function builds, in bytes.
-pub(super) const OUTPUT_BYTES_MAX: usize = super::MEMORY_BYTES_MAX;
+/// Bytes that are copied or hashed for one unit of work.
+const COPIED_BYTES: usize = 64;
+/// Maximum total size of the strings that Rust functions are building, in bytes.
+const OUTPUT_BYTES_MAX: usize = super::MEMORY_BYTES_MAX;
+/// Garbage is collected after Rust functions have raised errors with this many bytes of messages. The messages are
+/// outside the memory of the interpreter, so they would not trigger a collection.
+const ERROR_BYTES_MAX: usize = 2 << 20;
 
 /// The state of the running script. It is reset before each script.
 pub(super) struct State {
@@ -36,6 +43,14 @@ pub(super) struct State {
     units: Cell<u32>,
     /// Bytes that the interpreter may use.
     memory_limit: Cell<usize>,
+    /// Set when the time limit is exceeded. All further checks then fail.
+    is_stopped: Cell<bool>,
+    /// While a script is compiled: the CPU time of the thread at which the compiler is stopped.
+    compile_deadline: Cell<Option<Duration>>,
+    /// Size of the unfinished strings of Rust functions that are waiting for a Lua function, in bytes.
+    suspended_bytes: Cell<usize>,
+    /// Size of the error messages since the last collection that they caused, in bytes.
+    error_bytes: Cell<usize>,
     /// The functions `next` and `pcall` of the standard library.
     pub(super) next: Function,
     pub(super) pcall: Function,
@@ -51,21 +66,42 @@ impl State {
             panic: Cell::default(),
             units: Cell::default(),
             memory_limit: Cell::default(),
+            is_stopped: Cell::default(),
+            compile_deadline: Cell::default(),
+            suspended_bytes: Cell::default(),
+            error_bytes: Cell::default(),
             next: lua.globals().get("next")?,
             pcall: lua.globals().get("pcall")?,
             fields: Fields::new(lua)?,
         })
     }
 
-    pub(super) fn begin(&self, host: Rc<RefCell<dyn Host>>, memory_limit: usize) {
+    /// Prepares a run of a script. Its memory is unlimited until [`Self::limit_memory`] is called.
+    pub(super) fn begin(&self, host: Rc<RefCell<dyn Host>>) {
+        self.random
+            .set(super::random::initial(host.borrow().seed()));
         self.host.replace(Some(host));
         self.protocol.set(Protocol::Resp2);
-        self.random.set(super::random::seeded(0));
-        self.memory_limit.set(memory_limit);
+        self.memory_limit.set(usize::MAX);
     }
 
+    /// Prepares a compilation that may take this much CPU time.
+    pub(super) fn begin_compilation(&self, time: Duration) {
+        self.compile_deadline.set(Some(thread_cpu_time() + time));
+    }
+
+    /// Limits the interpreter to the memory that it uses now, plus the memory of one script.
+    pub(super) fn limit_memory(&self, lua: &Lua) -> mlua::Result<()> {
+        let limit = lua.used_memory() + super::MEMORY_BYTES_MAX;
+        self.memory_limit.set(limit);
+        lua.set_memory_limit(limit).map(|_| ())
+    }
+
+    /// Ends a run or a compilation.
     pub(super) fn end(&self) {
         self.host.replace(None);
+        self.is_stopped.set(false);
+        self.compile_deadline.set(None);
     }
 
     /// The host of the running script. `None` while no script runs.
@@ -73,9 +109,26 @@ impl State {
         self.host.borrow().clone()
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    fn stop_if(&self, is_late: bool) -> Result<(), Failure> {
+        if is_late || self.is_stopped.get() {
+            self.is_stopped.set(true);
+            return Err(Failure::Stopped);
+        }
+        Ok(())
+    }
+
+    /// Counts the work between two regular checks, and fails if the time limit is exceeded.
+    pub(super) fn count_interval(&self) -> Result<(), Failure> {
         let host = self.host.borrow();
-        host.as_ref().is_some_and(|host| host.borrow().is_over())
+        self.stop_if(host.as_ref().is_some_and(|host| host.borrow().is_over()))
+    }
+
+    /// Fails if the script or the compiler has used too much CPU time. Counts no work.
+    fn check_time(&self) -> Result<(), Failure> {
+        self.stop_if(match (&*self.host.borrow(), self.compile_deadline.get()) {
+            (Some(host), _) => host.borrow().is_overdue(),
+            (None, deadline) => deadline.is_some_and(|end| thread_cpu_time() > end),
+        })
     }
 
     /// Counts work that a Rust function does for the script. After every `UNITS` units, checks the script's time and
@@ -87,27 +140,77 @@ impl State {
             return Ok(());
         }
         self.units.set(0);
-        if self.is_over() {
-            return Err(Failure::Stopped);
-        }
+        self.count_interval()?;
         if self.free_bytes(lua) == 0 {
             return Err(out_of_memory());
         }
         Ok(())
     }
 
-    /// Runs a function that a script has called. A panic must not unwind through the interpreter, so it ends the
-    /// script, and [`Self::panic`] keeps it.
+    /// As [`Self::spend`], for a copy of this many bytes.
+    pub(super) fn spend_on_copy(&self, lua: &Lua, bytes: usize) -> Result<(), Failure> {
+        self.spend(lua, u32::try_from(bytes / COPIED_BYTES).unwrap_or(u32::MAX))
+    }
+
+    /// Fails if a Rust function may not build a string of this size.
+    pub(super) fn check_output(&self, bytes: usize) -> Result<(), Failure> {
+        if bytes.saturating_add(self.suspended_bytes.get()) > OUTPUT_BYTES_MAX {
+            return Err(out_of_memory());
+        }
+        Ok(())
+    }
+
+    /// Appends to a string that a Rust function builds, unless the string would become too large.
+    pub(super) fn append(&self, output: &mut Vec<u8>, bytes: &[u8]) -> Result<(), Failure> {
+        self.check_output(output.len() + bytes.len())?;
+        output.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Calls Lua code while a Rust function holds an unfinished string of `bytes` bytes. Nested functions have that
+    /// much less room for their strings.
+    pub(super) fn suspended<T>(&self, bytes: usize, call: impl FnOnce() -> T) -> T {
+        let before = self.suspended_bytes.get();
+        self.suspended_bytes.set(before + bytes);
+        let result = call();
+        self.suspended_bytes.set(before);
+        result
+    }
+
+    /// Fails if the arguments of a command total more bytes than the interpreter may hold. That is possible because
+    /// each argument is a copy, even if all of them are the same string.
+    pub(super) fn check_command(&self, bytes: usize) -> Result<(), Failure> {
+        if bytes > self.memory_limit.get() {
+            return Err(out_of_memory());
+        }
+        Ok(())
+    }
+
+    /// Runs a function that a script has called, unless the time limit is exceeded. A panic must not unwind through the
+    /// interpreter, so it ends the script, and [`Self::panic`] keeps it.
     pub(super) fn guard<T>(
         &self,
         lua: &Lua,
         function: impl FnOnce() -> Result<T, Failure>,
     ) -> mlua::Result<T> {
-        let result = catch_unwind(AssertUnwindSafe(function)).unwrap_or_else(|panic| {
+        let checked = || self.check_time().and_then(|()| function());
+        let result = catch_unwind(AssertUnwindSafe(checked)).unwrap_or_else(|panic| {
             self.panic.set(Some(panic));
+            self.is_stopped.set(true);
             Err(Failure::Stopped)
         });
-        result.map_err(|failure| failure.raise(lua))
+        result.map_err(|failure| self.raise(lua, failure))
+    }
+
+    #[cold]
+    fn raise(&self, lua: &Lua, failure: Failure) -> mlua::Error {
+        let bytes = self.error_bytes.take() + failure.message_bytes();
+        if bytes <= ERROR_BYTES_MAX {
+            self.error_bytes.set(bytes);
+        } else if let Err(error) = lua.gc_collect() {
+            return error;
+        }
+        failure.raise(lua)
     }
 
     /// Bytes that the running script may still allocate.

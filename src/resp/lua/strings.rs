@@ -1,6 +1,6 @@
 //! The functions of `string` that search with patterns, and `string.rep`.
 
-use std::{cell::Cell, rc::Rc};
+use std::rc::Rc;
 
 use memchr::memmem;
 use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
@@ -9,7 +9,7 @@ use super::{
     call::{Call, function},
     failure::{Failure, type_name},
     patterns::{CapturedValue, Matcher},
-    state::{OUTPUT_BYTES_MAX, State, VALUE, out_of_memory},
+    state::{State, VALUE},
 };
 
 /// The bytes that have a meaning in patterns.
@@ -19,8 +19,6 @@ pub(super) fn functions(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let functions = lua.create_table()?;
     functions.raw_set("find", function(lua, state, |call| search(call, true))?)?;
     functions.raw_set("match", function(lua, state, |call| search(call, false))?)?;
-    functions.raw_set("gmatch", function(lua, state, search_all)?)?;
-    functions.raw_set("gfind", function(lua, state, search_all)?)?;
     functions.raw_set("gsub", function(lua, state, replace)?)?;
     functions.raw_set("rep", function(lua, state, repeat)?)?;
     Ok(functions)
@@ -61,23 +59,24 @@ fn search(call: &Call<'_>, is_find: bool) -> Result<MultiValue, Failure> {
     Ok(none())
 }
 
-/// `string.gmatch`: a function that returns the next match.
-fn search_all(call: &Call<'_>) -> Result<Function, Failure> {
-    let (text, pattern) = (call.text(1)?, call.text(2)?);
-    let next = Cell::new(0);
-    let iterator = function(call.lua, call.state, move |call| {
-        let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-        let mut matcher = Matcher::new(call, &text, &pattern);
-        for begin in next.get()..=text.len() {
-            if let Some(end) = matcher.match_at(begin)? {
-                next.set(end.max(begin + 1));
-                return captures(call, &matcher);
-            }
+/// Checks the arguments of `string.gmatch`. `sandbox.lua` keeps them in the iterator, because `mlua` limits the number
+/// of strings that Rust closures can hold.
+pub(super) fn text_and_pattern(call: &Call<'_>) -> Result<(LuaString, LuaString), Failure> {
+    Ok((call.text(1)?, call.text(2)?))
+}
+
+/// One step of `string.gmatch`. Receives the text, the pattern and the index at which the search begins. Returns the
+/// index for the next step, followed by the captures.
+pub(super) fn next_match(call: &Call<'_>) -> Result<(usize, MultiValue), Failure> {
+    let (text, pattern) = text_and_pattern(call)?;
+    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let mut matcher = Matcher::new(call, &text, &pattern);
+    for begin in call.integer(3)? as usize..=text.len() {
+        if let Some(end) = matcher.match_at(begin)? {
+            return Ok((end.max(begin + 1), captures(call, &matcher)?));
         }
-        next.set(text.len() + 1);
-        Ok(none())
-    })?;
-    Ok(iterator)
+    }
+    Ok((text.len() + 1, none()))
 }
 
 /// `string.gsub`
@@ -103,14 +102,12 @@ fn replace(call: &Call<'_>) -> Result<(LuaString, i64), Failure> {
             }
             (_, None) => break,
         }
-        if output.len() > OUTPUT_BYTES_MAX {
-            return Err(out_of_memory());
-        }
+        call.state.check_output(output.len())?;
         if is_anchored {
             break;
         }
     }
-    output.extend_from_slice(&text[at..]);
+    call.state.append(&mut output, &text[at..])?;
     Ok((call.lua.create_string(&output)?, count))
 }
 
@@ -140,46 +137,54 @@ impl Replacement {
         output: &mut Vec<u8>,
     ) -> Result<(), Failure> {
         let value = match self {
-            Self::Text(replacement) => return expand(&replacement.as_bytes(), matcher, output),
+            Self::Text(replacement) => {
+                return expand(call.state, &replacement.as_bytes(), matcher, output);
+            }
             Self::Function(function) => {
                 let mut values = captures(call, matcher)?;
                 values.push_front(Value::Function(function.clone()));
-                match call.state.pcall.call::<(bool, Value)>(values)? {
+                let protected = || call.state.pcall.call::<(bool, Value)>(values);
+                match call.state.suspended(output.len(), protected)? {
                     (true, value) => value,
                     (false, error) => return Err(Failure::of_value(error)),
                 }
             }
-            Self::Table(table) => table.get(value(call.lua, matcher.capture(0)?)?)?,
+            Self::Table(table) => {
+                let key = value(call.lua, matcher.capture(0)?)?;
+                call.state.suspended(output.len(), || table.get(key))?
+            }
         };
         if let Value::Nil | Value::Boolean(false) = value {
-            output.extend_from_slice(matcher.matched());
-            return Ok(());
+            return call.state.append(output, matcher.matched());
         }
         let kind = type_name(&value);
         let text = call.lua.coerce_string(value)?;
         let invalid = || Failure::at(format!("invalid replacement value (a {kind})"));
-        output.extend_from_slice(&text.ok_or_else(invalid)?.as_bytes());
-        Ok(())
+        call.state
+            .append(output, &text.ok_or_else(invalid)?.as_bytes())
     }
 }
 
 /// Appends `replacement` to `output`. Replaces `%0` with the whole match, and `%1` to `%9` with the captures.
-fn expand(replacement: &[u8], matcher: &Matcher<'_>, output: &mut Vec<u8>) -> Result<(), Failure> {
+fn expand(
+    state: &State,
+    replacement: &[u8],
+    matcher: &Matcher<'_>,
+    output: &mut Vec<u8>,
+) -> Result<(), Failure> {
     matcher.steps(replacement.len())?;
     let mut bytes = replacement.iter();
     while let Some(&byte) = bytes.next() {
-        if output.len() > OUTPUT_BYTES_MAX {
-            return Err(out_of_memory());
-        }
+        state.check_output(output.len())?;
         if byte != b'%' {
             output.push(byte);
             continue;
         }
         // A percent sign at the end stands for NUL.
         match bytes.next().copied().unwrap_or_default() {
-            b'0' => output.extend_from_slice(matcher.matched()),
+            b'0' => state.append(output, matcher.matched())?,
             digit @ b'1'..=b'9' => match matcher.capture(usize::from(digit - b'1'))? {
-                CapturedValue::Text(text) => output.extend_from_slice(text),
+                CapturedValue::Text(text) => state.append(output, text)?,
                 CapturedValue::Position(at) => output.extend((at + 1).to_string().bytes()),
             },
             other => output.push(other),
@@ -193,9 +198,7 @@ fn repeat(call: &Call<'_>) -> Result<LuaString, Failure> {
     let text = call.text(1)?;
     let count = usize::try_from(call.integer(2)? as i32).unwrap_or_default();
     let text = text.as_bytes();
-    if text.len().saturating_mul(count) > OUTPUT_BYTES_MAX {
-        return Err(out_of_memory());
-    }
+    call.state.check_output(text.len().saturating_mul(count))?;
     Ok(call.lua.create_string(text.repeat(count))?)
 }
 

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::{
-    call::{Call, function},
+    call::{Call, RETURNED_MAX, function},
     failure::Failure,
     numbers::to_i64,
-    state::{OUTPUT_BYTES_MAX, State, VALUE, out_of_memory},
+    state::{BYTE, State, VALUE},
 };
 
 /// Maximum size in bytes that a format may give an integer, as in `i32`.
@@ -173,9 +173,7 @@ fn pack(call: &Call<'_>) -> Result<LuaString, Failure> {
             number += 1;
         }
         call.state.spend(call.lua, VALUE)?;
-        if output.len() > OUTPUT_BYTES_MAX {
-            return Err(out_of_memory());
-        }
+        call.state.check_output(output.len())?;
     }
     Ok(call.lua.create_string(&output)?)
 }
@@ -204,7 +202,8 @@ fn write(
             format.order(&mut output[begin..]);
         }
         Item::Terminated => {
-            output.extend_from_slice(&given(call, number, Call::text)?.as_bytes());
+            let text = given(call, number, Call::text)?;
+            call.state.append(output, &text.as_bytes())?;
             output.push(0);
         }
         Item::Text(bytes) => {
@@ -213,7 +212,7 @@ fn write(
             let bytes = if bytes == 0 { text.len() } else { bytes };
             let text = text.get(..bytes);
             let text = text.ok_or_else(|| Failure::argument(number + 1, "string too short"))?;
-            output.extend_from_slice(text);
+            call.state.append(output, text)?;
         }
     }
     Ok(())
@@ -239,12 +238,15 @@ fn unpack(call: &Call<'_>) -> Result<MultiValue, Failure> {
     let mut format = Format::new(&format);
     let at = match call.integer_or(3, 1)? {
         0 => return Err(Failure::argument(3, "offset must be 1 or greater")),
-        place => usize::try_from(place - 1),
+        place => usize::try_from(place.saturating_sub(1)),
     };
     // A negative offset is treated as beyond the end of the data.
     let mut at = at.unwrap_or(usize::MAX / 2);
     let mut values = MultiValue::new();
     while let Some((_, item)) = format.next_item()? {
+        if values.len() > RETURNED_MAX {
+            return Err(Failure::at("stack overflow (too many results)"));
+        }
         at += format.padding(at, item);
         let rest = data.get(at..).filter(|rest| item.bytes() <= rest.len());
         at += read(call, &format, item, rest.ok_or_else(short)?, &mut values)?;
@@ -318,6 +320,7 @@ fn size(call: &Call<'_>) -> Result<usize, Failure> {
             return Err(Failure::argument(1, reason));
         }
         total += format.padding(total, item) + item.bytes();
+        call.state.spend(call.lua, BYTE)?;
     }
     Ok(total)
 }

@@ -3,6 +3,7 @@
 
 use std::{
     cell::Cell,
+    collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
     thread,
 };
@@ -20,10 +21,14 @@ use crate::resp::{
 /// A host that records commands. After `checks_max` calls of `is_over`, it reports that the script has exceeded its
 /// time limit.
 #[derive(Default)]
-struct Recorder {
-    commands: Vec<String>,
-    checks: Cell<u32>,
-    checks_max: Option<u32>,
+pub(super) struct Recorder {
+    pub(super) commands: Vec<String>,
+    pub(super) checks: Cell<u32>,
+    pub(super) checks_max: Option<u32>,
+    /// The calls of `is_overdue`, and the number of them after which it reports the time limit.
+    pub(super) polls: Cell<u32>,
+    pub(super) polls_max: Option<u32>,
+    pub(super) seed: u64,
 }
 
 impl Host for Recorder {
@@ -42,28 +47,37 @@ impl Host for Recorder {
         self.checks.set(self.checks.get() + 1);
         self.checks_max.is_some_and(|max| self.checks.get() > max)
     }
+
+    fn is_overdue(&self) -> bool {
+        self.polls.set(self.polls.get() + 1);
+        self.polls_max.is_some_and(|max| self.polls.get() > max)
+    }
+
+    fn seed(&self) -> u64 {
+        self.seed
+    }
 }
 
-fn script(text: &str) -> Script {
+pub(super) fn script(text: &str) -> Script {
     Script {
         digest: format!("digest of {text}"),
         text: Bytes::copy_from_slice(text.as_bytes()),
     }
 }
 
-fn result(text: &str) -> Result<Reply, String> {
+pub(super) fn result(text: &str) -> Result<Reply, String> {
     let (result, _) = run(&script(text), &[], &[], Recorder::default());
     result.map_err(|ScriptError(message)| message)
 }
 
 #[track_caller]
-fn check_error(text: &str, expected: &str) {
+pub(super) fn check_error(text: &str, expected: &str) {
     let result = result(text);
     let is_expected = matches!(&result, Err(message) if message.contains(expected));
     assert!(is_expected, "{text}: {result:?}");
 }
 
-fn text(text: &str) -> Reply {
+pub(super) fn text(text: &str) -> Reply {
     Reply::text(text)
 }
 
@@ -213,8 +227,23 @@ fn a_script_leaves_nothing_behind() {
 }
 
 #[test]
-fn random_numbers_are_the_same_in_every_run() {
-    let code = "return {math.random(1000), math.random(1000), tostring(math.random())}";
+fn random_numbers_depend_on_the_seed_of_the_call() {
+    let draw = |seed| {
+        let host = Recorder {
+            seed,
+            ..Recorder::default()
+        };
+        let (number, _) = run(&script("return math.random(1e9)"), &[], &[], host);
+        format!("{:?}", number.expect("a number"))
+    };
+    assert_eq!(draw(7), draw(7));
+    assert_eq!((0..100).map(draw).collect::<BTreeSet<_>>().len(), 100);
+}
+
+#[test]
+fn a_seed_of_the_script_gives_the_numbers_of_redis() {
+    let code =
+        "math.randomseed(0) return {math.random(1000), math.random(1000), tostring(math.random())}";
     let expected = vec![
         Reply::Integer(171),
         Reply::Integer(750),
@@ -274,7 +303,31 @@ thread_local! {
     static NATIVE: Lua = Lua::new();
 }
 
+const ELEMENT: &[&str] = &[
+    "'a',", "'',", "1,", "-0,", "0.1,", "1e15,", "2^63,", "1/0,", "nil,", "{},",
+];
+const POSITION: &[&str] = &["nil", "-1", "0", "1", "2", "2.5", "'3'", "7"];
+
 proptest! {
+    /// Compares the functions that replace or wrap those of Lua's own library with the originals.
+    #[test]
+    fn tables_behave_as_in_lua(elements in parts(ELEMENT, 6), first in select(POSITION), last in select(POSITION)) {
+        let code = format!(
+            "local t, r = {{{elements}}}, ''
+            local function add(...)
+                for i = 1, select('#', ...) do
+                    local value = select(i, ...)
+                    r = r .. '|' .. (type(value) == 'table' and 'table' or tostring(value))
+                end
+            end
+            add(pcall(table.concat, t, ', ', {first}, {last})) add(pcall(table.concat, t))
+            add(unpack(t, {first}, {last})) add(table.remove(t, {first})) add(unpack(t))
+            return r"
+        );
+        let expected: String = NATIVE.with(|lua| lua.load(&code).set_name("@user_script").eval()).expect("no error");
+        prop_assert_eq!(result(&code), Ok(text(&expected)));
+    }
+
     /// Compares the matcher in `patterns.rs` with the one in Lua's own `string` library.
     #[test]
     fn patterns_match_as_in_lua(searched in parts(TEXT, 10), pattern in parts(PATTERN, 7)) {

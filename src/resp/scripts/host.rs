@@ -112,6 +112,8 @@ pub(super) struct SingleKey {
     /// a transaction.
     pub(super) needs_more: bool,
     pub(super) work: ScriptWork,
+    /// The seed of `math.random`.
+    pub(super) seed: u64,
 }
 
 impl Host for SingleKey {
@@ -137,6 +139,14 @@ impl Host for SingleKey {
     fn is_over(&self) -> bool {
         self.needs_more || self.work.is_over()
     }
+
+    fn is_overdue(&self) -> bool {
+        self.needs_more || self.work.is_overdue()
+    }
+
+    fn seed(&self) -> u64 {
+        self.seed
+    }
 }
 
 /// Executes the commands of a script that may use any key.
@@ -151,6 +161,8 @@ pub(super) struct Keyspace {
     /// seed, so that successive RANDOMKEY calls can return different keys.
     pub(super) questions: u64,
     pub(super) work: ScriptWork,
+    /// The seed of `math.random`.
+    pub(super) seed: u64,
 }
 
 impl Keyspace {
@@ -257,6 +269,14 @@ impl Host for Keyspace {
 
     fn is_over(&self) -> bool {
         self.work.is_over()
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.work.is_overdue()
+    }
+
+    fn seed(&self) -> u64 {
+        self.seed
     }
 }
 

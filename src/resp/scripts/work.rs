@@ -3,7 +3,7 @@
 use std::{cell::Cell, time::Duration};
 
 use crate::{
-    clock::thread_cpu_time,
+    clock::{coarse_time, thread_cpu_time},
     resp::{call::Call, entry::Caller},
 };
 
@@ -16,8 +16,10 @@ pub(in crate::resp) struct ScriptWork {
     done: Cell<u64>,
     /// The limit for one script: `server.resp.script_timeout`, converted to the unit of the estimate.
     script_max: u64,
-    /// The CPU time of the thread at the first call of `is_over`.
+    /// The CPU time of the thread when it was first measured.
     started: Cell<Option<Duration>>,
+    /// The [`coarse_time`] at the last call of `is_overdue`.
+    checked: Cell<Option<Duration>>,
 }
 
 impl ScriptWork {
@@ -39,6 +41,7 @@ impl ScriptWork {
             done: Cell::new(0),
             script_max: u64::from(caller.script_timeout_millis) * Self::PER_MILLISECOND,
             started: Cell::new(None),
+            checked: Cell::new(None),
         }
     }
 
@@ -48,6 +51,7 @@ impl ScriptWork {
             done: Cell::new(0),
             script_max: self.script_max,
             started: Cell::new(None),
+            checked: Cell::new(None),
         }
     }
 
@@ -57,13 +61,28 @@ impl ScriptWork {
 
     /// Counts the work since the last call, and returns whether the script has exceeded its limit.
     pub(super) fn is_over(&self) -> bool {
+        self.spend(Self::CHECK);
+        self.is_overdue()
+    }
+
+    /// Whether the script has exceeded its limit. Measures the CPU time every few milliseconds, so a short script never
+    /// makes that system call.
+    pub(super) fn is_overdue(&self) -> bool {
+        let now = coarse_time();
+        if self.checked.replace(Some(now)).is_some_and(|it| it != now) {
+            self.measure();
+        }
+        self.done.get() > self.script_max
+    }
+
+    /// Raises the estimate to the share of the measured CPU time.
+    fn measure(&self) {
         let now = thread_cpu_time();
         let started = self.started.get().unwrap_or(now);
         self.started.set(Some(started));
         let millis = u64::try_from(now.saturating_sub(started).as_millis()).unwrap_or(u64::MAX);
         let measured = millis.saturating_mul(Self::PER_MILLISECOND / Self::MEASURED_SHARE);
-        self.done.set(measured.max(self.done.get() + Self::CHECK));
-        self.done.get() > self.script_max
+        self.done.set(measured.max(self.done.get()));
     }
 
     /// Counts a command on values with this total size.

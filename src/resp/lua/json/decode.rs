@@ -271,6 +271,7 @@ impl Decoder<'_> {
             }
         }
         self.at = at + 1;
+        self.call.state.spend_on_copy(self.call.lua, at - begin)?;
         let text = self.call.lua.create_string(&self.scratch)?;
         Ok((Token::String(text), begin))
     }

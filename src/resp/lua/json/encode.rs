@@ -7,7 +7,7 @@ use crate::resp::lua::{
     call::{Call, Indexes},
     failure::{Failure, type_name},
     numbers::general,
-    state::{OUTPUT_BYTES_MAX, VALUE, out_of_memory},
+    state::VALUE,
 };
 
 pub(super) fn encode(call: &Call<'_>, settings: &mut Settings) -> Result<LuaString, Failure> {
@@ -74,16 +74,14 @@ impl Encoder<'_> {
     /// Encodes a value. For a table, writes only the opening bracket and pushes the table onto `open`.
     fn value(&mut self, value: &Value) -> Result<(), Failure> {
         self.call.state.spend(self.call.lua, VALUE)?;
-        if self.output.len() > OUTPUT_BYTES_MAX {
-            return Err(out_of_memory());
-        }
+        self.call.state.check_output(self.output.len())?;
         match value {
             Value::Nil => self.output.extend_from_slice(b"null"),
             value if value.is_null() => self.output.extend_from_slice(b"null"),
             Value::Boolean(flag) => self.output.extend_from_slice(flag.to_string().as_bytes()),
             Value::Integer(number) => self.number(*number as f64)?,
             Value::Number(number) => self.number(*number)?,
-            Value::String(text) => self.text(&text.as_bytes()),
+            Value::String(text) => self.text(&text.as_bytes())?,
             Value::Table(table) => self.open(table)?,
             other => return Err(unsupported(other, "type not supported")),
         }
@@ -127,7 +125,7 @@ impl Encoder<'_> {
 
     fn key(&mut self, key: &Value) -> Result<(), Failure> {
         match key {
-            Value::String(text) => self.text(&text.as_bytes()),
+            Value::String(text) => self.text(&text.as_bytes())?,
             Value::Integer(_) | Value::Number(_) => {
                 self.output.push(b'"');
                 match key {
@@ -159,9 +157,22 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn text(&mut self, text: &[u8]) {
-        self.output.reserve(text.len() + 2);
+    fn text(&mut self, text: &[u8]) -> Result<(), Failure> {
+        /// Number of bytes that are escaped between two checks of the limits. Escapes are up to 6 times as long.
+        const PIECE_BYTES: usize = 4096;
+        let Call { lua, state, .. } = self.call;
         self.output.push(b'"');
+        for piece in text.chunks(PIECE_BYTES) {
+            state.check_output(self.output.len() + piece.len())?;
+            state.spend_on_copy(lua, piece.len())?;
+            self.escape(piece);
+        }
+        self.output.push(b'"');
+        Ok(())
+    }
+
+    fn escape(&mut self, text: &[u8]) {
+        self.output.reserve(text.len() + 1);
         for &byte in text {
             let escaped = match byte {
                 b'"' | b'\\' | b'/' => byte,
@@ -182,7 +193,6 @@ impl Encoder<'_> {
             };
             self.output.extend([b'\\', escaped]);
         }
-        self.output.push(b'"');
     }
 }
 
