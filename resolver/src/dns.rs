@@ -35,7 +35,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::{interfaces, name_server::NameServerSockets};
 
-/// Limits of the C library for options of /etc/resolv.conf.
+/// Limits of the C library for /etc/resolv.conf. It has none for the search list.
+const SERVERS_MAX: usize = 3;
 const NDOTS_MAX: u32 = 15;
 const TIMEOUT_SECONDS_MAX: u32 = 30;
 const ATTEMPTS_MAX: u32 = 5;
@@ -91,7 +92,7 @@ impl Dns {
         if config.nameservers.is_empty() {
             config.nameservers.push(Ipv4Addr::LOCALHOST.into());
         }
-        config.glibc_normalize();
+        config.nameservers.truncate(SERVERS_MAX);
         let seconds = config.timeout.clamp(1, TIMEOUT_SECONDS_MAX);
         let timeout = Duration::from_secs(seconds.into());
         let attempts = config.attempts.clamp(1, ATTEMPTS_MAX);

@@ -249,6 +249,20 @@ async fn names_are_completed_by_the_search_list() {
 }
 
 #[tokio::test]
+async fn every_domain_of_a_long_search_list_is_tried() {
+    let zone: Zone = &[
+        ("a.zone7.example", &["10.0.0.7"]),
+        ("b.zone32.example", &["10.0.0.32"]),
+    ];
+    let server = NameServer::start(2, 0, zone, NOW);
+    let domains = Vec::from_iter((1..=32).map(|number| format!("zone{number}.example")));
+    let rules = format!("nameserver 127.0.0.2\nsearch {}\n", domains.join(" "));
+    let machine = Machine::new(server.port, "", &rules);
+    assert_eq!(machine.lookup("a").await, known(&["10.0.0.7"]));
+    assert_eq!(machine.lookup("b").await, known(&["10.0.0.32"]));
+}
+
+#[tokio::test]
 async fn long_answers_are_fetched_over_tcp() {
     const MANY: [&str; 40] = ["10.0.0.1"; 40];
     let server = NameServer::start(2, 0, &[("cache", &MANY)], NOW);
