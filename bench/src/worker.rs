@@ -259,10 +259,50 @@ impl Worker {
             return;
         };
         self.interrupt(shared, Instant::now());
-        if self.schedule.is_open() {
-            while let Some((ticket, _)) = self.begin(shared, end) {
-                self.end(shared, ticket, Outcome::not_sent(), end);
-            }
+        // `begin` does not serve here, because it starts nothing during a pause or after the run has been abandoned.
+        let mut recorder = shared.recorder.borrow_mut();
+        while self.schedule.is_open()
+            && let due = self.schedule.due(end)
+            && due < end
+        {
+            let sample = Sample {
+                kind: self.workload.next_kind(),
+                due,
+                sent: end,
+                ended: end,
+            };
+            recorder.record(&sample, &Outcome::not_sent());
+            self.schedule.advance();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::LoadLoop;
+
+    #[test]
+    fn an_abandoned_run_counts_every_request_that_was_not_sent() {
+        let plan = Plan {
+            load_loop: LoadLoop::Open { rate: 1000.0 },
+            connections: 1,
+            ..Plan::default()
+        };
+        let start = Instant::now();
+        let shared = Shared::new(&plan, start);
+        shared.end.set(Some(start + Duration::from_micros(999_500)));
+        let (workload, schedule) = (
+            Workload::mix(&plan, 0, None),
+            Schedule::new(&plan, 0, start),
+        );
+        let mut worker = Worker::new(&plan, workload, schedule, 1, start);
+        assert!(worker.begin(&shared, start).is_some());
+        worker.pause(start + Duration::from_secs(60));
+        shared.abandon.set(true);
+        worker.give_up(&shared);
+        let failures = shared.recorder.borrow().failures();
+        let not_sent = failures.iter().find(|it| it.code == "NOT_SENT");
+        assert_eq!(not_sent.map(|it| it.count), Some(999));
     }
 }

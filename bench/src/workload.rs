@@ -109,13 +109,10 @@ impl Workload {
 
     /// The next request. `None` if the workload loads keys and has no key left to write. A mix never ends.
     pub(crate) fn next(&mut self) -> Option<Operation> {
-        let (kind, key) = match &mut self.source {
-            Source::Load { keys, retries, .. } => {
-                (Kind::Write, retries.pop().or_else(|| keys.next())?)
-            }
-            Source::Mix { reads, keys, share } => {
-                let read = *reads >= 1.0 || (*reads > 0.0 && self.random.fraction() < *reads);
-                let kind = if read { Kind::Read } else { Kind::Write };
+        let kind = self.next_kind();
+        let key = match &mut self.source {
+            Source::Load { keys, retries, .. } => retries.pop().or_else(|| keys.next())?,
+            Source::Mix { keys, share, .. } => {
                 let mut key = keys.choose(&mut self.random);
                 if let Some(share) = share {
                     let mut tries = 1;
@@ -124,7 +121,7 @@ impl Workload {
                         tries += 1;
                     }
                 }
-                (kind, key)
+                key
             }
         };
         let value_bytes = match kind {
@@ -140,6 +137,18 @@ impl Workload {
             sequence: self.sequence,
             value_bytes,
         })
+    }
+
+    /// Draws only the kind of the next request.
+    pub(crate) fn next_kind(&mut self) -> Kind {
+        match self.source {
+            Source::Mix { reads, .. }
+                if reads >= 1.0 || (reads > 0.0 && self.random.fraction() < reads) =>
+            {
+                Kind::Read
+            }
+            Source::Mix { .. } | Source::Load { .. } => Kind::Write,
+        }
     }
 
     /// Schedules a retry of a request that was not acknowledged, and returns whether it did. Only the writes that load
