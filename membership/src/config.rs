@@ -93,7 +93,7 @@ pub enum ConfigError {
 /// Default of `down_memory`.
 const DOWN_MEMORY: Duration = Duration::from_secs(24 * 3600);
 /// Upper limit of `down_memory`.
-const DOWN_MEMORY_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const DOWN_MEMORY_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 impl AgentConfig {
     /// The values of a profile.
@@ -143,6 +143,12 @@ impl AgentConfig {
         }
     }
 
+    /// Lower limit of `down_memory`.
+    #[must_use]
+    pub fn down_memory_min(&self) -> Duration {
+        self.suspect_timeout * 10
+    }
+
     /// Checks `down_memory`, the only timing that operators can set apart from choosing a profile. A test checks the
     /// values of the profiles.
     pub fn validate(&self) -> Result<(), ConfigError> {
@@ -150,7 +156,7 @@ impl AgentConfig {
         if down_memory.is_zero() || down_memory > DOWN_MEMORY_MAX {
             return Err(ConfigError::DownMemoryOutOfRange { down_memory });
         }
-        if down_memory < suspect_timeout * 10 {
+        if down_memory < self.down_memory_min() {
             return Err(ConfigError::DownMemoryTooShort {
                 down_memory,
                 suspect_timeout,

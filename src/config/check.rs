@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use shard_cache_membership::config::{AgentConfig, DOWN_MEMORY_MAX, Profile};
+
 use super::{
     durations::format_duration,
-    fields::{Config, OnStop, SecurityMode, SyncPolicy},
+    fields::{Config, GossipProfile, OnStop, SecurityMode, SyncPolicy},
     sections_macro::{Section as _, Violation},
     units::format_size,
 };
@@ -25,6 +27,7 @@ pub(super) fn check(config: &Config) -> Vec<Violation> {
     quorums(config, &mut violations);
     sizes(config, &mut violations);
     durations(config, &mut violations);
+    gossip(config, &mut violations);
     ports(config, &mut violations);
     traces(config, &mut violations);
     security(config, &mut violations);
@@ -42,6 +45,31 @@ impl Violations {
             });
         }
     }
+}
+
+/// The settings of the gossip agent.
+pub(crate) fn agent_config(config: &Config) -> AgentConfig {
+    let profile = match config.server.gossip.profile {
+        GossipProfile::Lan => Profile::Lan,
+        GossipProfile::Wan => Profile::Wan,
+        GossipProfile::Local => Profile::Local,
+    };
+    AgentConfig {
+        down_memory: config.server.gossip.down_memory,
+        ..AgentConfig::of_profile(profile, &config.cluster.id)
+    }
+}
+
+fn gossip(config: &Config, violations: &mut Violations) {
+    let agent = agent_config(config);
+    violations.require(agent.validate().is_ok(), "server.gossip.down_memory", || {
+        format!(
+            "{} is not between {}, which is ten times the suspicion time of server.gossip.profile, and {}",
+            format_duration(agent.down_memory),
+            format_duration(agent.down_memory_min()),
+            format_duration(DOWN_MEMORY_MAX)
+        )
+    });
 }
 
 fn quorums(config: &Config, violations: &mut Violations) {

@@ -35,6 +35,7 @@ mod units;
 mod unknown_variables;
 
 pub use advertise::Advertise;
+pub(crate) use check::agent_config;
 pub(crate) use durations::{parse_duration, parse_timeout};
 pub use error::{ConfigError, Origin, Problem};
 pub use example::{example, print, print_with_origins};

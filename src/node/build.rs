@@ -11,7 +11,6 @@ use std::{
 
 use rand::{Rng as _, rngs::StdRng};
 use shard_cache_membership::{
-    config::{AgentConfig, Profile},
     driver::{LEAVE_LINGER, Setup},
     identity::{BootId, NodeId, NodeIdentity},
     record::{NodeRecord, Phase},
@@ -39,7 +38,7 @@ use crate::{
     clock::{Clock, node_clock::NodeClock},
     clock_skew::PeerClocks,
     cluster_map::ClusterMap,
-    config::{self, Config, GossipProfile},
+    config::{self, Config},
     context::NodeContext,
     coordinator::{Coordinator, InFlightRequests, Policy, UpdateLimits},
     hints::{HintLimits, PendingHints, delivery::HintDelivery},
@@ -477,20 +476,13 @@ fn membership_setup(
     advertised: &Advertised,
     (process_id, rng_seed): (u64, u64),
 ) -> Setup {
-    let profile = match config.server.gossip.profile {
-        GossipProfile::Lan => Profile::Lan,
-        GossipProfile::Wan => Profile::Wan,
-        GossipProfile::Local => Profile::Local,
-    };
-    let mut agent = AgentConfig::of_profile(profile, &config.cluster.id);
-    agent.down_memory = config.server.gossip.down_memory;
     let identity = NodeIdentity {
         protocol_min: protocol::OLDEST,
         protocol_max: protocol::NEWEST,
         ..NodeIdentity::new(advertised.peer, record.node_id, record.boot_id, record.bump)
     };
     Setup {
-        config: agent,
+        config: crate::config::agent_config(config),
         identity,
         process_id,
         record,
