@@ -476,6 +476,18 @@ tests:
         values: '0x120'
       - series: 'shardcache_members{job="shard-cache", instance="alone:8081", state="alive"}'
         values: '1x120'
+      - series: 'shardcache_ring_owned_ratio{job="shard-cache", instance="n1:8081"}'
+        values: '1x120'
+      - series: 'shardcache_ring_owned_ratio{job="shard-cache", instance="n2:8081"}'
+        values: '1x120'
+      - series: 'shardcache_repair_slots_compared_total{job="one-replica", instance="r1:8081"}'
+        values: '0x120'
+      - series: 'shardcache_members{job="one-replica", instance="r1:8081", state="alive"}'
+        values: '2x120'
+      - series: 'shardcache_ring_owned_ratio{job="one-replica", instance="r1:8081"}'
+        values: '0.5x120'
+      - series: 'shardcache_ring_owned_ratio{job="one-replica", instance="r2:8081"}'
+        values: '0.5x120'
     alert_rule_test:
       - alertname: RepairStale
         eval_time: 50m

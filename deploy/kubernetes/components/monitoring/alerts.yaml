@@ -198,10 +198,12 @@ spec:
             description: Hints older than hints.window are dropped. Anti-entropy repair must find the missing records.
             runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#hintsnearexpiry
 
+        # The shares of all nodes add up to the number of replicas. With one replica, there is nothing to compare.
         - alert: RepairStale
           expr: >-
             increase(shardcache_repair_slots_compared_total[30m]) == 0
             and on (job, namespace, cluster, instance) shardcache_members{state="alive"} > 1
+            unless on (job, namespace, cluster) sum by (job, namespace, cluster) (shardcache_ring_owned_ratio) < 1.5
           for: 30m
           labels: {severity: ticket}
           annotations:
