@@ -158,6 +158,11 @@ type WeightedKey = (usize, f64);
 /// Merges the weights of keys that are given several times, so that a short command cannot read a large value many
 /// times. At most three weights remain for each key.
 fn merged(keys: &[Bytes], mut sources: Vec<WeightedKey>, aggregate: Aggregate) -> Vec<WeightedKey> {
+    /// Up to this many keys are not merged, because a sum with both infinities depends on the order of its terms.
+    const UNMERGED_MAX: usize = 16;
+    if sources.len() <= UNMERGED_MAX {
+        return sources;
+    }
     sources.sort_by(|one, other| {
         let names = keys[one.0].cmp(&keys[other.0]);
         names.then_with(|| one.1.total_cmp(&other.1))
