@@ -61,7 +61,7 @@ api: clock clock_skew collections coordinator key keyspace notifications operati
     survey transport pacer update version wal workers
 http: api clock collections config coordinator documents key keyspace profiles security store telemetry update version
     workers
-resp: api clock collections coordinator key keyspace notifications pattern security store sync telemetry update version workers
+resp: api clock collections coordinator key keyspace notifications overload pattern security store sync telemetry update version workers
 node: api background clock clock_skew cluster_map config context coordinator hints history http key
     keyspace notifications operation overload protocol repair replica resp ring security slot_copy store telemetry transport
     pacer sync version wal

@@ -8,6 +8,7 @@ use crate::{
     overload::{
         memory::{INTERVAL, MemoryGuard},
         purge::PurgePolicy,
+        scratch::{self, ScratchMeter},
         system::MemorySource,
     },
     store::{Eviction, Store},
@@ -37,6 +38,7 @@ impl MemoryWatch {
     pub(super) async fn run(mut self) {
         let mut guard = MemoryGuard::new(self.limit_bytes);
         let mut purge_policy = PurgePolicy::default();
+        let mut scratch_meter = ScratchMeter::default();
         let mut pause = INTERVAL;
         loop {
             self.clock.sleep(pause).await;
@@ -45,8 +47,12 @@ impl MemoryWatch {
                 // Requests and responses in transit have their own memory limit. Their size is subtracted from resident
                 // memory, so that they cause no evictions.
                 let in_transit = self.transit.in_transit_bytes();
-                self.adjust_limit(&mut guard, resident.saturating_sub(in_transit), used);
-                if purge_policy.should_purge(resident, used, self.clock.monotonic()) {
+                let lasting = resident.saturating_sub(in_transit);
+                let temporary = scratch_meter.step(lasting, used, scratch::take_peak());
+                self.adjust_limit(&mut guard, lasting - temporary, used);
+                if purge_policy.should_purge(resident, used, self.clock.monotonic())
+                    || scratch_meter.should_purge()
+                {
                     self.purge().await;
                 }
             }

@@ -9,7 +9,7 @@
 //! - `meter`: converts busy time to utilisation. `control`: converts utilisation to shedding pressure. Both are pure.
 //! - `shedder`: rejects a share of the requests. `watch`: the task that connects these parts.
 //! - `memory`: lowers the memory that entries may use if the resident memory is too high. `purge`: decides when the
-//!   allocator should return free memory. Both are pure.
+//!   allocator should return free memory. Both are pure. `scratch`: the temporary memory of scripts.
 //!
 //! Invariant: no request is admitted if the number of requests in flight would exceed the current limit,
 //! `in_flight_max`.
@@ -18,6 +18,7 @@ pub mod control;
 pub mod memory;
 pub mod meter;
 pub mod purge;
+pub mod scratch;
 mod shedder;
 pub mod system;
 pub mod watch;

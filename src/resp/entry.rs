@@ -260,6 +260,17 @@ impl Entry {
         Ok(())
     }
 
+    /// Copies the value if it is a slice of less than seven eighths of `command`, because a slice keeps the whole command
+    /// in memory.
+    pub(super) fn detach(&mut self, command: &[u8]) {
+        if let Some(Content { value, .. }) = &mut self.content
+            && command.as_ptr_range().contains(&value.bytes.as_ptr())
+            && value.bytes.len() < command.len() - command.len() / 8
+        {
+            value.bytes = Bytes::copy_from_slice(&value.bytes);
+        }
+    }
+
     /// The value with its expiry, to move or copy it.
     pub(super) const fn content(&self) -> Option<&Content> {
         self.content.as_ref()

@@ -88,6 +88,11 @@ impl Arguments {
         self.bytes.len()
     }
 
+    /// The buffer of which all arguments are slices.
+    pub(super) fn buffer(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// The argument at this index. Empty if there is none.
     pub(super) fn get(&self, index: usize) -> &[u8] {
         self.ranges.get(index).map_or(&[], |&(begin, end)| {

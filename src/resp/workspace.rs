@@ -80,8 +80,25 @@ impl Workspace {
         });
     }
 
+    /// Counts memory that a script holds besides values, such as the names of its keys, towards the limit.
+    pub(super) const fn charge(&mut self, bytes: usize) {
+        self.read_bytes += bytes;
+    }
+
+    /// The size that counts towards the limit, in bytes.
+    pub(super) const fn bytes(&self) -> usize {
+        self.read_bytes + self.added_bytes
+    }
+
     pub(super) const fn is_too_large(&self) -> bool {
-        self.read_bytes + self.added_bytes > VALUE_BYTES_MAX
+        self.bytes() > VALUE_BYTES_MAX
+    }
+
+    /// Applies [`Entry::detach`] to the entries of these keys.
+    pub(super) fn detach(&mut self, keys: &[Key], command: &[u8]) {
+        for place in keys.iter().filter_map(|key| self.places.get(key)) {
+            self.entries[*place].detach(command);
+        }
     }
 
     pub(super) fn contains(&self, key: &Key) -> bool {

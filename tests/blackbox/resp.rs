@@ -6,6 +6,7 @@ mod large_values;
 mod monitoring;
 mod pipelines;
 mod pubsub;
+mod scripts;
 mod several_keys;
 mod tracking;
 

@@ -190,6 +190,7 @@ impl Interpreter {
     /// Ends a run or a compilation. Collects the garbage if there is much, because the memory limit of the next script
     /// is added to the memory in use.
     fn end(&mut self) -> mlua::Result<()> {
+        self.state.note_memory(self.lua.used_memory());
         self.state.end();
         if self.is_frugal.take() || self.lua.used_memory() > self.settled_bytes + FRUGAL_BYTES {
             set_growth(&self.lua, GROWTH);

@@ -189,6 +189,7 @@ impl<'a> ReplyBuilder<'a> {
 
     fn count(&mut self, bytes: usize) -> Result<(), Failure> {
         self.bytes += bytes;
+        self.state.note_memory(self.bytes);
         if self.bytes > RESULT_BYTES_MAX {
             return Err(super::state::out_of_memory());
         }

@@ -12,7 +12,7 @@ use std::{
 use mlua::{Function, Lua};
 
 use super::{Host, failure::Failure, fields::Fields};
-use crate::{clock::thread_cpu_time, resp::reply::Protocol};
+use crate::{clock::thread_cpu_time, overload::scratch::Reservation, resp::reply::Protocol};
 
 /// Units of work that Rust functions do between two checks of a script's time and memory limits. This work takes about
 /// 20 microseconds. Lua code is checked at a similar interval.
@@ -29,6 +29,11 @@ const OUTPUT_BYTES_MAX: usize = super::MEMORY_BYTES_MAX;
 /// Garbage is collected after Rust functions have raised errors with this many bytes of messages. The messages are
 /// outside the memory of the interpreter, so they would not trigger a collection.
 const ERROR_BYTES_MAX: usize = 2 << 20;
+
+/// If the interpreter or a string of a Rust function exceeds `LARGE_BYTES`, the script reserves `RESERVED_BYTES`: its
+/// memory, the strings of Rust functions, and one command or result.
+const LARGE_BYTES: usize = 2 << 20;
+const RESERVED_BYTES: usize = 3 * super::MEMORY_BYTES_MAX;
 
 /// The state of the running script. It is reset before each script.
 pub(super) struct State {
@@ -51,6 +56,7 @@ pub(super) struct State {
     suspended_bytes: Cell<usize>,
     /// Size of the error messages since the last collection that they caused, in bytes.
     error_bytes: Cell<usize>,
+    reservation: RefCell<Reservation>,
     /// The functions `next` and `pcall` of the standard library.
     pub(super) next: Function,
     pub(super) pcall: Function,
@@ -70,6 +76,7 @@ impl State {
             compile_deadline: Cell::default(),
             suspended_bytes: Cell::default(),
             error_bytes: Cell::default(),
+            reservation: RefCell::default(),
             next: lua.globals().get("next")?,
             pcall: lua.globals().get("pcall")?,
             fields: Fields::new(lua)?,
@@ -102,6 +109,14 @@ impl State {
         self.host.replace(None);
         self.is_stopped.set(false);
         self.compile_deadline.set(None);
+        self.reservation.take();
+    }
+
+    /// Notes that the script holds this many bytes in one place. If that is much, the node evicts no entries for it.
+    pub(super) fn note_memory(&self, bytes: usize) {
+        if bytes > LARGE_BYTES {
+            self.reservation.borrow_mut().raise_to(RESERVED_BYTES);
+        }
     }
 
     /// The host of the running script. `None` while no script runs.
@@ -141,6 +156,7 @@ impl State {
         }
         self.units.set(0);
         self.count_interval()?;
+        self.note_memory(lua.used_memory());
         if self.free_bytes(lua) == 0 {
             return Err(out_of_memory());
         }
@@ -154,6 +170,7 @@ impl State {
 
     /// Fails if a Rust function may not build a string of this size.
     pub(super) fn check_output(&self, bytes: usize) -> Result<(), Failure> {
+        self.note_memory(bytes);
         if bytes.saturating_add(self.suspended_bytes.get()) > OUTPUT_BYTES_MAX {
             return Err(out_of_memory());
         }
@@ -180,6 +197,7 @@ impl State {
     /// Fails if the arguments of a command total more bytes than the interpreter may hold. That is possible because
     /// each argument is a copy, even if all of them are the same string.
     pub(super) fn check_command(&self, bytes: usize) -> Result<(), Failure> {
+        self.note_memory(bytes);
         if bytes > self.memory_limit.get() {
             return Err(out_of_memory());
         }
@@ -193,6 +211,7 @@ impl State {
         lua: &Lua,
         function: impl FnOnce() -> Result<T, Failure>,
     ) -> mlua::Result<T> {
+        self.note_memory(lua.used_memory());
         let checked = || self.check_time().and_then(|()| function());
         let result = catch_unwind(AssertUnwindSafe(checked)).unwrap_or_else(|panic| {
             self.panic.set(Some(panic));

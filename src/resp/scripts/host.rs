@@ -1,6 +1,9 @@
 //! Executes the commands that scripts call.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 
@@ -9,6 +12,7 @@ use crate::{
     api::ApiError,
     key::{Database, Key},
     notifications::Topic,
+    overload::scratch::Reservation,
     resp::{
         Port, PortKind, about,
         call::Call,
@@ -32,6 +36,10 @@ use crate::{
 
 /// Maximum size of the messages that the scripts of a transaction publish, in bytes.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
+/// Memory for a key or a question that a script uses without declaring it, in addition to its name, in bytes.
+const UNDECLARED_BYTES: usize = 512;
+/// A larger workspace is reserved as temporary memory.
+const LARGE_WORKSPACE_BYTES: usize = 1 << 20;
 
 /// What the commands and scripts of a transaction share.
 #[derive(Default)]
@@ -49,9 +57,21 @@ pub(in crate::resp) struct TransactionState {
     pub(in crate::resp) now_millis: Option<u64>,
     /// The random seed for RANDOMKEY, which must return the same key in each run of a script.
     seed: u64,
+    /// The keys and questions that scripts have reported as [`Missing`]. Each is reported once.
+    requested_keys: HashSet<Key>,
+    requested_questions: BTreeSet<(Database, Vec<Bytes>)>,
+    reservation: Reservation,
 }
 
 impl TransactionState {
+    /// Reserves the memory of a large workspace, with a half more for the overhead of the allocator.
+    pub(in crate::resp) fn reserve_memory(&mut self) {
+        let bytes = self.workspace.bytes();
+        if bytes > LARGE_WORKSPACE_BYTES {
+            self.reservation.raise_to(bytes + bytes / 2);
+        }
+    }
+
     pub(in crate::resp) fn new(caller: &Caller) -> Self {
         Self {
             work: ScriptWork::new(caller),
@@ -166,7 +186,7 @@ pub(super) struct Keyspace {
 }
 
 impl Keyspace {
-    fn apply(&mut self, call: &Call) -> Result<Reply, ApiError> {
+    fn apply(&mut self, call: &Call, command: &Arguments) -> Result<Reply, ApiError> {
         let guard = &self.port.guard;
         let op = if call.is_write { Op::Update } else { Op::Get };
         let keys = call.keys_in(self.database).map(|(database, name)| {
@@ -179,10 +199,27 @@ impl Keyspace {
         let reply = workspace.apply(&keys, call);
         self.work.note_command(call, workspace.bytes_of(&keys));
         if reply.is_none() {
-            let missing = keys.into_iter().filter(|key| !workspace.contains(key));
-            self.missing.keys.extend(missing);
+            for key in &keys {
+                self.request(key);
+            }
+        } else if call.is_write {
+            workspace.detach(&keys, command.buffer());
         }
+        self.state.reserve_memory();
         Ok(reply.unwrap_or(Reply::Null))
+    }
+
+    /// Reports a key as missing, unless it has been read or reported.
+    fn request(&mut self, key: &Key) {
+        let state = &mut self.state;
+        if state.workspace.contains(key) || state.requested_keys.contains(key) {
+            return;
+        }
+        // The name is a slice of the command, and would keep the command's values in memory.
+        let key = Key::new(Bytes::copy_from_slice(key.bytes()));
+        state.workspace.charge(key.bytes().len() + UNDECLARED_BYTES);
+        state.requested_keys.insert(key.clone());
+        self.missing.keys.push(key);
     }
 
     /// Keeps a message until the script has ended. Returns the number of subscribers that it would reach now.
@@ -237,7 +274,13 @@ impl Keyspace {
             Question::RandomKey => Question::Scan(ScanOptions::FIRST),
             question => question,
         };
-        self.missing.questions.push((asked, question));
+        if self.state.requested_questions.insert(asked.clone()) {
+            self.state
+                .workspace
+                .charge(command.size() + UNDECLARED_BYTES);
+            self.state.reserve_memory();
+            self.missing.questions.push((asked, question));
+        }
         placeholder
     }
 }
@@ -246,7 +289,9 @@ impl Host for Keyspace {
     fn call(&mut self, command: Arguments) -> Reply {
         match parse_in_script(&command, self.is_read_only) {
             Err(fault) => fault.into(),
-            Ok(ParsedCommand::Call(call)) => self.apply(&call).unwrap_or_else(|it| refused(&it)),
+            Ok(ParsedCommand::Call(call)) => self
+                .apply(&call, &command)
+                .unwrap_or_else(|it| refused(&it)),
             Ok(ParsedCommand::Cluster(question)) => {
                 match authorize_question(&self.access, &question) {
                     Ok(()) => self.ask(question, &command),
@@ -272,7 +317,8 @@ impl Host for Keyspace {
     }
 
     fn is_overdue(&self) -> bool {
-        self.work.is_overdue()
+        // The transaction then fails, whatever the script returns.
+        self.state.workspace.is_too_large() || self.work.is_overdue()
     }
 
     fn seed(&self) -> u64 {

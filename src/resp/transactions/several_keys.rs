@@ -152,7 +152,15 @@ impl Try<'_> {
                     .next_turn()
                     .ask_cluster(asked.0, question)
                     .await;
+                self.state.workspace.charge(answer.encoded_bytes());
+                self.state.reserve_memory();
                 self.state.answers.insert(asked, answer);
+                if self.state.workspace.is_too_large() {
+                    return Err(Unfinished::Failed(Fault::LargeValues.into()));
+                }
+                if clock.monotonic() >= end {
+                    break;
+                }
             }
         }
         Err(Unfinished::Failed(Fault::SlowScripts.into()))
@@ -227,6 +235,7 @@ impl Try<'_> {
                     .workspace
                     .add(key.clone(), entry.at(now_millis), version);
             }
+            state.reserve_memory();
             if state.workspace.is_too_large() {
                 return Err(Unfinished::Failed(Fault::LargeValues.into()));
             }

@@ -1,0 +1,50 @@
+//! The effects of scripts on a node and on each other.
+
+use std::collections::BTreeSet;
+
+use super::Connection;
+use crate::harness::{Cluster, LaunchOptions};
+
+#[tokio::test]
+async fn refused_scripts_evict_nothing() {
+    let node = LaunchOptions::new("filled", 1)
+        .setting("server.resp.script_timeout", "5s")
+        .setting("server.cache.max_memory", "128MiB");
+    let cluster = Cluster::launch([node]).await;
+    cluster.wait_until_ready().await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    for number in 0..900 {
+        let fill = format!("SETRANGE other:{number} 99999 x");
+        assert_eq!(connection.line(&fill).await, ":100000");
+    }
+    for (step, limit) in [
+        ("redis.call('SET', 'copy:' .. i, long)", "64 MiB"),
+        (
+            "redis.call('MSET', 'a' .. i, 'x', 'b' .. i, long)",
+            "64 MiB",
+        ),
+        ("redis.pcall('KEYS', long .. i)", "64 MiB"),
+        ("kept[i] = long .. i", "16 MiB"),
+    ] {
+        let script =
+            format!("local long, kept = string.rep('d', 5e5), {{}} for i = 1, 1000 do {step} end");
+        let reply = connection.line(&format!("EVAL \"{script}\" 0")).await;
+        assert!(reply.contains(limit), "{step}: {reply}");
+        assert_eq!(connection.line("DBSIZE").await, ":900", "{step}");
+    }
+}
+
+#[tokio::test]
+async fn each_call_of_a_script_draws_other_random_numbers() {
+    let cluster = Cluster::shared().await;
+    let mut numbers = BTreeSet::new();
+    let script = "return math.random(2^30) * 2^20 + math.random(2^20)";
+    for node in 0..2 {
+        let mut connection = Connection::to(&cluster[node]).await;
+        for keys in ["0", "1 random:a", "2 random:a random:b"].repeat(5) {
+            let number = connection.line(&format!("EVAL \"{script}\" {keys}")).await;
+            assert!(number.starts_with(':'), "{number}");
+            assert!(numbers.insert(number), "{keys}");
+        }
+    }
+}
