@@ -65,6 +65,8 @@ const CONTENDED_KEYS: usize = 1024;
 const CONTENDED_FOR_MILLIS: u64 = 10_000;
 /// Pause before another attempt to settle a key if the outcome of the last one is unknown.
 const SETTLE_PAUSE: Monotonic = Monotonic::from_millis(10);
+/// Updates are not forwarded to an owner whose answers take longer, for example because they wait for a slow disk.
+const FORWARD_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 /// Deadline for returning results to the node that forwarded the updates.
 const REPORT_TIMEOUT: Monotonic = Monotonic::from_secs(5);
 
@@ -554,8 +556,12 @@ impl Coordinator {
             .owners()
             .iter()
             .map(|owner| owner.node_id);
+        let answers_promptly = |owner| {
+            let health = self.transport.peer_health(owner, self.clock.monotonic());
+            health.reach == LinkState::Up && health.round_trip <= FORWARD_ROUND_TRIP_MAX
+        };
         owners
-            .find(|owner| *owner == self.own || self.transport.reach(*owner) == LinkState::Up)
+            .find(|owner| *owner == self.own || answers_promptly(*owner))
             .filter(|owner| *owner != self.own)
     }
 

@@ -10,7 +10,9 @@
 //!
 //! **Circuit breaker.** While the link is disconnected, operations fail immediately. If the oldest operation stays
 //! unanswered for longer than `server.peer.stall_timeout`, the link counts as stalled. Waiting requests are notified,
-//! so that reads can ask other owners. Coordinators prefer other owners to this peer until it answers again.
+//! so that reads can ask other owners. Coordinators prefer other owners to this peer until it answers again, even if
+//! the link reconnects meanwhile: a peer whose disk hangs accepts connections, but answers nothing. An unanswered clock
+//! probe also stalls the link.
 //!
 //! **Patches.** A patch contains only the bytes in which a new value differs from the previous value, its *base*. After
 //! sending a write as a patch, the link keeps the write until the peer answers. If the peer lacks the base, the link
@@ -418,13 +420,13 @@ impl Link {
         }
         let sample = match quickest {
             Some(quickest) => {
-                self.publish(&state);
                 state.last_reply = Some(now);
                 state.is_sample_due(now).then_some(quickest)
             }
             None if broken.is_none() => state.probed(now),
             None => None,
         };
+        self.publish(&state);
         drop(state);
         writer.into_iter().for_each(Waker::wake);
         complete(taken);
@@ -456,16 +458,13 @@ impl Link {
     /// earlier call has returned.
     pub(super) fn tick(&self, now: Monotonic) -> Vec<u64> {
         let mut state = lock(&self.state);
-        let oldest = match (state.in_flight.front(), state.queue.front()) {
-            (Some(in_flight), _) => in_flight.at,
-            (None, Some(queued)) => queued.at,
-            (None, None) => {
-                state.stalled = false;
-                self.publish(&state);
-                return Vec::new();
-            }
+        let oldest = match (state.probe, state.in_flight.front(), state.queue.front()) {
+            (Probe::Sent(at), ..) => at,
+            (_, Some(in_flight), _) => in_flight.at,
+            (_, None, Some(queued)) => queued.at,
+            (_, None, None) => return Vec::new(),
         };
-        state.stalled = now.saturating_sub(oldest) > self.limits.stall_timeout;
+        state.stalled |= now.saturating_sub(oldest) > self.limits.stall_timeout;
         self.publish(&state);
         if !state.stalled {
             return Vec::new();
@@ -585,7 +584,7 @@ impl State {
         let Probe::Sent(at) = self.probe else {
             return None;
         };
-        self.probe = Probe::None;
+        (self.probe, self.stalled) = (Probe::None, false);
         self.last_reply = Some(now);
         Some(now.saturating_sub(at))
     }
@@ -603,6 +602,7 @@ impl State {
     fn sever(&mut self, requests: &PeerRequests) -> Vec<(u64, Failure)> {
         let unconnected = Self {
             session: self.session,
+            stalled: self.stalled,
             round_trip: self.round_trip,
             hedge_delay: self.hedge_delay,
             ..Self::default()

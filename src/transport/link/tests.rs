@@ -351,6 +351,26 @@ fn a_silent_peer_counts_as_stalled_until_it_answers() {
 }
 
 #[test]
+fn a_peer_that_accepts_connections_but_answers_nothing_stays_stalled() {
+    let (link, mut session) = up();
+    for now in [0, 1000] {
+        link.probe_if_quiet(at(now));
+        assert_eq!(drained(&link, session, at(now)), [0; 0]);
+        link.tick(at(now + 251));
+        assert_eq!(link.reach(), LinkState::Stalled);
+        link.close(session);
+        session = link.open();
+        link.accept(session);
+        link.tick(at(now + 300));
+        assert_eq!(link.reach(), LinkState::Stalled);
+    }
+    link.probe_if_quiet(at(2000));
+    assert_eq!(drained(&link, session, at(2000)), [0; 0]);
+    link.record_replies([], at(2001), |_| {}).unwrap();
+    assert_eq!(link.reach(), LinkState::Up);
+}
+
+#[test]
 fn an_idle_link_is_not_stalled() {
     let (link, _session) = up();
     assert!(link.tick(at(1_000_000)).is_empty());
