@@ -1,13 +1,14 @@
 //! The ring and the slot configurations that requests currently use.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use arc_swap::ArcSwapOption;
+use shard_cache_membership::{identity::NodeId, view::View};
 use tokio::sync::Notify;
 
 use crate::{
     key::Slot,
-    ring::{Ring, slot_snapshot::PublishedSlots},
+    ring::{MEMBERS_MAX, Ring, slot_snapshot::PublishedSlots},
     slot_set::SlotSet,
     sync::{Mutex, lock},
 };
@@ -27,6 +28,7 @@ pub struct ClusterMap {
     /// nodes have dropped hints that were meant for this node, or this node coordinated a flush (a deletion of all
     /// keys) that another owner may have missed.
     pub to_repair: MarkedSlots,
+    pub names: MemberNames,
 }
 
 impl ClusterMap {
@@ -38,7 +40,35 @@ impl ClusterMap {
             changed: Arc::default(),
             stale: MarkedSlots::default(),
             to_repair: MarkedSlots::default(),
+            names: MemberNames::default(),
         }
+    }
+}
+
+/// The names of present and former members of the ring. Gossip forgets a member that is down, and a restarted node may
+/// never have seen it. Clones share the names.
+#[derive(Clone, Default)]
+pub struct MemberNames(Arc<Mutex<BTreeMap<NodeId, String>>>);
+
+impl MemberNames {
+    /// Adds the names of the ring's members. Beyond [`MEMBERS_MAX`] names, forgets those of former members.
+    pub fn remember<'a>(&self, members: impl Iterator<Item = (NodeId, &'a str)>) {
+        let mut names = lock(&self.0);
+        if names.len() > MEMBERS_MAX {
+            names.clear();
+        }
+        for (node_id, name) in members {
+            names.entry(node_id).or_insert_with(|| name.to_owned());
+        }
+    }
+
+    /// The name of a member, or its id if the name is unknown.
+    pub fn of(&self, view: &View, node_id: NodeId) -> String {
+        let has_record = view.member(node_id).is_some_and(|it| it.record.is_some());
+        let remembered = (!has_record).then(|| lock(&self.0).get(&node_id).cloned());
+        remembered
+            .flatten()
+            .unwrap_or_else(|| view.name_of(node_id))
     }
 }
 

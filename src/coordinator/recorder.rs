@@ -237,7 +237,7 @@ impl<'a> Recorder<'a> {
             Some(ReplicaRequest {
                 position,
                 node_id,
-                name: view.name_of(node_id),
+                name: self.coordinator.map.names.of(&view, node_id),
                 is_local: node_id == self.coordinator.own,
                 purpose,
                 attempt: number,
@@ -392,7 +392,7 @@ impl Coordinator {
             (answer, _) => answer,
         };
         ExplainedOwner {
-            name: view.name_of(node_id),
+            name: self.map.names.of(&view, node_id),
             answer,
             score: Ring::score(node_id, placement.slot),
             zone: record.map(|record| record.zone.clone()).unwrap_or_default(),

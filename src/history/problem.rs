@@ -11,6 +11,8 @@ pub enum Problem {
     LogFailed { cause: String },
     /// Changes have waited this long for a sync.
     DiskStalled { seconds: u64 },
+    /// The node has started without its log, and stays out of the ring, because this many slots would be lost.
+    AwaitsLog { slots: usize },
 }
 
 impl Problem {
@@ -27,6 +29,12 @@ impl Problem {
                 format!("has waited {seconds} s for its disk"),
                 "writes through a node with a stalled disk time out",
                 "check the disk, and don't stop another node",
+            ),
+            Self::AwaitsLog { slots } => (
+                "awaits_log",
+                format!("has started without its log, which {slots} slots need"),
+                "these slots are unavailable",
+                "mount its volume and restart it, or run `shard-cache cluster accept-losses`",
             ),
         };
         pb::Problem {

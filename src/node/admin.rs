@@ -172,7 +172,7 @@ impl NodeStatus {
             let members = ring.members().iter();
             members
                 .filter(|member| !is_present(&view, **member))
-                .map(|member| view.name_of(member.node_id))
+                .map(|member| self.name_of(&view, member.node_id))
                 .collect()
         });
         let hints = self.hints.stats();
@@ -194,7 +194,7 @@ impl NodeStatus {
         let targets = self.hints.stats().into_iter();
         let mut hints: Vec<_> = targets
             .filter(|hints| matches(hints.target))
-            .map(|hints| hints_to_proto(&view, hints))
+            .map(|hints| hints_to_proto(self.name_of(&view, hints.target), hints))
             .collect();
         hints.sort_by(|a, b| a.node.cmp(&b.node));
         hints
@@ -227,7 +227,7 @@ impl NodeStatus {
         };
         let member_message = seen.map_or_else(
             || pb::Member {
-                name: node.to_owned(),
+                name: self.name_of(view, member.node_id),
                 node_id: member.node_id.0,
                 boot_id: member.boot_id.0,
                 ..pb::Member::default()
@@ -278,9 +278,9 @@ impl NodeStatus {
     }
 }
 
-fn hints_to_proto(view: &View, hints: TargetHints) -> pb::TargetHints {
+fn hints_to_proto(node: String, hints: TargetHints) -> pb::TargetHints {
     pb::TargetHints {
-        node: view.name_of(hints.target),
+        node,
         node_id: hints.target.0,
         pending: hints.pending as u64,
         refused: hints.refused as u64,

@@ -243,6 +243,9 @@ impl Node {
             bytes_per_second_max: config.handoff.bytes_per_second_max as u64,
             leaving: departure.leaving.clone(),
             directory,
+            cluster_id: config.cluster.id.clone(),
+            address: advertised.peer,
+            quorums,
         };
         let roster = Roster::new(roster_config(config), own);
         let (ring_controller, controller) =

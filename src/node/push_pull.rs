@@ -7,7 +7,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use shard_cache_membership::{
     handle::Handle,
-    identity::{BootId, NodeId},
+    identity::{BootId, NodeId, NodeIdentity},
     inquiry::{self, InquiryResponse},
     record::Phase,
 };
@@ -20,10 +20,10 @@ use crate::{
     ring::{
         RingMember,
         operator_commands::OperatorCommands,
-        roster::{DatedRoster, RosterState},
+        roster::{DatedRoster, LogReport, RosterState},
     },
     transport::{CallError, PeerTransport, PushPull},
-    wal::{Marks, Wal},
+    wal::Wal,
 };
 
 /// Maximum number of concurrent push-pulls. At the limit, the node skips further push-pulls. The membership protocol
@@ -42,6 +42,8 @@ pub(super) struct NodePhase {
     pub(super) ring_changes: u64,
     /// `None` after the node has decided whether it continues the ring in its data directory.
     pub(super) recovery: Option<RecoveryPhase>,
+    /// Number of slots for which the node stays out of the ring, because they need the log with which it has not started.
+    pub(super) slots_awaiting_log: usize,
     /// The error of the disk that has stopped the start.
     pub(super) start_failure: Option<Arc<io::Error>>,
 }
@@ -51,13 +53,19 @@ pub(super) enum RecoveryPhase {
     Loading,
     /// Contains the members that the node waits for, with their names.
     Waiting(Vec<(RingMember, String)>),
+    /// The log is stale. Contains the members that have not answered, with their names.
+    Stale(Vec<(RingMember, String)>),
+    /// Other nodes have formed a new ring, and `cluster.on_loss` is `manual`.
+    OtherRing,
 }
 
 impl RecoveryPhase {
     pub(super) fn awaited(&self) -> Vec<RingMember> {
         match self {
-            Self::Loading => Vec::new(),
-            Self::Waiting(members) => members.iter().map(|it| it.0).collect(),
+            Self::Loading | Self::OtherRing => Vec::new(),
+            Self::Waiting(members) | Self::Stale(members) => {
+                members.iter().map(|it| it.0).collect()
+            }
         }
     }
 }
@@ -70,17 +78,29 @@ impl fmt::Display for RecoveryPhase {
                 f.write_str("waiting for the state of the ring")
             }
             Self::Waiting(members) => {
-                let mut names = Vec::from_iter(members.iter().map(|it| it.1.as_str()));
-                names.sort_unstable();
-                write!(
-                    f,
-                    "waiting for a majority of the ring's members; missing: {}. If one will not return, run \
-                     `shard-cache cluster forget NODE`",
-                    names.join(", ")
-                )
+                write!(f, "waiting for a majority of the ring's members; {}", missing(members))
             }
+            Self::Stale(members) => write!(
+                f,
+                "the log is outdated: waiting for all members, whose logs show whether the cluster is restored from \
+                 backups; {}",
+                missing(members)
+            ),
+            Self::OtherRing => f.write_str(
+                "other nodes have formed a new ring without this node's data: restart them with their data directories, or \
+                 run `shard-cache cluster accept-losses`",
+            ),
         }
     }
+}
+
+fn missing(members: &[(RingMember, String)]) -> String {
+    let mut names = Vec::from_iter(members.iter().map(|it| it.1.as_str()));
+    names.sort_unstable();
+    format!(
+        "missing: {}. If one will not return, run `shard-cache cluster forget NODE`",
+        names.join(", ")
+    )
 }
 
 /// What a peer has sent about its ring.
@@ -92,7 +112,9 @@ pub(super) struct RingOffer {
     pub(super) live: Option<DatedRoster>,
     /// The roster that the peer has recovered and does not use yet.
     pub(super) recovered: Option<DatedRoster>,
-    pub(super) marks: Marks,
+    pub(super) logs: LogReport,
+    /// The names of members that the peer's gossip does not list.
+    pub(super) absent_names: Vec<String>,
 }
 
 impl RingOffer {
@@ -107,11 +129,19 @@ impl RingOffer {
             state.transpose().map_err(|error| error.to_string())
         };
         let marks = recovery.iter().flat_map(|it| &it.marks);
+        let unseen = recovery.iter().flat_map(|it| &it.unseen_boots);
         Ok(Self {
             sender: recovery.map(|it| NodeId(it.sender)),
             live: dated(&state.ring)?,
             recovered: dated(recovery.map_or(&[], |it| &it.ring))?,
-            marks: marks.map(|it| (BootId(it.boot), it.position)).collect(),
+            logs: LogReport {
+                marks: marks.map(|it| (BootId(it.boot), it.position)).collect(),
+                unseen_boots: unseen.map(|it| BootId(*it)).collect(),
+                log_end: recovery.and_then(|it| it.log_end),
+            },
+            absent_names: recovery
+                .map(|it| it.absent_names.clone())
+                .unwrap_or_default(),
         })
     }
 }
@@ -205,7 +235,7 @@ impl StateExchange {
         let members = self.membership.merge_state(state.members.to_vec()).await;
         members.map_err(|error| error.to_string())?;
         let offer = RingOffer::decode(state)?;
-        for (boot_id, position) in &offer.marks {
+        for (boot_id, position) in &offer.logs.marks {
             self.wal.note_mark(*boot_id, *position);
         }
         if offer.live.is_some() || (offer.sender.is_some() && self.wal.is_recovering()) {
@@ -241,6 +271,7 @@ pub(super) struct PushPulls {
     state_exchange: StateExchange,
     node_phase: watch::Sender<NodePhase>,
     permits: Arc<tokio::sync::Semaphore>,
+    cluster_id: Arc<str>,
 }
 
 impl PushPulls {
@@ -248,8 +279,10 @@ impl PushPulls {
         context: NodeContext,
         state_exchange: StateExchange,
         node_phase: watch::Sender<NodePhase>,
+        cluster_id: &str,
     ) -> Self {
         Self {
+            cluster_id: cluster_id.into(),
             context,
             state_exchange,
             node_phase,
@@ -259,6 +292,16 @@ impl PushPulls {
 
     /// Starts a push-pull with the node at `address`, unless [`PUSH_PULLS_MAX`] are running.
     pub(super) fn start(&self, address: SocketAddr) {
+        self.spawn(address, None);
+    }
+
+    /// Like [`start`](Self::start), for an address from the log. Leaves the peer alone if it knows this node's name at
+    /// another address than `own_address`. The log is then a copy, and this process would replace the original.
+    pub(super) fn start_unless_copy(&self, address: SocketAddr, own_address: SocketAddr) {
+        self.spawn(address, Some(own_address));
+    }
+
+    fn spawn(&self, address: SocketAddr, own_address: Option<SocketAddr>) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             return;
         };
@@ -267,9 +310,23 @@ impl PushPulls {
             Arc::clone(&self.context.transport),
         );
         let node_phase = self.node_phase.clone();
+        let (own, cluster_id) = (self.context.own, Arc::clone(&self.cluster_id));
         let task = async move {
             let _permit = permit;
-            match exchange(address, &state_exchange, &*transport).await {
+            let exchanged = async {
+                if let Some(own_address) = own_address {
+                    let response = inquire(address, &cluster_id, &*transport).await?;
+                    let mut known = response.named(own).map(NodeIdentity::peer_addr);
+                    if let Some(other) = known.find(|it| *it != own_address) {
+                        let reason = format!(
+                            "it knows this node's name at {other}, so the data directory may be a copy"
+                        );
+                        return Err(CallError::Refused { reason });
+                    }
+                }
+                exchange(address, &state_exchange, &*transport).await
+            };
+            match exchanged.await {
                 Ok(()) => node_phase.send_modify(|node_phase| node_phase.refusal = None),
                 Err(CallError::Refused { reason }) => {
                     // The peer rejects every push-pull until an operator intervenes, so the node logs the reason only

@@ -4,9 +4,10 @@
 //! boot id and slot configuration.
 
 mod recovery;
+mod saved_ring;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -40,6 +41,7 @@ use crate::{
         Bootstrap, Ring, RingMember,
         operator_commands::OperatorCommands,
         roster::{AdoptError, RECOVERING, Roster, RosterEffect, RosterState},
+        slot::Quorums,
         zone::{ZoneId, ZonedMember},
     },
     slot_copy::{
@@ -47,7 +49,7 @@ use crate::{
         slots::Slots,
     },
     telemetry::StartOutcome,
-    transport::PeerTarget,
+    transport::{LinkState, PeerTarget},
     version::{DRIFT_MAX_MILLIS, Stamp},
     wal::SavedRing,
 };
@@ -93,6 +95,10 @@ pub(super) struct RingControllerParts {
     /// Cancelled when this node shuts down.
     pub(super) leaving: CancellationToken,
     pub(super) directory: Option<DataDirectory>,
+    pub(super) cluster_id: String,
+    /// The advertised address for peer links.
+    pub(super) address: SocketAddr,
+    pub(super) quorums: Quorums,
 }
 
 /// The task that maintains the ring.
@@ -107,6 +113,10 @@ pub(super) struct RingController {
     former_boots: Vec<BootId>,
     /// The ring as it was last published, for the write-ahead log and for recovering peers.
     saved: Option<SavedRing>,
+    /// The boot ids in `saved` that this process has seen active.
+    seen_boots: BTreeSet<BootId>,
+    /// Set from a start without data, or with a stale log, until the node is in the ring and its slots are settled.
+    lacks_writes: bool,
     view: watch::Receiver<Arc<View>>,
     node_phase: watch::Sender<NodePhase>,
     state_exchange: StateExchange,
@@ -161,13 +171,18 @@ impl RingController {
             refusal: None,
             ring_changes: 0,
             recovery: parts.directory.as_ref().map(|_| RecoveryPhase::Loading),
+            slots_awaiting_log: 0,
             start_failure: None,
         });
         let (state_exchange, receivers) =
             StateExchange::new(parts.membership.clone(), context.wal.clone());
         let (pulled_tx, pulled_rx) = mpsc::channel(1);
-        let push_pulls =
-            PushPulls::new(context.clone(), state_exchange.clone(), node_phase.clone());
+        let push_pulls = PushPulls::new(
+            context.clone(),
+            state_exchange.clone(),
+            node_phase.clone(),
+            &parts.cluster_id,
+        );
         let handle = RingControllerHandle {
             state_exchange: state_exchange.clone(),
             node_phase: node_phase_rx,
@@ -180,6 +195,8 @@ impl RingController {
             waiting: None,
             former_boots: Vec::new(),
             saved: None,
+            seen_boots: BTreeSet::new(),
+            lacks_writes: true,
             view,
             node_phase,
             state_exchange,
@@ -208,7 +225,7 @@ impl RingController {
                 () = self.parts.leaving.cancelled(), if self.phase() != Phase::Leaving => {
                     self.announce(Phase::Leaving).await;
                 }
-                Some(offer) = self.receivers.rings.recv() => self.take_offer(offer).await,
+                Some(offer) = self.receivers.rings.recv() => self.take_offer(offer),
                 Some(event) = self.receivers.commands.recv() => self.process_command(event).await,
                 Some(finished) = self.pulled_rx.recv() => self.pulled(finished),
                 Some(address) = targets.recv() => self.push_pulls.start(address),
@@ -268,6 +285,7 @@ impl RingController {
         self.abandon_if_void(&view);
         self.update_present_members(&view);
         self.publish().await;
+        self.lacks_writes &= !(self.roster.is_member(self.own) && self.parts.slots.is_settled());
         self.sync_choice(&view);
         self.enter(&view, attempt).await;
     }
@@ -403,8 +421,21 @@ impl RingController {
         let Some(ring) = self.roster.ring() else {
             return;
         };
+        let slots = self.slots_awaiting_log(view);
+        if self.node_phase.borrow().slots_awaiting_log != slots {
+            if slots > 0 {
+                tracing::error!(
+                    slots,
+                    "staying out of the ring, because slots need the log of this node: mount its volume and restart it, or \
+                     run `shard-cache cluster accept-losses`"
+                );
+            }
+            self.node_phase
+                .send_modify(|it| it.slots_awaiting_log = slots);
+        }
         match self.phase() {
             Phase::Leaving | Phase::Active => {}
+            Phase::Joining if slots > 0 => {}
             Phase::Joining
                 if self.roster.is_member(self.own)
                     || !self.former_boots.is_empty()
@@ -434,6 +465,27 @@ impl RingController {
                 PullState::NotStarted | PullState::Running { .. } | PullState::Done { .. } => {}
             },
         }
+    }
+
+    /// Counts the slots that would be lost if this node entered the ring without the data of its earlier boot id. Its
+    /// volume may only be unmounted, and the ring keeps that boot id as long as the node stays out.
+    fn slots_awaiting_log(&self, view: &View) -> usize {
+        let is_at_risk = self.phase() == Phase::Joining
+            && self.context.wal.is_enabled()
+            && self.former_boots.is_empty()
+            && !self.roster.is_member(self.own)
+            && !self
+                .parts
+                .slots
+                .accepts_losses(self.context.clock.wall_millis());
+        if !is_at_risk {
+            return 0;
+        }
+        let peers = active_members(view).filter(|it| it.node_id != view.own);
+        let linked = peers
+            .map(|it| it.node_id)
+            .filter(|it| self.context.transport.reach(*it) != LinkState::Down);
+        self.parts.slots.needing_former_self(&linked.collect())
     }
 
     fn start_pull(&mut self, ring: &Ring, attempt: u64) {
@@ -626,7 +678,7 @@ impl RingController {
     fn discard_data(&mut self, aside_reason: Option<&'static str>) {
         self.context.store.clear();
         self.context.wal.clear(self.own.boot_id, aside_reason);
-        self.waiting = None;
+        (self.waiting, self.lacks_writes) = (None, true);
         self.former_boots.clear();
         self.end_recovery();
     }
@@ -658,6 +710,14 @@ impl RingController {
     fn phase(&self) -> Phase {
         self.node_phase.borrow().phase
     }
+}
+
+/// The present members that have entered a ring under their present boot id.
+fn active_members(view: &View) -> impl Iterator<Item = &Member> {
+    view.present().filter(|member| {
+        let record = member.record.as_deref();
+        record.is_some_and(|it| it.boot_id == member.boot_id && it.phase != Phase::Joining)
+    })
 }
 
 /// Whether a member is leaving, and the remaining active members are fewer than the replication factor.

@@ -18,7 +18,7 @@ use std::{
 use prost::Message as _;
 use shard_cache_membership::{
     handle::Handle,
-    identity::BootId,
+    identity::{BootId, NodeId},
     replay::Introduction,
     view::{Liveness, Member, View},
 };
@@ -49,7 +49,7 @@ use crate::{
     slot_copy::slots::Slots,
     store::SlotSet,
     telemetry::{Lookup, Machine, Snapshot},
-    transport::PushPull,
+    transport::{LinkState, PushPull},
 };
 
 /// Maximum number of present (alive or suspect) members that a report lists. If there are more, the report lists none,
@@ -95,6 +95,16 @@ impl NodeStatus {
         self.membership.view().borrow().clone()
     }
 
+    pub(super) fn name_of(&self, view: &View, node_id: NodeId) -> String {
+        self.context.map.names.of(view, node_id)
+    }
+
+    /// Whether an attempt to connect to a member has failed, and none has succeeded since.
+    fn is_unlinked(&self, node_id: NodeId) -> bool {
+        let transport = &self.context.transport;
+        transport.reach(node_id) == LinkState::Down && !transport.is_connecting(node_id)
+    }
+
     fn uptime(&self) -> Duration {
         self.context.clock.monotonic().saturating_sub(self.started)
     }
@@ -133,7 +143,7 @@ impl NodeStatus {
             ring.members().contains(&member)
         });
         let known = pb::Member {
-            name: member.node_id.to_string(),
+            name: self.name_of(&self.view(), member.node_id),
             node_id: member.node_id.0,
             boot_id: member.boot_id.0,
             liveness: member.liveness.as_str().to_owned(),
@@ -173,7 +183,7 @@ impl NodeStatus {
             current: owners.iter().eq(ring.owners(slot).iter()),
             owner_names: owners
                 .iter()
-                .map(|owner| view.name_of(owner.node_id))
+                .map(|owner| self.name_of(view, owner.node_id))
                 .collect(),
             full: snapshot.is_full(slot),
         })
@@ -267,7 +277,7 @@ impl ClusterQueries for NodeStatus {
         let owners = ring.owners(slot).iter().map(|owner| pb::Owner {
             member: Some(view.member(owner.node_id).map_or_else(
                 || pb::Member {
-                    name: owner.node_id.to_string(),
+                    name: self.name_of(&view, owner.node_id),
                     ..Default::default()
                 },
                 |member| self.member_to_proto(member),

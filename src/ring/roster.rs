@@ -41,11 +41,13 @@ use crate::{
 mod following;
 mod recovery;
 mod seeking;
+mod stale;
 mod state;
 
 use following::Following;
 pub use recovery::{DatedRoster, Decision, Obsolete, Recovery};
 use seeking::{RingSearch, Seeking};
+pub use stale::{LogCheck, LogReport, StaleLog};
 pub use state::{RosterState, STATE_BYTES_MAX, StateError};
 
 /// How long a node without a ring waits for a member's ring before it asks the next member. It asks with a push-pull

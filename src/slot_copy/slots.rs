@@ -19,7 +19,7 @@ use std::{
     },
 };
 
-use shard_cache_membership::identity::BootId;
+use shard_cache_membership::identity::{BootId, NodeId};
 use tokio::sync::Notify;
 
 #[cfg(feature = "planted-bugs")]
@@ -129,6 +129,14 @@ impl Slots {
         self.change(|table| table.forget(commands.forgotten()));
     }
 
+    /// Whether data may be given up without a further command of an operator.
+    pub fn accepts_losses(&self, now_millis: u64) -> bool {
+        match self.on_loss {
+            OnLoss::Auto => true,
+            OnLoss::Manual => now_millis < self.losses_accepted_until.load(Ordering::Relaxed),
+        }
+    }
+
     /// Number of slots that this node would declare lost if an operator accepted the loss.
     pub fn losses_waiting(&self) -> usize {
         self.losses_waiting.load(Ordering::Relaxed)
@@ -188,6 +196,11 @@ impl Slots {
     /// Counts the slots that have a quorum if exactly these members are reachable.
     pub fn availability(&self, reached: &BTreeSet<RingMember>) -> Availability {
         lock(&self.table).availability(reached)
+    }
+
+    /// See [`SlotTable::slots_needing_former_self`].
+    pub fn needing_former_self(&self, active: &BTreeSet<NodeId>) -> usize {
+        lock(&self.table).slots_needing_former_self(active)
     }
 
     /// Whether any slot is changing its owners. Takes constant time.
@@ -459,10 +472,7 @@ impl Slots {
     pub(super) fn declare_losses(&self, now_millis: u64) {
         let mut table = lock(&self.table);
         let lost = table.lost();
-        let may_declare = match self.on_loss {
-            OnLoss::Auto => true,
-            OnLoss::Manual => now_millis < self.losses_accepted_until.load(Ordering::Relaxed),
-        };
+        let may_declare = self.accepts_losses(now_millis);
         let waiting = if may_declare { 0 } else { lost.len() };
         if self.losses_waiting.swap(waiting, Ordering::Relaxed) < waiting {
             tracing::error!(

@@ -247,7 +247,8 @@ metrics! {
     /// Values and tombstones that this node had after it had loaded its log.
     persistence_loaded_records: Gauge,
     /// 1 for the way in which this node started from its data directory. The label memory is same if it continued with
-    /// all data, successor if it continued with the synced data after a power loss, and new if it started empty.
+    /// all data, successor if it continued with the synced data after a power loss or with a backup, and new
+    /// if it started empty.
     persistence_start: Handles<StartOutcome, Gauge>,
     /// Trace spans dropped because the queue was full, the export failed or the collector rejected them.
     otel_spans_dropped: Counter,

@@ -7,6 +7,7 @@ pub enum StartOutcome {
     Stopped,
     Crashed,
     Successor,
+    Backup,
     First,
     Missing,
     Damaged,
@@ -17,7 +18,7 @@ pub enum StartOutcome {
 }
 
 /// Each outcome with the values of the labels `memory` and `reason`, and its explanation. In the order of the enum.
-const OUTCOMES: [(StartOutcome, &str, &str, &str); 10] = [
+const OUTCOMES: [(StartOutcome, &str, &str, &str); 11] = [
     (
         StartOutcome::Stopped,
         "same",
@@ -35,6 +36,12 @@ const OUTCOMES: [(StartOutcome, &str, &str, &str); 10] = [
         "successor",
         "power_loss",
         "its machine had rebooted",
+    ),
+    (
+        StartOutcome::Backup,
+        "successor",
+        "backup",
+        "the cluster is restored from backups",
     ),
     (
         StartOutcome::First,

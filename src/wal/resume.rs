@@ -71,7 +71,9 @@ impl Wal {
                         ..header.clone()
                     };
                     let resumed = Files::resume(disk, &former, (&segments, schedule));
-                    resumed.and_then(|files| succeed(files, disk, frame, &header))
+                    resumed.and_then(|mut files| {
+                        succeed(&mut files, disk, frame, &header).map(|()| files)
+                    })
                 }
             };
             output.state = State::Open(resumed?);
@@ -82,6 +84,38 @@ impl Wal {
             }
             Ok(())
         })
+    }
+
+    /// Continues a WAL under a new boot id after [`resume`](Self::resume) has continued it under its own. Call
+    /// [`Loaded::prepare_successor`] first.
+    pub async fn succeed(&self, loaded: &Loaded, boot_id: BootId) {
+        let Some(shared) = &self.0 else { return };
+        let (writer, frame) = (Arc::clone(&shared.writer), succession_frame(loaded));
+        let job = move || {
+            let (output, disk) = (&mut *writer.output(), &*writer.disk);
+            writer.write_buffer(output);
+            let recovering = |identity| Header {
+                is_recovering: true,
+                ..writer.header(identity, false)
+            };
+            let former_identity = output.identity.clone();
+            output.identity.boot_id = boot_id;
+            let former = Header {
+                machine_boot: String::new(),
+                ..recovering(&former_identity)
+            };
+            let header = recovering(&output.identity);
+            if let State::Open(files) = &mut output.state {
+                let begun = files.begin_segment(disk, &former);
+                if let Err(error) = begun.and_then(|()| succeed(files, disk, frame, &header)) {
+                    writer.fail(output, &error);
+                }
+            }
+        };
+        disk::run(&*shared.writer.disk, job).await;
+        shared.save(items::FORMER_BOOTS, |out| {
+            state::put_boots(out, &loaded.former_boots)
+        });
     }
 }
 
@@ -103,14 +137,13 @@ fn succession_frame(loaded: &Loaded) -> Vec<u8> {
 
 /// Syncs the frame, and only then begins a segment under the new boot id.
 fn succeed(
-    mut files: Files,
+    files: &mut Files,
     disk: &dyn Disk,
     mut frame: Vec<u8>,
     header: &Header,
-) -> io::Result<Files> {
+) -> io::Result<()> {
     files.append(&mut frame)?;
     files.sync(disk)?;
     files.begin_segment(disk, header)?;
-    files.sync(disk)?;
-    Ok(files)
+    files.sync(disk)
 }

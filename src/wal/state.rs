@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, HashSet},
-    net::SocketAddr,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
 use bytes::BufMut as _;
@@ -32,6 +32,7 @@ const AT_TOP: u8 = 1 << 4;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SavedRing {
     pub roster: DatedRoster,
+    /// Includes the node itself, except in the logs of earlier releases.
     pub peers: BTreeMap<NodeId, SavedPeer>,
 }
 
@@ -39,6 +40,11 @@ pub struct SavedRing {
 pub struct SavedPeer {
     pub name: String,
     pub address: SocketAddr,
+}
+
+impl SavedPeer {
+    /// The address of a member of which the node knows only the name.
+    pub const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 }
 
 /// For each boot id, the highest position up to which that node has reported its WAL as synced.

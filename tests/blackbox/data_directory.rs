@@ -1,6 +1,7 @@
 //! A node with a data directory keeps its data across restarts, and never serves data that is damaged or outdated.
 
 mod aside;
+mod backups;
 mod members;
 
 use std::{
@@ -130,6 +131,14 @@ async fn until_metric(node: &NodeProcess, name: &str, labels: &[(&str, &str)]) {
     let name = format!("shardcache_persistence_{name}");
     until(&format!("{name} {labels:?}"), PATIENCE, async || {
         met(node.metric(&name, labels).await? == 1, node.log())
+    })
+    .await;
+}
+
+async fn until_reason(node: &NodeProcess, words: &[&str]) {
+    until(&format!("the reason has {words:?}"), PATIENCE, async || {
+        let reason = node.health().await?["reason"].to_string();
+        met(words.iter().all(|it| reason.contains(it)), reason)
     })
     .await;
 }

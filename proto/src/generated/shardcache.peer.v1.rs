@@ -659,6 +659,17 @@ pub struct Recovery {
     pub admitted_millis: u64,
     #[prost(message, repeated, tag = "4")]
     pub marks: ::prost::alloc::vec::Vec<recovery::Mark>,
+    /// The boot ids in the sender's ring that the sender has not seen active since its own start. Its marks for them come from
+    /// a log, which may itself be a backup.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub unseen_boots: ::prost::alloc::vec::Vec<u64>,
+    /// The position at which the sender's log ends, while the sender has not decided if it uses the log. 0 if the sender has
+    /// started empty or with a stale log, until its slots are settled. Otherwise absent.
+    #[prost(fixed64, optional, tag = "6")]
+    pub log_end: ::core::option::Option<u64>,
+    /// The names of the members of the sender's ring that gossip does not list.
+    #[prost(string, repeated, tag = "7")]
+    pub absent_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `Recovery`.
 pub mod recovery {

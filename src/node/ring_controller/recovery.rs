@@ -3,17 +3,13 @@
 //! - If the WAL has all that the node has written, the node continues under its boot id. To the other nodes, this looks
 //!   like a pause.
 //! - After a power loss, the node takes a new boot id. It keeps the synced data and slot states as a *successor*.
+//! - If the cluster is restored from backups, a node with a stale log is a successor too.
 //! - In all other cases the node starts empty, because the data could bring deleted values back. It sets the log
 //!   aside.
 //!
 //! If the disk reports an error, the node does not start, and the log stays as it is.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    net::SocketAddr,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, io, net::SocketAddr, sync::Arc};
 
 use shard_cache_membership::{identity::BootId, record::Phase, view::View};
 use shard_cache_proto::peer;
@@ -24,7 +20,7 @@ use crate::{
     clock::{Clock as _, Monotonic},
     ring::{
         RingMember,
-        roster::{ADOPT_INTERVAL, DatedRoster, Decision, Obsolete, Recovery, RosterState},
+        roster::{ADOPT_INTERVAL, DatedRoster, Decision, LogCheck, Obsolete, Recovery, StaleLog},
     },
     telemetry::StartOutcome,
     wal::{self, Ending, Loaded, ReadError, SavedPeer, SavedRing},
@@ -39,6 +35,8 @@ const LOST_VERSIONS_MILLIS: u64 = 3000;
 pub(super) struct Waiting {
     loaded: Loaded,
     recovery: Recovery,
+    /// `None` after the node has decided to use a stale log.
+    check: Option<LogCheck>,
     /// The node time before which the node does not continue.
     not_before_millis: u64,
     /// When the node next asks other members, and how many it has asked.
@@ -63,6 +61,10 @@ impl RingController {
                     self.announce(Phase::Leaving).await;
                 }
                 Some(address) = targets.recv() => self.push_pulls.start(address),
+                Ok(()) = self.view.changed() => {
+                    let view = self.view.borrow().clone();
+                    self.connect(&view);
+                }
                 Some(_outdated_by_the_end) = self.receivers.rings.recv() => {}
             }
         };
@@ -141,6 +143,11 @@ impl RingController {
         self.former_boots.clone_from(&loaded.former_boots);
         self.waiting = Some(Box::new(Waiting {
             recovery: recovery.with_former_boots(loaded.former_boots.clone()),
+            check: Some(LogCheck::new(
+                self.boot_ids().collect(),
+                loaded.served_end,
+                loaded.marks.clone(),
+            )),
             not_before_millis: match is_successor || is_interrupted {
                 true => logged_millis + LOST_VERSIONS_MILLIS,
                 false => 0,
@@ -151,6 +158,14 @@ impl RingController {
         }));
         self.context.wal.save_ring(&ring);
         self.saved = Some(ring);
+        self.remember_names();
+        self.lacks_writes = false;
+        if let Some(before) = self.former_address() {
+            tracing::warn!(
+                %before,
+                "the log was written at another address, and may be a copy: contacting only the seeds"
+            );
+        }
         if is_successor {
             self.announce_boot_id().await;
         }
@@ -185,17 +200,18 @@ impl RingController {
             .send_if_modified(|it| it.recovery.take().is_some());
     }
 
-    pub(super) async fn take_offer(&mut self, offer: RingOffer) {
-        let mark = self.boot_ids().filter_map(|it| offer.marks.get(&it)).max();
+    pub(super) fn take_offer(&mut self, offer: RingOffer) {
+        self.note_names(&offer);
         let Some(waiting) = &mut self.waiting else {
             return self.adopt(&offer);
         };
-        if mark > Some(&waiting.loaded.served_end) {
-            return self.start_empty(StartOutcome::Stale).await;
-        }
         if let Some(sender) = offer.sender {
             let roster = offer.live.as_ref().or(offer.recovered.as_ref());
             waiting.recovery.note_answer(sender, roster);
+            if let Some(check) = &mut waiting.check {
+                check.note(sender, &offer.logs);
+                self.lacks_writes = check.is_stale();
+            }
         }
         offer
             .live
@@ -205,29 +221,75 @@ impl RingController {
 
     /// Whether the node still waits for other members before it continues its ring.
     pub(super) async fn is_waiting(&mut self, view: &View) -> bool {
-        let Some(waiting) = &self.waiting else {
+        let Some(waiting) = &mut self.waiting else {
             return false;
         };
-        let now = self.context.clock.monotonic();
-        let is_early = self.context.clock.wall_millis() < waiting.not_before_millis;
-        match waiting.recovery.decide(view, &self.commands, now) {
+        let now = self.context.clock.now();
+        let is_early = now.wall_millis < waiting.not_before_millis;
+        let decision = waiting.recovery.decide(view, &self.commands, now.monotonic);
+        let roster = &waiting.recovery.current().state;
+        let stale = (waiting.check.as_mut())
+            .and_then(|it| it.decide(roster, view, &self.commands, self.parts.quorums));
+        let named = |members: Vec<RingMember>| {
+            let name = |it: RingMember| (it, self.context.map.names.of(view, it.node_id));
+            members.into_iter().map(name).collect()
+        };
+        match (decision, stale) {
             _ if self.phase() == Phase::Leaving => self.discard_data(None),
-            Decision::Resume(_) if is_early || self.context.clocks.awaits_exact_sample(now) => {
-                self.wait_for(view, &[])
-            }
-            Decision::Resume(roster) => self.resume(roster),
-            Decision::Wait(missing) => self.wait_for(view, &missing),
-            Decision::StartEmpty(Obsolete::NotMember) => {
+            (Decision::StartEmpty(Obsolete::NotMember), _) => {
                 self.start_empty(StartOutcome::NotMember).await
             }
-            Decision::StartEmpty(Obsolete::OtherRing) => {
-                self.start_empty(StartOutcome::OtherRing).await
+            (_, Some(StaleLog::StartEmpty)) => self.start_empty(StartOutcome::Stale).await,
+            (Decision::StartEmpty(Obsolete::OtherRing), _) => {
+                match self.parts.slots.accepts_losses(now.wall_millis) {
+                    true => self.start_empty(StartOutcome::OtherRing).await,
+                    false => self.wait_for(view, RecoveryPhase::OtherRing),
+                }
+            }
+            (_, Some(StaleLog::Wait(missing))) => {
+                self.wait_for(view, RecoveryPhase::Stale(named(missing)))
+            }
+            (_, Some(StaleLog::Succeed)) => self.use_stale_log().await,
+            (Decision::Resume(_), None)
+                if is_early || self.context.clocks.awaits_exact_sample(now.monotonic) =>
+            {
+                self.wait_for(view, RecoveryPhase::Waiting(Vec::new()))
+            }
+            (Decision::Resume(roster), None) => self.resume(roster),
+            (Decision::Wait(missing), None) => {
+                self.wait_for(view, RecoveryPhase::Waiting(named(missing)))
             }
         }
         self.waiting.is_some()
     }
 
-    fn wait_for(&mut self, view: &View, missing: &[RingMember]) {
+    /// Makes the node a successor, unless a power loss has done so.
+    async fn use_stale_log(&mut self) {
+        let Some(mut waiting) = self.waiting.take() else {
+            return;
+        };
+        waiting.check = None;
+        let is_new = waiting.loaded.ending != Ending::PowerLoss;
+        if is_new {
+            waiting.loaded.prepare_successor();
+            self.take_new_boot_id();
+            (self.context.wal)
+                .succeed(&waiting.loaded, self.own.boot_id)
+                .await;
+            self.former_boots.clone_from(&waiting.loaded.former_boots);
+            let now = self.context.clock.monotonic();
+            let recovery = Recovery::new(self.own, waiting.recovery.roster().clone(), now);
+            waiting.recovery = recovery.with_former_boots(self.former_boots.clone());
+            waiting.not_before_millis = waiting.loaded.clock_millis + LOST_VERSIONS_MILLIS;
+        }
+        self.waiting = Some(waiting);
+        if is_new {
+            self.announce_boot_id().await;
+        }
+    }
+
+    fn wait_for(&mut self, view: &View, phase: RecoveryPhase) {
+        let (shared, has_moved) = (self.recovery_state(view), self.former_address().is_some());
         let (Some(waiting), Some(saved)) = (&mut self.waiting, &self.saved) else {
             return;
         };
@@ -235,16 +297,11 @@ impl RingController {
         self.state_exchange
             .own_recovery
             .store(Some(Arc::new(peer::Recovery {
-                sender: self.own.node_id.0,
                 ring: roster.state.encode().into(),
                 admitted_millis: roster.admitted_millis,
-                marks: Vec::new(),
+                log_end: shared.log_end.or(Some(waiting.loaded.served_end)),
+                ..shared
             })));
-        let name = |member: &RingMember| match saved.peers.get(&member.node_id) {
-            Some(peer) => peer.name.clone(),
-            None => view.name_of(member.node_id),
-        };
-        let phase = RecoveryPhase::Waiting(missing.iter().map(|it| (*it, name(it))).collect());
         if self.node_phase.borrow().recovery.as_ref() != Some(&phase) {
             tracing::info!("{phase}");
             self.node_phase.send_modify(|it| it.recovery = Some(phase));
@@ -253,18 +310,25 @@ impl RingController {
         if now < waiting.asks_at {
             return;
         }
-        // The seeds may all be offline, so the node also asks members at their last addresses.
+        // The seeds may all be offline, so the node also asks members at their last addresses. A node at a new address
+        // does not, because the original may still run there.
         let present = view.present().filter(|it| it.node_id != view.own);
-        let addresses = present
-            .map(|it| it.peer_addr)
-            .chain(saved.peers.values().map(|it| it.address));
-        let addresses = BTreeSet::from_iter(addresses);
+        let present = BTreeSet::from_iter(present.map(|it| it.peer_addr));
+        let last = saved.peers.iter().filter(|(node_id, it)| {
+            !has_moved && **node_id != view.own && it.address != SavedPeer::NO_ADDRESS
+        });
+        let addresses = &present | &last.map(|(_, it)| it.address).collect();
         let turn = addresses
             .iter()
             .cycle()
             .skip(waiting.asked % addresses.len().max(1));
         for address in turn.take(ASKED_MAX.min(addresses.len())) {
-            self.push_pulls.start(*address);
+            match present.contains(address) {
+                true => self.push_pulls.start(*address),
+                false => self
+                    .push_pulls
+                    .start_unless_copy(*address, self.parts.address),
+            }
         }
         (waiting.asks_at, waiting.asked) = (now + ADOPT_INTERVAL / 2, waiting.asked + ASKED_MAX);
     }
@@ -280,6 +344,7 @@ impl RingController {
             ..
         } = waiting.loaded;
         self.note_start(match ending {
+            _ if waiting.check.is_none() => StartOutcome::Backup,
             Ending::Stopped => StartOutcome::Stopped,
             Ending::Crashed => StartOutcome::Crashed,
             Ending::PowerLoss => StartOutcome::Successor,
@@ -308,54 +373,5 @@ impl RingController {
     /// The boot ids whose data this node has.
     fn boot_ids(&self) -> impl Iterator<Item = BootId> {
         self.former_boots.iter().copied().chain([self.own.boot_id])
-    }
-
-    /// Keeps the roster in the WAL, and offers the time of its last admission to recovering nodes.
-    pub(super) fn save_ring(&mut self, state: Option<RosterState>) {
-        let (before, view) = (self.saved.take(), self.view.borrow().clone());
-        self.saved = state.map(|state| {
-            let known = before.iter().flat_map(|it| it.roster.state.lives());
-            let known = BTreeSet::from_iter(known);
-            let admitted_millis = match &before {
-                Some(before) if state.lives().all(|it| known.contains(&it)) => {
-                    before.roster.admitted_millis
-                }
-                Some(_) | None => self.context.clock.wall_millis(),
-            };
-            let mut earlier = before.map_or_else(BTreeMap::new, |it| it.peers);
-            let peer = |member: RingMember| {
-                let seen = view.member(member.node_id).filter(|it| it.record.is_some());
-                let seen = seen.map(|it| SavedPeer {
-                    name: view.name_of(it.node_id),
-                    address: it.peer_addr,
-                });
-                Some((
-                    member.node_id,
-                    seen.or_else(|| earlier.remove(&member.node_id))?,
-                ))
-            };
-            let is_saved =
-                |it: &RingMember| self.context.wal.is_enabled() && it.node_id != view.own;
-            SavedRing {
-                peers: state.lives().filter(is_saved).filter_map(peer).collect(),
-                roster: DatedRoster {
-                    state: state.without_durations(),
-                    admitted_millis,
-                },
-            }
-        });
-        self.saved
-            .iter()
-            .for_each(|it| self.context.wal.save_ring(it));
-        self.state_exchange
-            .own_recovery
-            .store(Some(Arc::new(peer::Recovery {
-                sender: self.own.node_id.0,
-                admitted_millis: self
-                    .saved
-                    .as_ref()
-                    .map_or(0, |it| it.roster.admitted_millis),
-                ..peer::Recovery::default()
-            })));
     }
 }

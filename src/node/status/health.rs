@@ -8,6 +8,7 @@ use shard_cache_membership::{identity::BootId, record::Phase, view::View};
 use super::{NodeStatus, is_present};
 use crate::{
     api::{Condition, peer::PeerQueries as _},
+    history::Problem,
     ring::{RingMember, table::Availability},
     transport::LinkState,
 };
@@ -59,6 +60,14 @@ impl NodeStatus {
             };
             return (Condition::Joining, reason, false);
         };
+        if node_phase.slots_awaiting_log > 0 {
+            let problem = Problem::AwaitsLog {
+                slots: node_phase.slots_awaiting_log,
+            }
+            .to_proto();
+            let reason = format!("this node {}: {}", problem.text, problem.advice);
+            return (Condition::Joining, reason, false);
+        }
         let clock_difference = self.context.clocks.clock_off();
         if node_phase.phase == Phase::Joining {
             return (
@@ -74,12 +83,12 @@ impl NodeStatus {
         // Members that are alive or suspect in gossip (UDP), but to which this node has no working TCP link.
         let unlinked = present
             .into_iter()
-            .filter(|member| self.context.transport.reach(member.node_id) == LinkState::Down);
+            .filter(|member| self.is_unlinked(member.node_id));
         let service = self.slots.availability(&self.reached(view));
         let slots = self.slots.counts();
         let is_ready = self.is_ready(&service, slots.unknown) && clock_difference.is_none();
         let names = |members: &mut dyn Iterator<Item = RingMember>| -> String {
-            let names: BTreeSet<_> = members.map(|it| view.name_of(it.node_id)).collect();
+            let names: BTreeSet<_> = members.map(|it| self.name_of(view, it.node_id)).collect();
             Vec::from_iter(names).join(", ")
         };
         let clock = clock_difference.map(|off| format!("clock: {off}"));

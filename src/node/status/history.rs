@@ -24,7 +24,6 @@ use crate::{
     node::{millis, safety},
     ring::RingMember,
     telemetry::LATENCY_BUCKETS,
-    transport::LinkState,
 };
 
 /// The interval of samples, and the shortest interval of collections.
@@ -117,8 +116,7 @@ impl NodeStatus {
             .record
             .as_deref()
             .filter(|it| it.boot_id == member.boot_id);
-        let is_linked = member.node_id == self.context.own
-            || self.context.transport.reach(member.node_id) != LinkState::Down;
+        let is_linked = member.node_id == self.context.own || !self.is_unlinked(member.node_id);
         match (member.liveness, record.map(|it| it.phase)) {
             (Liveness::Down, _) if member.has_left() => MemberState::Left,
             (Liveness::Down, _) => MemberState::Down,
@@ -137,7 +135,7 @@ impl NodeStatus {
         let links = peers.take(COLLECTED_MEMBERS_MAX).map(|peer| {
             let health = (self.context.transport).peer_health(peer.node_id, clock.monotonic());
             pb::Link {
-                peer: view.name_of(peer.node_id),
+                peer: self.name_of(&view, peer.node_id),
                 state: health.reach.as_str().to_owned(),
                 round_trip_micros: micros(health.round_trip),
             }

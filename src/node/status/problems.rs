@@ -9,7 +9,9 @@ impl NodeStatus {
     /// The present problems, the most severe first. Does not wait for the disk.
     pub(super) fn problems(&self) -> Vec<pb::Problem> {
         let wal = &self.context.wal;
+        let slots = self.ring_controller.node_phase.borrow().slots_awaiting_log;
         let problems = [
+            (slots > 0).then_some(Problem::AwaitsLog { slots }),
             wal.failure().map(|cause| Problem::LogFailed { cause }),
             (wal.stall()).map(|it| Problem::DiskStalled {
                 seconds: it.as_secs(),

@@ -58,7 +58,9 @@ impl NodeStatus {
             ring_owned_ratio: self.owned_ratio(),
             slots_unsettled: slots.unsettled as u64,
             slots_wanting: slots.wanting as u64,
-            slots_lost_waiting: self.slots.losses_waiting() as u64,
+            slots_lost_waiting: (self.slots.losses_waiting()
+                + self.ring_controller.node_phase.borrow().slots_awaiting_log)
+                as u64,
             ring_changes: self.ring_controller.node_phase.borrow().ring_changes,
             ring_hash: self
                 .context
@@ -106,7 +108,7 @@ impl NodeStatus {
         let of_peer = |peer: NodeId| {
             let target = hints_stats.iter().find(|target| target.target == peer);
             PeerHints {
-                peer: view.name_of(peer),
+                peer: self.name_of(view, peer),
                 pending: target.map_or(0, |target| target.pending as u64),
                 pending_bytes: target.map_or(0, |target| target.bytes as u64),
                 oldest_age_seconds: target

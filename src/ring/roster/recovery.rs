@@ -104,6 +104,11 @@ impl Recovery {
         &self.newest
     }
 
+    /// The roster that active nodes use, or else the newest one.
+    pub fn current(&self) -> &DatedRoster {
+        self.live.as_ref().unwrap_or(&self.newest)
+    }
+
     /// Notes the answer of a node, with the roster that it has recovered or is using.
     pub fn note_answer(&mut self, node: NodeId, roster: Option<&DatedRoster>) {
         (self.answered).insert(node, roster.map(|it| it.state.bootstrap));

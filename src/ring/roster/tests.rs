@@ -1,4 +1,5 @@
 mod recovery;
+mod stale;
 
 use std::net::{Ipv4Addr, SocketAddr};
 

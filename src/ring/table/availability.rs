@@ -8,6 +8,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use shard_cache_membership::identity::NodeId;
+
 use super::{Cell, SlotTable};
 use crate::ring::{RingMember, slot::Quorums, slot::SlotState};
 
@@ -78,6 +80,24 @@ impl SlotTable {
             }
         }
         availability
+    }
+
+    /// Counts the slots that have a cover only with the data of an earlier boot id of this node, if the other nodes with
+    /// data are those in `active`.
+    pub fn slots_needing_former_self(&self, active: &BTreeSet<NodeId>) -> usize {
+        let is_former_self = |it: &RingMember| {
+            it.node_id == self.own.node_id && *it != self.own && !self.forgotten.contains(it)
+        };
+        let needs_it = |owners: &[RingMember]| {
+            let others = owners.iter().filter(|it| active.contains(&it.node_id));
+            owners.iter().any(is_former_self) && others.count() < self.quorums.cover(owners.len())
+        };
+        let states = self.cells.iter().filter_map(|cell| cell.state.as_ref());
+        let needing = states.filter(|state| {
+            let mut configurations = state.predecessors().iter().chain([state.configuration()]);
+            configurations.any(|it| needs_it(it.owners()))
+        });
+        needing.count()
     }
 
     fn missing_for(
@@ -175,6 +195,22 @@ mod tests {
         let availability = table.availability(&members(&[1]));
         assert_eq!((availability.copying, availability.waiting), (0, slots));
         assert_eq!(availability.absent, members(&[2, 3]));
+    }
+
+    #[test]
+    fn a_restarted_owner_is_needed_while_the_others_form_no_cover() {
+        let restarted = RingMember {
+            boot_id: shard_cache_membership::identity::BootId(99),
+            ..member(1)
+        };
+        let mut table = SlotTable::new(SLOTS, restarted, QUORUMS);
+        table.form(&ring(SLOTS, &[1, 2, 3]));
+        let one = BTreeSet::from([member(2).node_id]);
+        let both = BTreeSet::from([member(2).node_id, member(3).node_id]);
+        assert_eq!(table.slots_needing_former_self(&one), usize::from(SLOTS));
+        assert_eq!(table.slots_needing_former_self(&both), 0);
+        table.forget([member(1)].into_iter());
+        assert_eq!(table.slots_needing_former_self(&one), 0);
     }
 
     #[test]

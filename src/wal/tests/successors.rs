@@ -91,3 +91,21 @@ async fn a_node_that_starts_empty_succeeds_no_boot_id() {
     node.upkeep();
     assert_eq!(inspect(&node.disk).unwrap().unwrap().former_boots, []);
 }
+
+#[tokio::test]
+async fn a_log_that_was_continued_can_still_get_a_successor() {
+    let disk = after_power_loss();
+    let node = Node::on(&disk, LIMITS, AMPLE);
+    let mut loaded = node.load().await.unwrap().expect("a log");
+    node.wal.resume(&loaded, loaded.boot_id()).await.unwrap();
+    loaded.prepare_successor();
+    node.wal.succeed(&loaded, BootId(8)).await;
+    disk.lose_power(|| false);
+    let next = inspect(&disk).unwrap().unwrap();
+    assert_eq!(
+        (next.boot_id(), next.served_end),
+        (BootId(8), loaded.served_end)
+    );
+    assert_eq!(next.former_boots, [BootId(7)]);
+    assert!(!is_full(&next));
+}
