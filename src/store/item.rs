@@ -51,7 +51,7 @@ pub struct GhostItem {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bound {
     Floor,
-    UnknownBelow,
+    Mark,
     /// The highest version that was ever promised for a key.
     Promised,
 }

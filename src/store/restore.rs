@@ -132,8 +132,8 @@ impl Store {
             Item::Bound(Bound::Floor, slot, version) => {
                 self.change(shard, |it| it.restore_floor(slot, version));
             }
-            Item::Bound(Bound::UnknownBelow, slot, version) => {
-                shard.raise_unknown_below(slot, version);
+            Item::Bound(Bound::Mark, slot, version) => {
+                shard.raise_mark(slot, version);
             }
             Item::Bound(Bound::Promised, slot, version) => shard.raise_promised(slot, version),
             Item::DropSlot(slot) => self.change(shard, |it| it.drop_slot(slot)),

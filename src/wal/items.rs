@@ -35,7 +35,7 @@ const TEXT: u8 = 1;
 const UPDATED: u8 = 1 << 1;
 const EXPIRES: u8 = 1 << 2;
 /// Bounds and causes, by their numbers in the format.
-const BOUNDS: [Bound; 3] = [Bound::Floor, Bound::UnknownBelow, Bound::Promised];
+const BOUNDS: [Bound; 3] = [Bound::Floor, Bound::Mark, Bound::Promised];
 const CAUSES: [MissCause; 4] = [
     MissCause::Evicted,
     MissCause::Expired,

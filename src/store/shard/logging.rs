@@ -83,7 +83,7 @@ impl Shard {
         if from == Position::first(slot) {
             let bounds = [
                 (Bound::Floor, self.floor_of(slot)),
-                (Bound::UnknownBelow, self.unknown_below(slot)),
+                (Bound::Mark, self.mark(slot)),
                 (Bound::Promised, self.promised(slot)),
             ];
             let bound = |(kind, it): (Bound, Option<Version>)| Some(Item::Bound(kind, slot, it?));

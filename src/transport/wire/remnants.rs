@@ -31,7 +31,7 @@ pub(crate) fn encode_remnants(remnants: &Remnants) -> peer::PullSlotsResponse {
             .map(|(place, version)| encode_trace(*place, *version))
             .collect(),
         floors: of_slots(&remnants.floors),
-        marks: of_slots(&remnants.unknown_below),
+        marks: of_slots(&remnants.marks),
         promises: promises.collect(),
         promised: of_slots(&remnants.promised),
         flushed: encode_flushed(&remnants.flushed),
@@ -91,7 +91,7 @@ pub(crate) fn decode_remnants(response: &peer::PullSlotsResponse) -> Remnants {
     Remnants {
         ghosts: ghosts.map(|trace| (trace.place, version(trace))).collect(),
         floors: of_slots(&response.floors),
-        unknown_below: of_slots(&response.marks),
+        marks: of_slots(&response.marks),
         promises: promises.collect(),
         promised: of_slots(&response.promised),
         flushed: decode_flushed(&response.flushed),

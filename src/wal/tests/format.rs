@@ -93,7 +93,7 @@ async fn with_all_items() -> MemoryDisk {
         Item::Promise(b"key-6", version(7)),
         Item::Ghost(ghost),
         Item::Bound(Bound::Floor, Slot(1), version(0)),
-        Item::Bound(Bound::UnknownBelow, Slot(2), version(9)),
+        Item::Bound(Bound::Mark, Slot(2), version(9)),
         Item::Bound(Bound::Promised, Slot(3), version(10)),
         Item::Flush(Database::new(3).unwrap(), version(11)),
     ] {
@@ -137,7 +137,7 @@ async fn assert_all_items(disk: &MemoryDisk) {
     let remnants = page.remnants;
     assert_eq!(remnants.ghosts, [(3 << 48 | 99, version(8))]);
     assert_eq!(remnants.floors, [(Slot(1), version(0))]);
-    assert_eq!(remnants.unknown_below, [(Slot(2), version(9))]);
+    assert_eq!(remnants.marks, [(Slot(2), version(9))]);
     assert_eq!(remnants.promises, [(key(6), version(7))]);
     assert!(remnants.promised.contains(&(Slot(3), version(10))));
     let flushed = (Database::new(3).unwrap(), version(11));
