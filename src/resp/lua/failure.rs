@@ -136,8 +136,19 @@ pub(super) fn caught(lua: &Lua, (error, as_table): (Value, bool)) -> mlua::Resul
             message @ Value::String(_) => Ok(message),
             _ => Ok(Value::Table(table)),
         },
+        Value::String(text) => match without_sandbox(&text.as_bytes()) {
+            Some(message) => lua.create_string(message).map(Value::String),
+            None => Ok(Value::String(text)),
+        },
         other => Ok(other),
     }
+}
+
+/// The rest of a message that begins with a position in `sandbox.lua`, which means nothing to the author of a script.
+fn without_sandbox(message: &[u8]) -> Option<&[u8]> {
+    let rest = message.strip_prefix(b"sandbox:")?;
+    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    rest[digits..].strip_prefix(b": ")
 }
 
 /// The field `err` of a table, which is the text of an error reply.
@@ -151,6 +162,7 @@ pub(super) fn error_field(table: &mlua::Table) -> Option<String> {
 /// A string of a script as the text of an error or a status.
 pub(super) fn message_of(text: &LuaString) -> String {
     let text = text.as_bytes();
+    let text = without_sandbox(&text).unwrap_or(&text);
     String::from_utf8_lossy(&text[..text.len().min(MESSAGE_BYTES_MAX)]).into_owned()
 }
 

@@ -54,6 +54,41 @@ fn unpack_refuses_every_large_range() {
 }
 
 #[test]
+fn protected_calls_return_many_values() {
+    let many = "local function many() return unpack({7}, 1, 100) end";
+    for (code, expected) in [
+        ("return select('#', pcall(many))", 101),
+        ("return select('#', xpcall(many, error))", 101),
+        ("return (select(2, xpcall(error, many)))", 7),
+        (
+            "return select('#', pcall(string.byte, ('x'):rep(50), 1, 50))",
+            51,
+        ),
+        ("return tonumber((string.gsub('x', 'x', many)))", 7),
+        ("return many()", 7),
+    ] {
+        assert_eq!(
+            result(&format!("{many} {code}")),
+            Ok(Reply::Integer(expected)),
+            "{code}"
+        );
+    }
+    for (call, expected) in [
+        (
+            "string.byte",
+            "bad argument #1 to '?' (string expected, got no value)",
+        ),
+        ("error, 'own'", "own"),
+        ("nil", "attempt to call a nil value"),
+    ] {
+        assert_eq!(
+            result(&format!("return (select(2, pcall({call})))")),
+            Ok(text(expected))
+        );
+    }
+}
+
+#[test]
 fn the_name_of_a_chunk_survives_collections() {
     let code = "local padding = string.rep('do local x = \"a\" end ', 500)
         for i = 1, 200 do

@@ -46,10 +46,27 @@ local function extended(library, additions)
     return fields
 end
 
+-- The C functions pcall and xpcall add their status without checking the stack, which has room for 20 values. A function
+-- that they call therefore returns many results as PACKED, a table and their number.
+local PACKED = {}
+
+local function fit(...)
+    local count = select("#", ...)
+    if count < 16 then return ... end
+    return PACKED, { ... }, count
+end
+
+-- The expression hides the name `f` from error messages.
+local function call(f, ...)
+    return fit((f or nil)(...))
+end
+
 -- Errors of Rust functions reach scripts as strings or tables. After the time limit, `caught` fails for every error.
 local function results(as_table, is_ok, ...)
-    if is_ok then return true, ... end
-    return false, caught((...), as_table)
+    if not is_ok then return false, caught((...), as_table) end
+    if (...) ~= PACKED then return true, ... end
+    local _, packed, count = ...
+    return true, unpack(packed, 1, count)
 end
 
 -- Raises an error at the line of the script that has called a function of this file.
@@ -90,7 +107,7 @@ function globals.unpack(t, first, last)
 end
 
 function globals.pcall(f, ...)
-    return results(false, pcall(f, ...))
+    return results(false, pcall(call, f, ...))
 end
 
 -- Calls the handler after the stack has been unwound.
@@ -99,9 +116,9 @@ function globals.xpcall(f, ...)
     local handler = ...
     local function handled(is_ok, ...)
         if is_ok then return true, ... end
-        return false, (select(2, results(true, pcall(handler, ...))))
+        return false, (select(2, results(true, pcall(call, handler, ...))))
     end
-    return handled(results(true, pcall(f)))
+    return handled(results(true, pcall(call, f)))
 end
 
 function globals.rawset(t, ...)
@@ -274,7 +291,7 @@ globals._G = environment
 
 local function run(script, keys, arguments)
     globals.KEYS, globals.ARGV = keys, arguments
-    local is_ok, result = xpcall(script, explain)
+    local is_ok, result = xpcall(function() return (script()) end, explain)
     globals.KEYS, globals.ARGV = nil, nil
     return is_ok, result
 end

@@ -11,7 +11,11 @@ use std::{
 
 use mlua::{Function, Lua};
 
-use super::{Host, failure::Failure, fields::Fields};
+use super::{
+    Host,
+    failure::{Failure, SANDBOX},
+    fields::Fields,
+};
 use crate::{clock::thread_cpu_time, overload::scratch::Reservation, resp::reply::Protocol};
 
 /// Units of work that Rust functions do between two checks of a script's time and memory limits. This work takes about
@@ -35,6 +39,10 @@ const ERROR_BYTES_MAX: usize = 2 << 20;
 const LARGE_BYTES: usize = 2 << 20;
 const RESERVED_BYTES: usize = 3 * super::MEMORY_BYTES_MAX;
 
+const PCALL: &str = "local pcall = pcall
+    local function first(f, ...) return ((f or nil)(...)) end
+    return function(...) return pcall(first, ...) end";
+
 /// The state of the running script. It is reset before each script.
 pub(super) struct State {
     host: RefCell<Option<Rc<RefCell<dyn Host>>>>,
@@ -57,8 +65,9 @@ pub(super) struct State {
     /// Size of the error messages since the last collection that they caused, in bytes.
     error_bytes: Cell<usize>,
     reservation: RefCell<Reservation>,
-    /// The functions `next` and `pcall` of the standard library.
+    /// The function `next` of the standard library.
     pub(super) next: Function,
+    /// `pcall`, with only the first result of the function. See `PACKED` in `sandbox.lua`.
     pub(super) pcall: Function,
     pub(super) fields: Fields,
 }
@@ -78,7 +87,7 @@ impl State {
             error_bytes: Cell::default(),
             reservation: RefCell::default(),
             next: lua.globals().get("next")?,
-            pcall: lua.globals().get("pcall")?,
+            pcall: lua.load(PCALL).set_name(SANDBOX).eval()?,
             fields: Fields::new(lua)?,
         })
     }
