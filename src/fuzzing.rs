@@ -22,19 +22,22 @@ use shard_cache_membership::{
 };
 use shard_cache_proto::{cache as pb, peer};
 
-pub use crate::resp::fuzzing::redis_commands;
 use crate::{
     api::{Limits, cache::KeyMessage, convert::Window},
     config,
     coordinator::Degrade,
     transport::{Frames, records, slots, surveys, wire},
 };
+pub use crate::{
+    resp::fuzzing::{lua_arguments, redis_commands},
+    wal::fuzzing::log,
+};
 
 /// A fuzz target. Panics if the bytes reveal a bug.
 pub type Check = fn(&[u8]);
 
 /// All fuzz targets with their names. The seeds of each are in the folder `fuzz/seeds/NAME`.
-pub const CHECKS: [(&str, Check); 8] = [
+pub const CHECKS: [(&str, Check); 10] = [
     ("gossip", gossip),
     ("frames", frames),
     ("calls", calls),
@@ -43,6 +46,8 @@ pub const CHECKS: [(&str, Check); 8] = [
     ("resp", redis_commands),
     ("config", config_file),
     ("units", units),
+    ("log", log),
+    ("lua", lua_arguments),
 ];
 
 const NOW: Now = Now {

@@ -69,7 +69,7 @@ node: api background clock clock_skew cluster_map config context coordinator hin
 documents: key
 profiles: workers
 cli: api clock config documents key node planted ring security telemetry wal
-fuzzing: api config coordinator resp transport
+fuzzing: api config coordinator resp transport wal
 ";
 
 fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {

@@ -1,7 +1,8 @@
-//! The fuzz target of the Redis protocol's parser.
+//! The fuzz targets of the Redis protocol: its parser, and the libraries of scripts.
 
 use bytes::BytesMut;
 
+pub use super::lua::fuzzing::lua_arguments;
 use super::parser::{Arguments, Bounds, Parsed, Parser, ProtocolError, Rejection};
 
 const BOUNDS: Bounds = Bounds {

@@ -110,7 +110,7 @@ pub fn inspect(disk: &dyn Disk) -> Result<Option<Loaded>, ReadError> {
     read(disk, None)
 }
 
-fn read(
+pub(super) fn read(
     disk: &dyn Disk,
     target: Option<(&Store, usize, usize)>,
 ) -> Result<Option<Loaded>, ReadError> {

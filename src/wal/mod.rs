@@ -10,6 +10,8 @@ mod directory;
 mod disk;
 mod fields;
 mod files;
+#[cfg(any(feature = "fuzzing", all(test, not(feature = "race"))))]
+pub(crate) mod fuzzing;
 mod items;
 mod load;
 mod memory_disk;

@@ -43,6 +43,8 @@ mod call;
 mod explanation;
 mod failure;
 mod fields;
+#[cfg(any(feature = "fuzzing", all(test, not(feature = "race"))))]
+pub(super) mod fuzzing;
 #[cfg(test)]
 mod harm_tests;
 mod interpreter;
