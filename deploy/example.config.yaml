@@ -334,10 +334,11 @@ tombstones:
   # How long the node remembers a deleted key. The time during which a member of
   # the ring is offline does not count. Must be longer than hints.window.
   life: 4h
-  # Memory for the tombstones of this node. At the limit the node drops the
-  # oldest ones. All values of the same slot that are older than a dropped
-  # tombstone then count as deleted.
-  bytes_max: 32MiB
+  # Memory for the tombstones of this node, in addition to max_memory. Above a
+  # quarter of it, the node drops the tombstones that a majority of owners no
+  # longer needs. At the limit, deletes and updates wait. Not set: a sixteenth
+  # of max_memory, at least 32MiB.
+  # bytes_max: 32MiB
 
 # Common rate limit of this node's hint delivery, repair and handoff.
 background:

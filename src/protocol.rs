@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 10;
+pub const NEWEST: u8 = 11;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +37,8 @@ pub enum Feature {
     Console = 9,
     /// Nodes that have lost power stand for their former boot ids. Older members would declare their slots lost.
     Successors = 10,
+    /// Owners seal slots before they raise marks, and new owners remove outdated records by the marks of their sources.
+    Seals = 11,
 }
 
 impl Feature {
@@ -45,6 +47,13 @@ impl Feature {
     pub fn is_supported_by_all(self, view: &View) -> bool {
         let mut present = view.present();
         present.all(|member| member.protocol_max >= self as u8)
+    }
+
+    /// Like [`Self::is_supported_by_all`], but includes the members that are down and have not left.
+    #[must_use]
+    pub fn is_supported_by_offline_members_too(self, view: &View) -> bool {
+        let mut members = view.members.iter().filter(|member| !member.has_left());
+        members.all(|member| member.protocol_max >= self as u8)
     }
 }
 
@@ -62,6 +71,7 @@ mod tests {
             Feature::Functions,
             Feature::Console,
             Feature::Successors,
+            Feature::Seals,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }

@@ -24,7 +24,7 @@ use crate::{
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     store::{
         Applied, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record, Remnants, ScanPage,
-        SlotSet, Store,
+        SlotSet, Store, ValuesDigest,
     },
     telemetry::traces::{KeyValue, Tracer},
     trace::TraceParent,
@@ -381,12 +381,17 @@ impl Replica {
             // Reads the time after `admit` has advanced the clock to the record's version, so that an expired record
             // becomes a ghost at once.
             let now_millis = self.clock.now(now.wall_millis).millis();
+            let is_live = record.is_live(now_millis);
             let applied = apply(&self.store, &key, record, now_millis);
             if let Applied::Promised { .. } = applied {
                 merged.promised.push(index);
+                merged.promised_slots.insert(slot);
             } else if self.snapshot.root(slot) == root {
                 merged.taken += 1;
                 merged.stored += u64::from(matches!(applied, Applied::Stored { .. }));
+                if is_live && applied == Applied::BelowMark {
+                    merged.below_mark.push(key);
+                }
             } else {
                 self.store.discard(&key, version);
                 merged.foreign.push(index);
@@ -461,6 +466,26 @@ impl Replica {
         is_comparable.then(|| self.store.fingerprint(slot))
     }
 
+    /// Whether a slot needs no repair from or to another owner, although their tombstones may differ.
+    #[must_use]
+    pub fn has_same_values(&self, slot: Slot, theirs: ValuesDigest) -> bool {
+        self.store.values_digest(slot).agrees_with(theirs)
+    }
+
+    /// The version up to which this node acknowledges no more writes.
+    #[must_use]
+    pub fn seal(&self) -> Option<Version> {
+        self.store.seal()
+    }
+
+    /// Adopts the seal of a node whose slots this node may take over. Ignores a seal that is too far ahead of the local
+    /// clock, because this node could not write above it.
+    pub fn adopt_seal(&self, seal: Version, now: Now) {
+        if self.store.seal() < Some(seal) && self.admit(seal, now.wall_millis).is_ok() {
+            self.store.raise_seal(seal);
+        }
+    }
+
     /// Executes the prepare round of an update. Only a full owner promises. An owner that is not full may lack an
     /// acknowledged write, and the update would be computed without that write.
     fn promise(
@@ -507,6 +532,7 @@ const fn refusal(reason: NotPromised) -> ReadReply {
     match reason {
         NotPromised::Newer(version) => ReadReply::Newer(version),
         NotPromised::Full => ReadReply::Failed(Failure::Shed),
+        NotPromised::TombstonesFull => ReadReply::Failed(Failure::OutOfMemory),
         NotPromised::Leased => ReadReply::Failed(Failure::Leased),
     }
 }
@@ -544,6 +570,10 @@ pub struct MergeResult {
     /// Indexes of records that were rejected because this node has promised a higher ballot to an atomic update of the
     /// key.
     pub promised: Vec<usize>,
+    /// The slots of these records.
+    pub promised_slots: SlotSet,
+    /// Keys of values that were not stored because this node's mark covers them. They count as `taken`.
+    pub below_mark: Vec<Key>,
 }
 
 impl MergeResult {
@@ -594,9 +624,10 @@ const fn write_reply(applied: Applied, vote: Vote) -> OperationReply {
         Applied::Promised { version } => {
             OperationReply::Write(WriteReply::Promised { version, vote })
         }
-        // `Full` means that the store has no room even after eviction. `Refused` does not occur here, only when records
-        // are merged.
-        Applied::Full | Applied::Refused => OperationReply::Failed(Failure::Shed),
+        // `Full` means that the store has no room even after eviction. The others occur only when records are merged.
+        Applied::Full | Applied::Refused | Applied::BelowMark => {
+            OperationReply::Failed(Failure::Shed)
+        }
         Applied::OutOfMemory => OperationReply::Failed(Failure::OutOfMemory),
     }
 }

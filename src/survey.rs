@@ -1,5 +1,5 @@
-//! A survey is a query about many slots of one node, and returns one result for all of them. Scans, key counts and
-//! flushes use surveys. This module has only the data types, which `keyspace`, the transport and the replica share.
+//! A survey is a query about many slots of one node, and returns one result for all of them. Scans, key counts,
+//! flushes and seals use surveys. This module has only the data types, which `keyspace`, the transport and the replica share.
 
 use crate::{
     key::{Database, Slot},
@@ -26,6 +26,8 @@ pub enum SurveyKind {
     Count(Database),
     /// Flushes each of these databases: all its records up to the given version count as deleted.
     Flush(Vec<(Database, Version)>),
+    /// Raises the node's seal to this version, and then requests the digests of the slots' values.
+    Seal(Version),
 }
 
 /// The result of a survey. Fields that were not requested have their default.
@@ -38,6 +40,8 @@ pub struct SurveyResult {
     pub clock: Stamp,
     pub keys: KeyPage,
     pub count: u64,
+    /// After a seal, the digest of the values of each slot of the query.
+    pub digests: Vec<u64>,
     /// After a flush, the highest ballot that the node has promised for any key. If it is above the flush's version, an
     /// atomic update could restore flushed data, so the coordinator repeats the flush with a higher version.
     pub promised: Option<Version>,

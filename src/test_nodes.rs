@@ -553,7 +553,8 @@ impl PeerTransport for Peers {
         }
         let differing = comparison.digests.into_iter().filter_map(|it| {
             let theirs = replica.fingerprint_of(it.slot, it.root)?;
-            (theirs.digest != it.digest).then_some((it.slot, theirs))
+            (theirs.digest != it.digest && !replica.has_same_values(it.slot, it.values))
+                .then_some((it.slot, theirs))
         });
         self.answer(peer, differing.collect())
     }

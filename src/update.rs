@@ -242,6 +242,10 @@ pub enum NotUpdated {
          server.cache.eviction lets it evict nothing more"
     )]
     OutOfMemory,
+    #[error(
+        "tombstones_full: an owner has reached tombstones.bytes_max, and could not drop tombstones before the deadline"
+    )]
+    TombstonesFull,
 }
 
 impl NotUpdated {
@@ -256,6 +260,7 @@ impl NotUpdated {
             Self::Late => "late",
             Self::Overloaded => "overloaded",
             Self::OutOfMemory => "out_of_memory",
+            Self::TombstonesFull => "tombstones_full",
         }
     }
 }

@@ -49,8 +49,8 @@ hints: background clock context key planted replica ring slot_set store sync tel
     transport version
 slot_copy: background clock cluster_map context hints key planted replica ring slot_set store
     sync telemetry transport wal
-repair: background clock context hints key planted replica ring slot_copy slot_set store sync
-    telemetry transport
+repair: background clock context hints key planted protocol replica ring slot_copy slot_set store survey sync
+    telemetry transport version
 coordinator: clock clock_skew cluster_map context hints key operation patch planted protocol ring slot_set
     store sync telemetry trace transport update version wal workers
 keyspace: clock context coordinator key protocol ring store survey telemetry transport version

@@ -429,7 +429,7 @@ impl Options {
         config.hints.target_bytes_max = topology.hint_bytes;
         config.hints.window = topology.hint_window.0;
         config.tombstones.life = topology.tombstone_life.0;
-        config.tombstones.bytes_max = topology.tombstone_bytes;
+        config.tombstones.bytes_max = Some(topology.tombstone_bytes as u64);
         config
     }
 }

@@ -40,7 +40,7 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(60);
 const INJECTORS_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of async tasks of an idle node, not counting the tasks per peer. With more tasks after recovery, the
 /// run fails.
-const TASKS_MAX: usize = 19;
+const TASKS_MAX: usize = 20;
 /// Additional tasks of a node with a data directory, including two jobs of its disk.
 const LOG_TASKS_MAX: usize = 5;
 /// Maximum number of tasks per peer: the link (long-lived connection) to the peer, its writer, the server side of the

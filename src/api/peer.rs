@@ -38,7 +38,7 @@ use crate::{
     replica::Replica,
     security::{AcceptError, PeerSecurity},
     slot_copy::slots::Slots,
-    store::{Inventory, SlotSet},
+    store::{Inventory, SlotSet, ValuesDigest},
     survey::SurveyKind,
     telemetry::{Direction, LogLimiter, Metrics, PeerRefusal},
     transport::records,
@@ -243,7 +243,7 @@ impl peer_server::Peer for PeerApi {
         parts.wal.sync_slots().await;
         Ok(Response::new(slots::encode_replies(
             own,
-            parts.present_clock(),
+            (parts.present_clock(), parts.replica.seal()),
             &replies,
         )))
     }
@@ -265,10 +265,15 @@ impl peer_server::Peer for PeerApi {
         let roots = request.roots.into_iter().zip(request.digests);
         let (mut differing, mut digests, mut ghosts) = (Vec::new(), Vec::new(), Vec::new());
         let mut shares_root = false;
+        let values = request.value_digests.into_iter().zip(request.marked);
+        let mut values = values.map(|(digest, has_mark)| ValuesDigest { digest, has_mark });
         for (slot, (root, digest)) in slots.zip(roots) {
+            let values = values.next();
             let ours = parts.replica.fingerprint_of(slot, root);
             shares_root |= ours.is_some();
-            if let Some(ours) = ours.filter(|ours| ours.digest != digest) {
+            if let Some(ours) = ours.filter(|ours| ours.digest != digest)
+                && !values.is_some_and(|theirs| parts.replica.has_same_values(slot, theirs))
+            {
                 differing.push(u32::from(slot.0));
                 digests.push(ours.digest);
                 ghosts.push(ours.ghosts);

@@ -507,10 +507,12 @@ sections! {
         #[check(rules::positive_duration)]
         #[serde(with = "units::duration")]
         pub life: Duration = 4 * HOUR,
-        /// Memory for the tombstones of this node. At the limit the node drops the oldest ones. All values of the same
-        /// slot that are older than a dropped tombstone then count as deleted.
-        #[serde(with = "units::size")]
-        pub bytes_max: usize = 32 * MIB,
+        /// Memory for the tombstones of this node, in addition to max_memory. Above a quarter of it, the node drops the
+        /// tombstones that a majority of owners no longer needs. At the limit, deletes and updates wait. Not set: a
+        /// sixteenth of max_memory, at least 32MiB.
+        #[sample = "32MiB"]
+        #[serde(with = "units::optional_size")]
+        pub bytes_max: Option<u64> = None,
     }
 
     #[derive(Copy)]
@@ -630,6 +632,12 @@ impl Config {
             .cache
             .max_memory
             .unwrap_or_else(|| machine::memory_bytes() / 2)
+    }
+
+    /// Memory for tombstones in bytes: `tombstones.bytes_max`, or a sixteenth of the memory limit, at least 32 MiB.
+    pub fn tombstone_bytes_max(&self) -> usize {
+        let default = || (self.memory_limit_bytes() / 16).max(32 * MIB as u64);
+        usize::try_from(self.tombstones.bytes_max.unwrap_or_else(default)).unwrap_or(usize::MAX)
     }
 
     /// Largest number of ghosts (versions of expired and evicted entries): `server.cache.ghosts_max`, or as many as fit

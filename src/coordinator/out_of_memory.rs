@@ -1,8 +1,10 @@
-//! Writes that owners reject because they have no room and may not evict (`server.cache.eviction`).
+//! Writes that owners reject because they have no room and may not evict (`server.cache.eviction`), or because their
+//! tombstones are at the limit (`tombstones.bytes_max`).
 
 use crate::{
+    clock::Monotonic,
     coordinator::{Attempt, Coordinator, rounds::RoundsOutcome},
-    operation::{Failure, OperationReply},
+    operation::{Failure, OperationReply, ReadReply},
     protocol::Feature,
     store::{Body, Record},
     update::{self, NotUpdated, Update, UpdateError, UpdateOutcome},
@@ -10,8 +12,19 @@ use crate::{
 };
 
 const OUT_OF_MEMORY: UpdateError = UpdateError::NotApplied(NotUpdated::OutOfMemory);
+/// Pause before a delete or an update is tried again while an owner's tombstones are at their limit.
+const TOMBSTONES_PAUSE: Monotonic = Monotonic::from_millis(20);
 
 impl Coordinator {
+    /// Gives the owners time to drop tombstones. Returns `false` at once if no further try fits before the deadline.
+    pub(super) async fn await_tombstone_room(&self, deadline: Monotonic) -> bool {
+        let has_time = self.clock.monotonic() + 2 * TOMBSTONES_PAUSE < deadline;
+        if has_time {
+            self.clock.sleep(TOMBSTONES_PAUSE).await;
+        }
+        has_time
+    }
+
     /// Runs the accept round again, without the updates that need more room. Call this only if no owner can have stored
     /// the record of the first accept round, because both records have the same ballot.
     ///
@@ -35,7 +48,7 @@ impl Coordinator {
         let (found, limit) = ((current.clone(), newest), self.updates.value_bytes_max);
         let (mut record, outcomes) = update::apply_admitted(updates, found, versions, limit, admit);
         if current.is_none() && !is_changed {
-            // A tombstone for each rejected key could exceed `tombstones.bytes_max`, which removes live values.
+            // A tombstone for each rejected key would only fill `tombstones.bytes_max`.
             record = Record::ghost(record.version);
         }
         let base = current.filter(|it| it.payload_bytes() > self.updates.large_value_bytes);
@@ -62,7 +75,10 @@ impl Coordinator {
     #[inline]
     pub fn compatible_reply(&self, reply: OperationReply) -> OperationReply {
         match reply {
-            OperationReply::Failed(Failure::OutOfMemory) if !self.supports_out_of_memory() => {
+            OperationReply::Failed(Failure::OutOfMemory)
+            | OperationReply::Read(ReadReply::Failed(Failure::OutOfMemory))
+                if !self.supports_out_of_memory() =>
+            {
                 OperationReply::Failed(Failure::Shed)
             }
             reply => reply,
@@ -72,7 +88,14 @@ impl Coordinator {
     /// Changes the results of forwarded updates to a form that all members can decode.
     pub(super) fn make_compatible(&self, results: &mut [Result<UpdateOutcome, UpdateError>]) {
         for result in results {
-            if matches!(result, Err(OUT_OF_MEMORY)) && !self.supports_out_of_memory() {
+            let is_unsupported = match result {
+                Err(OUT_OF_MEMORY) => !self.supports_out_of_memory(),
+                Err(UpdateError::NotApplied(NotUpdated::TombstonesFull)) => {
+                    !Feature::Seals.is_supported_by_offline_members_too(&self.view.borrow())
+                }
+                Ok(_) | Err(_) => false,
+            };
+            if is_unsupported {
                 *result = Err(UpdateError::NotApplied(NotUpdated::Overloaded));
             }
         }

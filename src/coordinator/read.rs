@@ -44,6 +44,7 @@ struct ReadSummary {
     holders: u8,
     answered: u8,
     is_degraded: bool,
+    may_be_evicted: bool,
 }
 
 impl ReadSummary {
@@ -53,6 +54,7 @@ impl ReadSummary {
             holders: newest.version().map_or(0, |version| tally.holders(version)),
             answered: tally.answered(),
             is_degraded: tally.is_degraded(),
+            may_be_evicted: tally.may_be_evicted(&newest),
             newest,
         }
     }
@@ -222,9 +224,11 @@ impl Coordinator {
         replies: ReadSummary,
     ) -> Result<CommandResult, ReadSummary> {
         let (newest, degraded) = (&replies.newest, replies.is_degraded);
+        let may_be_evicted = replies.may_be_evicted;
         let Some(version) = newest.version() else {
             return Ok(CommandResult {
                 degraded,
+                may_be_evicted,
                 ..CommandResult::default()
             });
         };
@@ -267,6 +271,7 @@ impl Coordinator {
             hit,
             version: Some(version),
             degraded,
+            may_be_evicted,
             ..CommandResult::default()
         })
     }
@@ -286,6 +291,7 @@ impl Coordinator {
         let done = CommandResult {
             version: newest.version(),
             degraded,
+            may_be_evicted: replies.may_be_evicted,
             ..CommandResult::default()
         };
         let is_due = |holders| !degraded && self.must_write_back(placement, holders, options);

@@ -192,6 +192,9 @@ pub struct CommandResult {
     /// Whether fewer owners took part than the consistency level requires, or those that did may lack writes of earlier
     /// configurations of the slot.
     pub degraded: bool,
+    /// For a read without a value: whether the owners that answered may only have evicted it. A later read can then find
+    /// it on another owner, so a write that relies on the absence must store a tombstone.
+    pub may_be_evicted: bool,
     /// Set for atomic updates, and if an owner has executed the function of a [`Command::Evaluate`].
     pub updated: Option<Box<UpdateReply>>,
 }

@@ -29,8 +29,8 @@ use crate::{
     key::Key,
     operation::{Failure, Lease, Projection, QueuedUpdate},
     patch::Patch,
-    store::{Absence, Body, Lookup, Record},
-    update::{self, Change, NotUpdated, State, Update, UpdateError, UpdateOutcome},
+    store::{Body, Lookup, Record},
+    update::{self, NotUpdated, State, Update, UpdateError, UpdateOutcome},
     version::Version,
 };
 
@@ -77,6 +77,8 @@ pub(super) enum RoundsOutcome {
     Preempted,
     /// Nothing was stored. Another transaction holds the lease of the key.
     Leased,
+    /// Nothing was stored. The tombstones of an owner are at their limit.
+    TombstonesFull,
 }
 
 /// The result of the prepare round.
@@ -88,6 +90,8 @@ pub(super) enum PrepareResult {
     Reconfigured,
     /// Another transaction holds the lease of the key.
     Leased,
+    /// The tombstones of an owner are at their limit.
+    TombstonesFull,
 }
 
 impl Coordinator {
@@ -132,6 +136,12 @@ impl Coordinator {
                 RoundsOutcome::Done(outcomes) => return Ok(outcomes),
                 RoundsOutcome::OutOfMemory => {
                     return Err(UpdateError::NotApplied(NotUpdated::OutOfMemory));
+                }
+                RoundsOutcome::TombstonesFull => {
+                    if !Box::pin(self.await_tombstone_room(options.deadline)).await {
+                        return Err(UpdateError::NotApplied(NotUpdated::TombstonesFull));
+                    }
+                    None
                 }
                 RoundsOutcome::Leased => Some(LEASE_PAUSE),
                 outcome @ (RoundsOutcome::NotStored | RoundsOutcome::Preempted) => {
@@ -182,14 +192,13 @@ impl Coordinator {
                 .map(|it| it.outcome_if_unchanged(state, version));
             outcomes.collect::<Option<Vec<UpdateOutcome>>>()
         };
-        let (local, known, gone) = match self.store.peek(key, now_millis) {
+        let (local, known) = match self.store.peek(key, now_millis) {
             Lookup::Hit(record) => {
                 let version = record.version;
-                (Some(record), Some(version), None)
+                (Some(record), Some(version))
             }
-            Lookup::Miss(Absence::Gone(version)) => (None, Some(version), Some(version)),
-            Lookup::Miss(absence) => (None, absence.known(), None),
-            Lookup::InDoubt => (None, None, None),
+            Lookup::Miss(absence) => (None, absence.known()),
+            Lookup::InDoubt => (None, None),
         };
         unchanged(local.as_ref(), known)?;
         let recorder = Recorder::off(self);
@@ -199,13 +208,13 @@ impl Coordinator {
         };
         let read = self.read(key, plan, options, &recorder);
         let done = Box::pin(read).await.ok()?;
-        let newest = done.version;
-        let current = self.record_read(done, newest.unwrap_or_default());
-        // If the read has found ghosts, another owner may still have their value. A delete must supersede it.
-        let may_be_evicted = current.is_none() && newest > gone;
-        if may_be_evicted && updates.iter().any(|it| matches!(it.change, Change::Delete)) {
+        // Another owner may still have the value. The rounds supersede it, so that the absence that the updates have seen
+        // is final.
+        if done.may_be_evicted {
             return None;
         }
+        let newest = done.version;
+        let current = self.record_read(done, newest.unwrap_or_default());
         unchanged(current.as_ref(), newest)
     }
 
@@ -255,6 +264,7 @@ impl Coordinator {
                     .map(|()| RoundsOutcome::NotStored);
             }
             PrepareResult::Leased => return Ok(RoundsOutcome::Leased),
+            PrepareResult::TombstonesFull => return Ok(RoundsOutcome::TombstonesFull),
             PrepareResult::Reconfigured => {
                 let changed = self.await_reconfiguration(placement.slot, 1, options, &recorder);
                 Box::pin(changed).await;
@@ -447,6 +457,19 @@ impl Coordinator {
         confirmed == Some(WriteOutcome::Acknowledged)
     }
 
+    /// Settles a key if all its owners answer, and returns whether it succeeded. Without one of them, the others might not
+    /// be able to tell that the value is current, and would delete it.
+    pub async fn settle_on_all(self: Arc<Self>, key: Key) -> bool {
+        let arrived = self.clock.monotonic();
+        let options = RequestOptions {
+            consistency: Consistency::All,
+            ..RequestOptions::quorum(arrived, arrived + SETTLE_TIMEOUT)
+        };
+        let recorder = Recorder::off(&self);
+        let read = self.read(&key, ReadPlan::of(Projection::Version), options, &recorder);
+        read.await.is_ok() && self.settle(&key, options).await.is_ok()
+    }
+
     /// Settles keys with old promises, because the coordinators that got these promises have probably failed before
     /// they completed their updates. Runs until the node stops.
     pub async fn settle_old_promises(self: Arc<Self>) {
@@ -483,6 +506,7 @@ fn prepare_result(
     match (outcome, tally.refused_for()) {
         (ReadOutcome::Answered, _) => Ok(PrepareResult::Promised(tally.newest())),
         _ if tally.has_failed_by(Failure::Leased) => Ok(PrepareResult::Leased),
+        _ if tally.has_failed_by(Failure::OutOfMemory) => Ok(PrepareResult::TombstonesFull),
         (_, Some(by)) => Ok(PrepareResult::Refused(by)),
         _ if tally.has_failed_by(Failure::Shed) => {
             Err(UpdateError::NotApplied(NotUpdated::PromisesFull))

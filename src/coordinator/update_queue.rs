@@ -324,6 +324,7 @@ impl Coordinator {
             .expires_at
             .map(|at| Monotonic::from_millis(at.saturating_sub(now_millis)));
         CommandResult {
+            may_be_evicted: false,
             hit: outcome.before.map(|value| Hit { value, expires_in }),
             found: outcome.found,
             version: Some(outcome.version),

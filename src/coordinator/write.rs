@@ -25,6 +25,7 @@ use crate::{
     key::Key,
     operation::{Kind, Operation},
     store::{Body, Record},
+    update::NotUpdated,
     version::Version,
 };
 
@@ -84,6 +85,7 @@ impl AttemptResult {
             version: Some(version),
             stored: self.stored,
             degraded: self.is_degraded,
+            may_be_evicted: false,
             updated: None,
         }
     }
@@ -191,6 +193,17 @@ impl Coordinator {
                 Some(WriteOutcome::Open) | None => {
                     let needed = requirement.required;
                     return Err(RequestError::WriteTimeout { stored, needed });
+                }
+                Some(WriteOutcome::Hopeless)
+                    if result.is_out_of_memory && record.body == Body::Tombstone =>
+                {
+                    if Box::pin(self.await_tombstone_room(options.deadline)).await {
+                        record.version = self.next_version();
+                    } else if may_be_applied {
+                        return Err(unacknowledged(may_be_applied, stored, requirement));
+                    } else {
+                        return Err(Unavailable::Update(NotUpdated::TombstonesFull).into());
+                    }
                 }
                 Some(WriteOutcome::Hopeless) if result.is_rejected() && !may_be_applied => {
                     return Err(Unavailable::OutOfMemory.into());

@@ -11,6 +11,8 @@ pub enum Problem {
     LogFailed { cause: String },
     /// Changes have waited this long for a sync.
     DiskStalled { seconds: u64 },
+    /// The tombstones have reached their limit.
+    TombstonesFull { bytes_max: usize },
     /// The node has started without its log, and stays out of the ring, because this many slots would be lost.
     AwaitsLog { slots: usize },
 }
@@ -35,6 +37,12 @@ impl Problem {
                 format!("has started without its log, which {slots} slots need"),
                 "these slots are unavailable",
                 "mount its volume and restart it, or run `shard-cache cluster accept-losses`",
+            ),
+            Self::TombstonesFull { bytes_max } => (
+                "tombstones_full",
+                format!("has reached tombstones.bytes_max ({bytes_max} bytes)"),
+                "deletes and updates wait, and fail at their deadline",
+                "bring the offline members back, or raise tombstones.bytes_max",
             ),
         };
         pb::Problem {

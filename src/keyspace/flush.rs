@@ -136,7 +136,10 @@ impl Keyspace {
                     let mut versions = flushed.iter().map(|(_, version)| *version);
                     versions.any(|version| coverage.promised > Some(version))
                 }
-                SurveyKind::Clock | SurveyKind::Keys(_) | SurveyKind::Count(_) => false,
+                SurveyKind::Clock
+                | SurveyKind::Keys(_)
+                | SurveyKind::Count(_)
+                | SurveyKind::Seal(_) => false,
             };
             incomplete = tally
                 .incomplete()

@@ -35,7 +35,7 @@ use super::{
 use crate::{
     api::{OpenConnections, Transit},
     background::Budget,
-    clock::{Clock, node_clock::NodeClock},
+    clock::{BoxFuture, Clock, node_clock::NodeClock},
     clock_skew::PeerClocks,
     cluster_map::ClusterMap,
     config::{self, Config},
@@ -45,7 +45,7 @@ use crate::{
     notifications::{self, Notifications},
     overload::Admission,
     protocol,
-    repair::{Agreements, Repair},
+    repair::{Agreements, Copier, Marks, Repair},
     replica::Replica,
     resp,
     ring::{
@@ -359,15 +359,26 @@ impl Node {
             clocks, node_clock, ..
         } = context();
         spawn("clock watch", Box::pin(clocks::watch(clocks, node_clock)));
+        let copier =
+            |settle| Copier::new(context(), config.repair.bytes_per_second_max as u64, settle);
+        let coordinator = Arc::clone(&status.coordinator);
+        let settle =
+            move |key| -> BoxFuture<bool> { Box::pin(Arc::clone(&coordinator).settle_on_all(key)) };
         let repair = Repair::new(
             context(),
             Arc::clone(&status.slots),
             status.agreements.clone(),
             config.repair.interval,
-            config.repair.bytes_per_second_max as u64,
+            copier(Some(Arc::new(settle))),
             repair_rng,
         );
         spawn("repair", Box::pin(repair.run()));
+        let quorums = Quorums {
+            replication_factor: owners(config.cluster.replication_factor),
+            write_quorum: owners(config.client.quorum.write_quorum),
+        };
+        let marks = Marks::new(context(), status.agreements.clone(), quorums, copier(None));
+        spawn("marks", Box::pin(marks.run()));
         let files = Arc::clone(status).watch_security_files();
         spawn("security files", Box::pin(files));
         let settled = Arc::clone(&status.coordinator).settle_old_promises();
@@ -452,7 +463,7 @@ fn store_limits(config: &Config, memory_limit_bytes: u64) -> store::Limits {
             config::Policy::S3Fifo => store::Policy::S3Fifo,
             config::Policy::Lru => store::Policy::Lru,
         },
-        tombstone_bytes: config.tombstones.bytes_max,
+        tombstone_bytes: config.tombstone_bytes_max(),
         tombstone_life_millis: millis(config.tombstones.life),
         ghosts: config.ghosts_max(),
         promises: config.updates.promises_max,

@@ -26,6 +26,8 @@ struct State {
     members: BTreeSet<BootId>,
     /// When the last completed comparison of each member with this node began.
     agreed: BTreeMap<BootId, u64>,
+    /// When the last completed comparison of this node with each member began.
+    own: BTreeMap<BootId, u64>,
 }
 
 impl Agreements {
@@ -33,7 +35,12 @@ impl Agreements {
     pub fn set_members(&self, members: impl Iterator<Item = BootId>) {
         let mut state = lock(&self.state);
         state.members = members.collect();
-        let State { members, agreed } = &mut *state;
+        let State {
+            members,
+            agreed,
+            own,
+        } = &mut *state;
+        own.retain(|member, _| members.contains(member));
         agreed.retain(|member, _| members.contains(member));
     }
 
@@ -47,6 +54,22 @@ impl Agreements {
             let last = state.agreed.entry(member).or_default();
             *last = millis.max(*last);
         }
+    }
+
+    /// Records that this node has everything that a member had at the time `millis`.
+    pub fn record_own(&self, member: BootId, millis: u64) {
+        let mut state = lock(&self.state);
+        if state.members.contains(&member) {
+            state.own.insert(member, millis);
+        }
+    }
+
+    /// Like [`Self::oldest_millis`], but this node must also have the records of all other members.
+    pub fn mutual_millis(&self) -> u64 {
+        let agreed = self.oldest_millis();
+        let state = lock(&self.state);
+        let own = |member| state.own.get(member).copied().unwrap_or(0);
+        state.members.iter().map(own).fold(agreed, u64::min)
     }
 
     /// Returns the latest time for which all other members have reported that they have this node's records. 0 if a

@@ -6,7 +6,7 @@
 //!
 //! A slot is copied only if its digests differ in two consecutive comparisons, because a single difference may be a
 //! write in progress. The peer does not send records that this node has, or that it has already evicted or expired.
-//! [`RateLimiter`] limits the rate of copies and reduces it under load.
+//! [`Copier`] limits the rate of copies and reduces it under load.
 //!
 //! If two nodes have evicted different values of a slot, their digests differ even after a copy. The slot is not copied
 //! again until its data changes on one of the nodes.
@@ -24,27 +24,27 @@ use futures_util::FutureExt as _;
 use rand::{RngExt as _, rngs::StdRng};
 
 use crate::{
-    background::RateLimiter,
     clock::Monotonic,
     context::NodeContext,
     key::Slot,
     ring::RingMember,
-    slot_copy::{
-        copier::{COPY_SLOTS_MAX, CopyError, HELD_RECORDS_MAX, SlotCopy, begin_span},
-        polling::with_timeout,
-        slots::Slots,
-    },
+    slot_copy::{polling::with_timeout, slots::Slots},
     slot_set::SlotSet,
     store::Fingerprint,
-    telemetry::traces,
     transport::{COMPARED_SLOTS_MAX, CallError, LinkState, SlotComparison, SlotDigest},
 };
 
 mod agreements;
+mod copy;
+mod marks;
 #[cfg(all(test, not(feature = "race")))]
 mod tests;
 
-pub use agreements::Agreements;
+pub use self::{
+    agreements::Agreements,
+    copy::{Copier, Settle},
+    marks::Marks,
+};
 
 /// How often to check whether a comparison is due.
 const TICK: Duration = Duration::from_millis(500);
@@ -68,7 +68,7 @@ pub struct Repair {
     /// Longest time between two comparisons with one peer.
     interval: Duration,
     rng: StdRng,
-    limiter: RateLimiter,
+    copier: Copier,
     /// Reachable peers, and when the next comparison with each is due.
     due: BTreeMap<RingMember, Monotonic>,
     /// For each peer, the slots with records that this node refused because their timestamps are too far ahead of the
@@ -88,19 +88,18 @@ pub struct Repair {
 }
 
 impl Repair {
-    /// Creates the task without starting it. It compares the shared slots with each peer at least once per `interval`,
-    /// and copies at most `bytes_per_second_max` bytes of keys and values per second. `rng` spreads the comparisons
-    /// over time.
+    /// Creates the task without starting it. It compares the shared slots with each peer at least once per `interval`.
+    /// `rng` spreads the comparisons over time.
     pub fn new(
         context: NodeContext,
         slots: Arc<Slots>,
         agreements: Agreements,
         interval: Duration,
-        bytes_per_second_max: u64,
+        copier: Copier,
         rng: StdRng,
     ) -> Self {
         Self {
-            limiter: RateLimiter::new(bytes_per_second_max, context.budget.clone()),
+            copier,
             context,
             slots,
             agreements,
@@ -177,6 +176,7 @@ impl Repair {
         if self.slots.counts().unsettled > 0 || self.refused.contains_key(&peer) {
             return;
         }
+        self.agreements.record_own(peer.boot_id, agreed_millis);
         let report = SlotComparison {
             agreed_millis,
             ..SlotComparison::default()
@@ -250,7 +250,10 @@ impl Repair {
         let roots = shared.iter().map(|it| (it.slot, it.root)).collect();
         let slots: Vec<Slot> = confirmed.iter().map(|(slot, _)| *slot).collect();
         let mut refused = SlotSet::new();
-        is_complete &= self.copy_all(peer, &slots, &roots, &mut refused).await;
+        is_complete &= self
+            .copier
+            .copy_all(peer, &slots, &roots, &mut refused)
+            .await;
         for (slot, theirs) in confirmed {
             let ours = self.context.store.fingerprint(slot);
             if is_complete && ours.digest != theirs.digest && !refused.contains(slot) {
@@ -317,6 +320,7 @@ impl Repair {
                 slot,
                 root: snapshot.root(slot)?,
                 digest: self.context.store.slot_digest(slot),
+                values: self.context.store.values_digest(slot),
             })
         };
         slots.into_iter().filter_map(digest).collect()
@@ -349,89 +353,5 @@ impl Repair {
         } = &self.context;
         let differing = transport.compare_slots(peer, comparison);
         with_timeout(&**clock, differing).await
-    }
-
-    /// Copies the records of some slots that a peer has and this node lacks.
-    ///
-    /// Adds a slot to `refused` if this node refused a version in it as too far ahead of the local clock. Returns
-    /// whether all copies succeeded.
-    async fn copy_all(
-        &mut self,
-        peer: RingMember,
-        slots: &[Slot],
-        roots: &BTreeMap<Slot, u64>,
-        refused: &mut SlotSet,
-    ) -> bool {
-        let mut is_complete = true;
-        for some in slots.chunks(COPY_SLOTS_MAX) {
-            let mut span = begin_span(&self.context, "slot.repair", peer, some.len());
-            let copied = self.copy(peer, some.iter().copied().collect(), roots, refused);
-            let copied = copied.await;
-            traces::end(&mut span, [], copied.as_ref().err().map(CopyError::word));
-            if let Err(error) = copied {
-                tracing::debug!(peer = %peer.node_id, %error, "could not copy differing slots");
-                is_complete = false;
-            }
-        }
-        is_complete
-    }
-
-    async fn copy(
-        &mut self,
-        peer: RingMember,
-        slots: SlotSet,
-        roots: &BTreeMap<Slot, u64>,
-        refused: &mut SlotSet,
-    ) -> Result<(), CopyError> {
-        let mut pending = vec![slots];
-        while let Some(slots) = pending.pop() {
-            let held = self.context.store.held(&slots, HELD_RECORDS_MAX);
-            if held.is_none() && slots.len() > 1 {
-                // A request lists the hashes of the records that this node has, so that the peer does not send them.
-                // These slots have too many records for one list, so each half of the slots is copied separately.
-                let half = slots.len() / 2;
-                pending.push(slots.iter().skip(half).collect());
-                pending.push(slots.iter().take(half).collect());
-                continue;
-            }
-            let copy = SlotCopy::new(peer, slots.clone(), held);
-            self.copy_few(copy, &slots, roots, refused).await?;
-        }
-        Ok(())
-    }
-
-    async fn copy_few(
-        &mut self,
-        mut copy: SlotCopy,
-        slots: &SlotSet,
-        roots: &BTreeMap<Slot, u64>,
-        refused: &mut SlotSet,
-    ) -> Result<(), CopyError> {
-        let NodeContext {
-            replica,
-            clock,
-            metrics,
-            map,
-            ..
-        } = &self.context;
-        let root_of = |slot: Slot| roots.get(&slot).copied();
-        while !copy.is_complete() {
-            let merge = |records, now| replica.merge(root_of, records, now);
-            let page = copy.next_page(&self.context, &mut self.limiter, merge);
-            let page = with_timeout(&**clock, page).await?;
-            metrics.repair_bytes.inc_by(page.bytes);
-            metrics.repair_records.inc_by(page.merged.stored);
-            let ahead = page.merged.refused;
-            metrics.hlc_rejected.inc_by(ahead.len() as u64);
-            let snapshot = map.snapshot.load();
-            refused.extend(ahead.iter().map(|it| snapshot.slot(&it.key)));
-            if !page.pause.is_zero() {
-                clock.sleep(page.pause).await;
-            }
-        }
-        if copy.finish(&self.context, root_of) > 0 {
-            refused.extend(slots.iter());
-        }
-        Ok(())
     }
 }

@@ -22,7 +22,7 @@ fn repair_with(world: &TestCluster, unsettled: &SlotSet) -> Repair {
         world.slots(unsettled),
         Agreements::default(),
         Duration::from_secs(60),
-        RATE,
+        Copier::new(world.context.clone(), RATE, None),
         StdRng::seed_from_u64(1),
     )
 }

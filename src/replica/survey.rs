@@ -43,6 +43,19 @@ impl Replica {
                 }
                 result.promised = self.store.flush(flushed);
             }
+            SurveyKind::Seal(version) => {
+                let has_vote = before.iter().any(Option::is_some);
+                if !has_vote || self.admit(*version, now.wall_millis).is_err() {
+                    result.votes = vec![None; survey.slots.len()];
+                    return result;
+                }
+                self.store.raise_seal(*version);
+                let slots = survey.slots.iter().zip(&before);
+                let digests = slots.map(|((slot, _), vote)| {
+                    vote.map_or(0, |_| self.store.values_digest(*slot).digest)
+                });
+                result.digests = digests.collect();
+            }
         }
         let after = self.snapshot.load();
         let votes = survey.slots.iter().zip(before);

@@ -31,6 +31,8 @@ pub(super) struct PendingChange {
     pub(super) keeps_expiry: bool,
     /// Whether the new value is shorter than the one that was read.
     pub(super) shrinks: bool,
+    /// Whether the key had no value and gets none. The change only supersedes a value that another owner may have.
+    pub(super) only_supersedes: bool,
 }
 
 /// A key as it was read.
@@ -39,6 +41,8 @@ struct ReadKey {
     key: Key,
     entry: Entry,
     version: Option<Version>,
+    /// See `CommandResult::may_be_evicted`.
+    may_be_evicted: bool,
 }
 
 impl ReadKey {
@@ -52,6 +56,11 @@ impl ReadKey {
     /// Whether `entry` has changes to store. A key that had no value and has none now needs no write.
     const fn differs_from(&self, entry: &Entry) -> bool {
         entry.is_changed() && (entry.exists() || self.entry.exists())
+    }
+
+    /// Whether the transaction leaves the key without a value, but a later read could find one on another owner.
+    const fn needs_tombstone(&self, entry: &Entry) -> bool {
+        self.may_be_evicted && !self.entry.exists() && !entry.exists()
     }
 }
 
@@ -69,7 +78,13 @@ pub(super) struct Workspace {
 
 impl Workspace {
     /// Adds a key that was read.
-    pub(super) fn add(&mut self, key: Key, entry: Entry, version: Option<Version>) {
+    pub(super) fn add(
+        &mut self,
+        key: Key,
+        entry: Entry,
+        version: Option<Version>,
+        may_be_evicted: bool,
+    ) {
         self.places.insert(key.clone(), self.found.len());
         self.read_bytes += entry.raw().map_or(0, Bytes::len);
         self.entries.push(entry.clone());
@@ -77,6 +92,7 @@ impl Workspace {
             key,
             entry,
             version,
+            may_be_evicted,
         });
     }
 
@@ -166,6 +182,12 @@ impl Workspace {
         keys.any(|(found, entry)| found.differs_from(entry))
     }
 
+    /// Whether a key that has no value needs a tombstone, so that it stays without one.
+    pub(super) fn needs_tombstones(&self) -> bool {
+        let mut keys = self.found.iter().zip(&self.entries);
+        keys.any(|(found, entry)| found.needs_tombstone(entry))
+    }
+
     /// All keys. Those that have changed come first, because a transaction leases only a limited number of keys.
     pub(super) fn keys(&self) -> Vec<Key> {
         let mut keys: Vec<_> = self.found.iter().zip(&self.entries).collect();
@@ -178,13 +200,22 @@ impl Workspace {
     /// The changes to store.
     pub(super) fn into_changes(self) -> Vec<PendingChange> {
         let keys = self.found.into_iter().zip(self.entries);
-        let changed = keys.filter(|(found, entry)| found.differs_from(entry));
+        let changed =
+            keys.filter(|(found, entry)| found.differs_from(entry) || found.needs_tombstone(entry));
         let changes = changed.filter_map(|(found, entry)| {
+            let only_supersedes = found.needs_tombstone(&entry);
             Some(PendingChange {
                 read: found.state(),
                 keeps_expiry: entry.expires_at() == found.entry.expires_at(),
                 shrinks: entry.raw().map(Bytes::len) < found.entry.raw().map(Bytes::len),
-                new: entry.into_change()?,
+                only_supersedes,
+                new: match only_supersedes {
+                    true => NewValue {
+                        value: None,
+                        expires_at: None,
+                    },
+                    false => entry.into_change()?,
+                },
                 key: found.key,
             })
         });

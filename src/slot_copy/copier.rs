@@ -100,10 +100,11 @@ impl SlotCopy {
             held: self.held.clone(),
         };
         let called = context.transport.pull_slots(self.source, request);
-        let page = called.await?;
+        let mut page = called.await?;
         let bytes = page.records.len();
         let records = records::decode(&page.records)?;
         let count = records.len() as u64;
+        (context.store).complete_listing(&mut page.remnants, &records);
         let merged = merge(records, clock.now());
         let now = clock.monotonic();
         let pause = limiter.charge(bytes, now.saturating_sub(asked), now);
@@ -116,6 +117,13 @@ impl SlotCopy {
             merged,
             pause,
         })
+    }
+
+    /// Leaves out the source's marks when the copy is finished. Only slot handoff adopts marks: after other copies, this
+    /// node may still lack values that they cover.
+    pub(crate) fn without_marks(mut self) -> Self {
+        self.remnants.marks.clear();
+        self
     }
 
     /// Takes over the versions of removed values that the source remembers (ghosts, floors and marks), and the source's

@@ -150,7 +150,9 @@ impl Pull {
         }
         // `finish` skips versions of removed values whose timestamps are too far ahead of the local clock. Slot handoff
         // copies them later.
-        let _ahead = copy.finish(&self.context, |_slot| Some(root));
+        let _ahead = copy
+            .without_marks()
+            .finish(&self.context, |_slot| Some(root));
         records
     }
 

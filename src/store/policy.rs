@@ -50,6 +50,18 @@ impl Store {
         self.limits.eviction
     }
 
+    /// Whether the policy allows evictions, and the values need at least seven eighths of one of their limits.
+    pub fn is_about_to_evict(&self) -> bool {
+        let Amount { entries, bytes } = self.capacity();
+        let most = Amount {
+            entries: entries - entries / 8,
+            bytes: bytes - bytes / 8,
+        };
+        let held = self.totals.values.get();
+        self.eviction() != Eviction::None
+            && (held.entries >= most.entries || held.bytes >= most.bytes)
+    }
+
     /// Whether a value that finds no room may be dropped on arrival, together with the older value of its key.
     pub(super) fn may_drop(&self, entry: &Entry<'_>, source: Source) -> bool {
         let is_background = matches!(source, Source::Background | Source::Handoff);

@@ -130,11 +130,9 @@ impl Store {
             }
             Item::Discard(key) => self.change(shard, |it| it.drop_key(&probe(key))),
             Item::Bound(Bound::Floor, slot, version) => {
-                self.change(shard, |it| it.restore_floor(slot, version));
+                self.change(shard, |it| it.raise_floor(slot, version));
             }
-            Item::Bound(Bound::Mark, slot, version) => {
-                shard.raise_mark(slot, version);
-            }
+            Item::Bound(Bound::Mark, slot, version) => self.raise_mark_in(shard, slot, version),
             Item::Bound(Bound::Promised, slot, version) => shard.raise_promised(slot, version),
             Item::DropSlot(slot) => self.change(shard, |it| it.drop_slot(slot)),
             Item::Flush(..) => {}
@@ -187,6 +185,5 @@ impl Store {
     pub fn finish_restore(&self) {
         let evict = |shard| self.evict_above(&mut lock(shard), self.capacity());
         while self.shards.iter().filter(|shard| evict(shard)).count() > 0 {}
-        self.trim_tombstones(0);
     }
 }

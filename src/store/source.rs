@@ -22,12 +22,11 @@ pub(super) enum Source {
         /// The newest version of the key when it was computed.
         newest: Option<Version>,
     },
-    /// The newest record that a read has found. It is an access. A quorum has confirmed it, so `unknown_below` does not
-    /// apply.
+    /// The newest record that a read has found. It is an access.
     WriteBack,
     /// A hint or a repair. It is no access, and a new value evicts no other value.
     Background,
-    /// A handoff. Like `Background`, but its source knows all newer versions, so `unknown_below` does not apply.
+    /// A handoff. Like `Background`, but it is stored in spite of a promise.
     Handoff,
 }
 
@@ -55,7 +54,8 @@ pub(super) fn rejection(
         }
         // It is computed again, and then needs a promise.
         (_, Source::Replacement { version, .. }) => Some(Applied::Newer { version }),
-        (VersionOrder::Higher, _) => None,
+        (VersionOrder::Higher, _)
+        | (VersionOrder::Sealed(_), Source::Background | Source::Handoff) => None,
         #[cfg(feature = "planted-bugs")]
         (VersionOrder::Lower(_), _) if planted::Bug::StaleWins.is_planted() => None,
         (VersionOrder::Same, Source::Client | Source::Update | Source::WriteBack) => {
@@ -68,25 +68,31 @@ pub(super) fn rejection(
             VersionOrder::Overtaken(held),
             Source::Client | Source::Update | Source::Background | Source::Handoff,
         ) => Some(Applied::Newer { version: held }),
-        // What the read found may be what an update knew nothing of: it must not be told.
-        (VersionOrder::Overtaken(version), Source::WriteBack)
+        // An update may not have seen this version, or a mark may cover it. The read must settle the key instead.
+        (
+            VersionOrder::Overtaken(version)
+            | VersionOrder::Sealed(version)
+            | VersionOrder::Untraced(version),
+            Source::WriteBack,
+        )
         | (
             VersionOrder::Promised(version),
             Source::Client | Source::Update | Source::WriteBack | Source::Background,
         ) => Some(Applied::Promised { version }),
         // What is copied past a promise is in doubt until the key is settled.
         (VersionOrder::Promised(_), Source::Handoff) => None,
-        (VersionOrder::Untraced(_), Source::WriteBack) => None,
         (VersionOrder::Sunk(known), Source::Client | Source::Update | Source::WriteBack)
-        | (VersionOrder::Untraced(known), Source::Client | Source::Update) => {
-            Some(Applied::Newer { version: known })
-        }
+        | (
+            VersionOrder::Untraced(known) | VersionOrder::Sealed(known),
+            Source::Client | Source::Update,
+        ) => Some(Applied::Newer { version: known }),
         // A client that asks for what was given up is a reason to have it again; repair is none.
         (VersionOrder::GivenUp, Source::Client | Source::Update | Source::WriteBack) => None,
-        (VersionOrder::Untraced(_), Source::Handoff) => None,
-        (
-            VersionOrder::Sunk(_) | VersionOrder::Untraced(_) | VersionOrder::GivenUp,
-            Source::Background | Source::Handoff,
-        ) => Some(Applied::Refused),
+        (VersionOrder::Untraced(_), Source::Background | Source::Handoff) => {
+            Some(Applied::BelowMark)
+        }
+        (VersionOrder::Sunk(_) | VersionOrder::GivenUp, Source::Background | Source::Handoff) => {
+            Some(Applied::Refused)
+        }
     }
 }

@@ -218,6 +218,10 @@ metrics! {
     repair_records: Counter,
     /// Bytes of records that this node copied from other owners, for anti-entropy.
     repair_bytes: Counter,
+    /// Keys that anti-entropy wrote again to all their owners, because another owner had a value below this node's mark.
+    repair_settled: Counter = "repair_keys_settled",
+    /// Times that this node tried to raise the marks of its slots, so that it can drop tombstones and ghosts.
+    mark_rounds: Counter,
     /// Times that this node delayed a transfer of hints, anti-entropy or slot copies, because all of them together had
     /// reached their rate limit (background.bytes_per_second_max).
     background_waits: Counter,

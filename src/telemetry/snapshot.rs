@@ -38,6 +38,18 @@ figures! {
         pub memory_limit_effective_bytes: u64 => gauge,
         /// Tombstones on this node. A tombstone is the record of a deleted key.
         pub tombstones: u64 => gauge,
+        /// Memory that the tombstones on this node use.
+        pub tombstone_bytes: u64 => gauge,
+        /// Memory limit for the tombstones on this node (tombstones.bytes_max).
+        pub tombstone_limit_bytes: u64 => gauge,
+        /// Tombstones that this node dropped before the end of their life, because the mark of their slot covered them.
+        pub tombstones_dropped: u64 => counter,
+        /// Attempts of deletes and updates that this node rejected because its tombstones were at their limit. The
+        /// coordinator retries them until the request's deadline.
+        pub tombstones_rejected: u64 => counter,
+        /// Values that this node removed after a change of owners, because another owner had dropped the tombstone or
+        /// ghost that may have superseded them.
+        pub values_outdated: u64 => counter,
         /// Longest time since any other member last confirmed that it has this node's data in the slots that both own.
         /// This node keeps all tombstones that are newer than that confirmation, because that member may lack them.
         pub tombstones_held_seconds: f64 => gauge,
@@ -49,8 +61,8 @@ figures! {
         pub evictions_of_updated: u64 => counter,
         /// Entries that this node removed because their time to live had passed.
         pub expired: u64 => counter,
-        /// Tombstones that this node dropped because they exceeded their memory limit (tombstones.bytes_max). From then
-        /// on, all records of the same slot that are older than the dropped tombstone count as deleted.
+        /// Floors that this node adopted from a node of an older release whose tombstones had exceeded their limit. All
+        /// records of a slot up to its floor count as deleted.
         pub floors_raised: u64 => counter("tombstone_floors_raised"),
         /// Ghosts on this node. A ghost is the version of an expired or evicted value, by which the node recognises
         /// outdated copies of the key.

@@ -55,7 +55,7 @@ use crate::{
         table::{Question, Reply},
     },
     slot_set::SlotSet,
-    store::{Fingerprint, Inventory, Remnants},
+    store::{Fingerprint, Inventory, Remnants, ValuesDigest},
     survey::{Survey, SurveyResult},
     version::Version,
 };
@@ -311,6 +311,7 @@ pub struct SlotDigest {
     /// Hash of the root, which identifies the origin of the slot's data.
     pub root: u64,
     pub digest: u64,
+    pub values: ValuesDigest,
 }
 
 /// The state that a node sends to a peer for anti-entropy.

@@ -9,7 +9,7 @@ use std::{collections::HashMap, hash::Hash};
 use shard_cache_membership::identity::{BootId, NodeId};
 use shard_cache_proto::peer;
 
-use super::wire::{Malformed, OWNERS_MAX, SLOTS_MAX};
+use super::wire::{Malformed, OWNERS_MAX, SLOTS_MAX, encode_ballot};
 use crate::{
     key::Slot,
     ring::{
@@ -17,6 +17,7 @@ use crate::{
         slot::{Configuration, JoinState, Root},
         table::{Question, Reply, SlotStatus},
     },
+    version::Version,
 };
 
 /// Collects the distinct values of a message during encoding, and assigns each a position. Positions start at 1.
@@ -117,7 +118,7 @@ pub(crate) fn decode_questions(
 
 pub(crate) fn encode_replies(
     sender: RingMember,
-    clock: u64,
+    (clock, seal): (u64, Option<Version>),
     replies: &[Reply],
 ) -> peer::ExchangeSlotsResponse {
     let mut places = Distinct::new();
@@ -146,6 +147,7 @@ pub(crate) fn encode_replies(
         clock,
         configurations: places.values.iter().map(encode).collect(),
         replies,
+        seal: seal.map(encode_ballot),
     }
 }
 

@@ -432,7 +432,14 @@ impl PeerTransport for StreamTransport {
         let request = move |shared: &Shared, _: PeerTarget| {
             slots::encode_questions(from, peer.boot_id, shared.hybrid_now(), &questions)
         };
-        let decode = move |response| {
+        let shared = Arc::clone(&self.shared);
+        let decode = move |response: peer::ExchangeSlotsResponse| {
+            if let Some(seal) = response.seal.map(wire::decode_ballot) {
+                shared
+                    .node
+                    .replica
+                    .adopt_seal(seal, shared.node.clock.now());
+            }
             let (sender, replies) = slots::decode_replies(response)?;
             if sender != peer {
                 return Err(CallError::Malformed {
@@ -460,7 +467,9 @@ impl PeerTransport for StreamTransport {
                 clock: shared.hybrid_now(),
                 slots: digests.clone().map(|it| u32::from(it.slot.0)).collect(),
                 roots: digests.clone().map(|it| it.root).collect(),
-                digests: digests.map(|it| it.digest).collect(),
+                digests: digests.clone().map(|it| it.digest).collect(),
+                value_digests: digests.clone().map(|it| it.values.digest).collect(),
+                marked: digests.map(|it| it.values.has_mark).collect(),
                 agreed_millis: comparison.agreed_millis,
                 flushed: wire::encode_flushed(&comparison.flushed),
             }

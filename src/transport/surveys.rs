@@ -52,6 +52,7 @@ pub(crate) fn encode(survey: &Survey) -> peer::SurveyRequest {
         SurveyKind::Flush(flushed) => Some(WireSubject::Flush(Flush {
             flushed: encode_flushed(flushed),
         })),
+        SurveyKind::Seal(version) => Some(WireSubject::Seal(encode_ballot(*version))),
     };
     let configurations = configurations.values.into_iter();
     peer::SurveyRequest {
@@ -90,6 +91,7 @@ pub(crate) fn decode(request: peer::SurveyRequest) -> Result<Survey, Malformed> 
             }),
             Some(WireSubject::Count(number)) => SurveyKind::Count(database(number)?),
             Some(WireSubject::Flush(flush)) => SurveyKind::Flush(decode_flushed(&flush.flushed)),
+            Some(WireSubject::Seal(version)) => SurveyKind::Seal(decode_ballot(version)),
         },
     })
 }
@@ -113,6 +115,7 @@ pub(crate) fn encode_result(result: SurveyResult) -> peer::SurveyResponse {
         keys: result.keys.keys,
         next_cursor: result.keys.next_cursor,
         count: result.count,
+        digests: result.digests,
         promised: result.promised.map(encode_ballot),
         ..Default::default()
     }
@@ -145,6 +148,7 @@ pub(crate) fn decode_result(
             next_cursor: response.next_cursor,
         },
         count: response.count,
+        digests: response.digests,
         promised: response.promised.map(decode_ballot),
     })
 }
@@ -227,7 +231,7 @@ mod tests {
         ) {
             let (slots, clock) = (votes.len(), Stamp::from_raw(clock));
             let keys = KeyPage { keys, next_cursor };
-            let result = SurveyResult { votes, clock, keys, count, promised };
+            let result = SurveyResult { votes, clock, keys, count, digests: vec![7; slots], promised };
             let bytes = encode_result(result.clone()).encode_to_vec();
             let received = peer::SurveyResponse::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(decode_result(received, slots), Ok(result));

@@ -117,7 +117,8 @@ fn assert_settled(store: &Store, limits: Limits) {
     );
     assert!(stats.entries <= limits.capacity_entries);
     assert!(stats.memory_bytes <= limits.memory_bytes);
-    assert!(stats.tombstone_bytes <= limits.tombstone_bytes);
+    // The delete that reaches the limit is stored, and each thread can have one in progress.
+    assert!(stats.tombstone_bytes <= limits.tombstone_bytes + 3 * TOMBSTONE_BYTES);
 
     let ample = Limits {
         memory_bytes: 1 << 20,
@@ -243,7 +244,7 @@ fn deletes_above_the_tombstone_limit_stay_effective() {
                 Box::new(move |store| {
                     for number in [thread, thread + 3] {
                         store.write(&key(number), value(1 + number as u64), NOW);
-                        store.write(&key(number), tombstone(20 + number as u64), NOW);
+                        store.merge(&key(number), tombstone(20 + number as u64), NOW);
                     }
                 })
             };
@@ -252,8 +253,7 @@ fn deletes_above_the_tombstone_limit_stay_effective() {
                 match store.peek(&key(number), NOW) {
                     Lookup::Hit(record) => panic!("a deleted value is served: {record:?}"),
                     Lookup::Miss(absence) => {
-                        // The version is that of the key's tombstone or, if the tombstone was dropped or rejected, the
-                        // slot's floor.
+                        // The version is that of the key's tombstone or, at the limit, of its ghost.
                         assert!(absence.version() >= Some(version(20 + number as u64)));
                     }
                     Lookup::InDoubt => panic!("nothing was promised"),

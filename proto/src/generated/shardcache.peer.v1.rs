@@ -265,6 +265,8 @@ pub mod updated {
         WrongType = 13,
         /// As in Reply. Since version 7 of the protocol between nodes.
         OutOfMemory = 14,
+        /// Since version 11 of the protocol between nodes.
+        TombstonesFull = 15,
     }
     impl Outcome {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -288,6 +290,7 @@ pub mod updated {
                 Self::Contended => "CONTENDED",
                 Self::WrongType => "WRONG_TYPE",
                 Self::OutOfMemory => "OUT_OF_MEMORY",
+                Self::TombstonesFull => "TOMBSTONES_FULL",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -308,6 +311,7 @@ pub mod updated {
                 "CONTENDED" => Some(Self::Contended),
                 "WRONG_TYPE" => Some(Self::WrongType),
                 "OUT_OF_MEMORY" => Some(Self::OutOfMemory),
+                "TOMBSTONES_FULL" => Some(Self::TombstonesFull),
                 _ => None,
             }
         }
@@ -549,7 +553,8 @@ pub mod reply {
         /// Another transaction holds the lease of the key.
         Leased = 14,
         /// The replica has no room for the record, and server.cache.eviction forbids it to evict entries. It has changed
-        /// nothing. Since version 7 of the protocol between nodes.
+        /// nothing. For a delete or a promise: its tombstones are at their limit. Since version 7 of the protocol between
+        /// nodes.
         OutOfMemory = 15,
     }
     impl Outcome {
@@ -729,9 +734,18 @@ pub struct PullSlotsResponse {
     pub promised: ::prost::alloc::vec::Vec<pull_slots_response::Trace>,
     #[prost(message, repeated, tag = "10")]
     pub flushed: ::prost::alloc::vec::Vec<Flushed>,
+    /// Absent in older releases.
+    #[prost(message, optional, tag = "11")]
+    pub omitted: ::core::option::Option<pull_slots_response::Omitted>,
 }
 /// Nested message and enum types in `PullSlotsResponse`.
 pub mod pull_slots_response {
+    /// The places of the records and ghosts that the page omits because the requester holds them. Only for slots with a mark.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Omitted {
+        #[prost(fixed64, repeated, tag = "1")]
+        pub places: ::prost::alloc::vec::Vec<u64>,
+    }
     /// A promise to an atomic update: the replica stores nothing older than this version for the key.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Promise {
@@ -838,6 +852,9 @@ pub struct ExchangeSlotsResponse {
     pub configurations: ::prost::alloc::vec::Vec<FullConfiguration>,
     #[prost(message, repeated, tag = "4")]
     pub replies: ::prost::alloc::vec::Vec<exchange_slots_response::Reply>,
+    /// The sender acknowledges no more writes up to this version. Later owners of its slots must not either.
+    #[prost(message, optional, tag = "5")]
+    pub seal: ::core::option::Option<Ballot>,
 }
 /// Nested message and enum types in `ExchangeSlotsResponse`.
 pub mod exchange_slots_response {
@@ -897,6 +914,12 @@ pub struct CompareSlotsRequest {
     /// The flushes that the sender knows. They are valid if one of the slots has the same root at the receiver.
     #[prost(message, repeated, tag = "8")]
     pub flushed: ::prost::alloc::vec::Vec<Flushed>,
+    /// For each slot, the digest of the sender's values, and whether the sender has a mark. Owners drop tombstones at
+    /// different times, so only the values are compared if one of them has a mark. Empty in older releases.
+    #[prost(fixed64, repeated, tag = "9")]
+    pub value_digests: ::prost::alloc::vec::Vec<u64>,
+    #[prost(bool, repeated, tag = "10")]
+    pub marked: ::prost::alloc::vec::Vec<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CompareSlotsResponse {
@@ -933,7 +956,7 @@ pub struct SurveyRequest {
     #[prost(uint32, repeated, tag = "6")]
     pub places: ::prost::alloc::vec::Vec<u32>,
     /// A request without a subject only returns the receiver's clock.
-    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9")]
+    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9, 10")]
     pub subject: ::core::option::Option<survey_request::Subject>,
 }
 /// Nested message and enum types in `SurveyRequest`.
@@ -966,6 +989,10 @@ pub mod survey_request {
         Count(u32),
         #[prost(message, tag = "9")]
         Flush(Flush),
+        /// Acknowledge no more writes up to this version, and return the digests of the slots' values. Since version 11 of the
+        /// protocol between nodes.
+        #[prost(message, tag = "10")]
+        Seal(super::Ballot),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -992,6 +1019,9 @@ pub struct SurveyResponse {
     /// For a flush: the highest ballot that was promised for any key.
     #[prost(message, optional, tag = "8")]
     pub promised: ::core::option::Option<Ballot>,
+    /// For a seal: the digest of each slot's values.
+    #[prost(fixed64, repeated, tag = "9")]
+    pub digests: ::prost::alloc::vec::Vec<u64>,
 }
 /// Nested message and enum types in `SurveyResponse`.
 pub mod survey_response {

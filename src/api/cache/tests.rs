@@ -53,6 +53,7 @@ fn stored(request: Request) -> (Value, Ttl) {
 
 fn get_response(hit: Option<Hit>) -> pb::GetResponse {
     let done = CommandResult {
+        may_be_evicted: false,
         found: hit.is_some(),
         hit,
         version: Some(Version::new(Stamp::new(1000, 3), 42)),
@@ -250,6 +251,7 @@ fn a_response_contains_the_explanation() {
     let request = request.request(window(0), &limits).expect("legal");
     assert_eq!(request.options.detail, Detail::Explained);
     let deleted = CommandResult {
+        may_be_evicted: false,
         hit: None,
         found: true,
         version: Some(Version::default()),

@@ -221,6 +221,21 @@ impl ReadTally {
         }
     }
 
+    /// Whether `newest`, the result of [`Self::newest`], is a miss although an owner that has not answered may have a value
+    /// that a later read returns.
+    #[must_use]
+    pub fn may_be_evicted(&self, newest: &Newest) -> bool {
+        match newest {
+            Newest::Value { .. } => false,
+            Newest::Ghost(_) | Newest::Unsure => self.requirement.owners > 1,
+            Newest::Nothing | Newest::Gone(_) => {
+                let mut replies = self.replies.iter().flatten();
+                self.requirement.owners > 1
+                    && replies.any(|reply| mark_of(reply) > newest.version())
+            }
+        }
+    }
+
     fn newest_known(&self) -> Newest {
         let mut newest = Newest::Nothing;
         for (position, reply) in (0u8..).zip(&self.replies) {
@@ -272,16 +287,10 @@ impl ReadTally {
     /// Whether an owner without a record of the key may have had a newer version than the other owners returned.
     /// Another owner should then be asked.
     fn is_unsure(&self) -> bool {
-        let has_mark = |reply: &ReadReply| {
-            matches!(
-                reply,
-                ReadReply::Miss {
-                    absence: Absence::Unsure(_),
-                    ..
-                }
-            )
-        };
-        self.replies.iter().flatten().any(has_mark)
+        self.replies
+            .iter()
+            .flatten()
+            .any(|it| mark_of(it).is_some())
             && self
                 .newest_known()
                 .version()
@@ -291,27 +300,22 @@ impl ReadTally {
     /// Whether `version`, the newest one that owners returned, may be outdated.
     ///
     /// This is the case if an owner reports a mark at or above `version`, and the owners that answered without such a
-    /// mark are neither a majority nor a read quorum.
+    /// mark are neither a majority nor a read quorum, or do not satisfy the `QuorumRule`.
     fn is_unsure_about(&self, version: Version) -> bool {
-        let mut unsure = false;
-        let mut sure = 0;
-        for reply in self.replies.iter().flatten() {
-            match reply {
-                ReadReply::Miss {
-                    absence: Absence::Unsure(mark),
-                    ..
-                } if *mark >= version => unsure = true,
-                ReadReply::Miss { .. } | ReadReply::Holds { .. } => sure += 1,
-                ReadReply::Newer(_) | ReadReply::Failed(_) => {}
-            }
+        let is_sure = |reply: &ReadReply| mark_of(reply) < Some(version);
+        if self.replies.iter().flatten().all(is_sure) {
+            return false;
         }
         // The other owners' answers suffice if they form a majority or a read quorum, because either intersects every
-        // write quorum.
-        let enough = self
-            .requirement
-            .required
-            .min(self.requirement.owners / 2 + 1);
-        unsure && sure < enough
+        // write quorum. Without the rule, they could all have copied a value that an earlier configuration has deleted.
+        let QuorumRequirement {
+            owners,
+            required,
+            rule,
+            ..
+        } = self.requirement;
+        let sure = self.votes(is_sure);
+        sure.clone().count() < usize::from(required.min(owners / 2 + 1)) || !rule.is_met(sure)
     }
 
     /// Number of owners that hold `version`, or report it as deleted, expired or evicted. Returns 0 if these owners do
@@ -421,5 +425,19 @@ impl ReadTally {
             ReadReply::Holds { vote, .. } | ReadReply::Miss { vote, .. } => Some(*vote),
             ReadReply::Newer(_) | ReadReply::Failed(_) => None,
         })
+    }
+}
+
+/// The mark that an owner has reported because it has no record or ghost of the key.
+const fn mark_of(reply: &ReadReply) -> Option<Version> {
+    match reply {
+        ReadReply::Miss {
+            absence: Absence::Unsure(mark),
+            ..
+        } => Some(*mark),
+        ReadReply::Miss { .. }
+        | ReadReply::Holds { .. }
+        | ReadReply::Newer(_)
+        | ReadReply::Failed(_) => None,
     }
 }

@@ -41,7 +41,13 @@ impl Function for ConditionalChange {
         // absent key was created and deleted again.
         let is_equivalent =
             !has_value && (!self.read.has_value || input.newest == self.read.newest);
-        if !(self.read.holds(input.newest, has_value) || is_equivalent && !self.is_watched) {
+        // The owners that were read had evicted the value, but another owner still has it. The transaction replaces it.
+        let was_evicted =
+            !self.read.has_value && input.newest.is_some() && input.newest <= self.read.newest;
+        if !(self.read.holds(input.newest, has_value)
+            || was_evicted
+            || is_equivalent && !self.is_watched)
+        {
             return Effect {
                 new: None,
                 reply: Bytes::new(),
@@ -80,7 +86,8 @@ impl Requests {
     ) -> Result<(), Unfinished> {
         // Values that shrink are stored last. If LMOVE or RENAME fails between its two changes, the moved data is then
         // in both keys instead of being lost.
-        changes.sort_by_key(|pending| pending.shrinks);
+        changes.sort_by_key(|pending| (!pending.only_supersedes, pending.shrinks));
+        let superseding = changes.partition_point(|pending| pending.only_supersedes);
         let watched: HashSet<&Key> = transaction.watched.iter().map(|it| &it.key).collect();
         let to_hybrid = |at: u64| at.saturating_add_signed(-transaction.caller.system_offset);
         let changes = changes.into_iter().map(|pending| {
@@ -100,7 +107,16 @@ impl Requests {
         let mut outcome = Err(Unfinished::Conflict);
         let executed = {
             let work = pin!(async {
-                outcome = self.store_all(&changes, leases).await?;
+                // These tombstones change nothing that a client has read, so the transaction can start again after them.
+                let (tombstones, changes) = changes.split_at(superseding);
+                for some in tombstones.chunks(CONCURRENT_REQUESTS) {
+                    for is_stored in join_all(some.iter().map(|it| self.store(it, leases))).await {
+                        if !is_stored? {
+                            return Ok(CommandResult::default());
+                        }
+                    }
+                }
+                outcome = self.store_all(changes, leases).await?;
                 Ok(CommandResult::default())
             });
             let span = guard.begin_command_span(Op::Update);
@@ -206,6 +222,12 @@ mod tests {
             ),
             ("deleted", state(1, true), state(2, false), (false, false)),
             ("created", state(0, false), state(2, true), (false, false)),
+            (
+                "evicted elsewhere",
+                state(1, false),
+                state(1, true),
+                (true, true),
+            ),
             ("expired", state(1, true), state(1, false), (true, false)),
             (
                 "created and deleted",

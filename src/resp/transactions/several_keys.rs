@@ -106,7 +106,9 @@ impl Try<'_> {
         }
         let mut replies = self.execute().await?;
         let workspace = self.state.workspace;
-        if workspace.has_changes() {
+        if workspace.has_changes()
+            || (workspace.needs_tombstones() && transaction.items.iter().any(Item::may_write))
+        {
             let Some(leases) = &self.leases else {
                 return Err(Unfinished::NeedsLeases(workspace.keys()));
             };
@@ -227,13 +229,17 @@ impl Try<'_> {
             let turn = requests.next_turn();
             let reads = some.iter().map(|key| turn.ask(key.clone(), Command::Get));
             for (key, read) in some.iter().zip(join_all(reads).await) {
-                let CommandResult { hit, version, .. } =
-                    read.map_err(|refusal| Unfinished::Failed(refused(&refusal)))?;
+                let CommandResult {
+                    hit,
+                    version,
+                    may_be_evicted,
+                    ..
+                } = read.map_err(|refusal| Unfinished::Failed(refused(&refusal)))?;
                 let seed = caller.seed ^ key.hash();
                 let entry = requests.route.entry(hit, Caller { seed, ..caller });
                 state
                     .workspace
-                    .add(key.clone(), entry.at(now_millis), version);
+                    .add(key.clone(), entry.at(now_millis), version, may_be_evicted);
             }
             state.reserve_memory();
             if state.workspace.is_too_large() {

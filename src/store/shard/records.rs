@@ -143,6 +143,9 @@ impl Shard {
             true => fingerprint.ghosts ^= digest::term(position, head.version),
             false => fingerprint.digest ^= digest::term(position, head.version),
         }
+        if head.has(TOMBSTONE) {
+            self.tombstone_digests[span] ^= digest::term(position, head.version);
+        }
         let queued = &mut self.queued[self.pages.queue(stored.location) as usize];
         let (count, sum) = self.expiring;
         let (expiring, expiry) = head.expires_at().map_or((0, 0), |at| (1, u128::from(at)));

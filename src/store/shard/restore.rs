@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Position, Probe, Shard};
-use crate::{key::Slot, store::item::GhostItem, version::Version};
+use crate::{store::item::GhostItem, version::Version};
 
 impl Shard {
     /// Replaces the records at the ghost's position, except for newer ones.
@@ -15,14 +15,6 @@ impl Shard {
         }
         self.promises.end_up_to(position, version);
         self.add_ghost(position, None, (version, ghost.cause, ghost.is_own));
-    }
-
-    pub(in crate::store) fn restore_floor(&mut self, slot: Slot, version: Version) {
-        // Most floors stem from the oldest tombstone, whose removal needs no walk through the slot.
-        if (self.ages.first()).is_some_and(|it| (it.0, it.1.slot()) == (version, slot)) {
-            self.forget_oldest_tombstone(0);
-        }
-        self.raise_floor(slot, version);
     }
 
     /// The key's value if it has this version, even if it has expired or was flushed.

@@ -3,7 +3,7 @@
 
 use shard_cache_proto::peer::{
     self,
-    pull_slots_response::{Promise, Trace},
+    pull_slots_response::{Omitted, Promise, Trace},
 };
 
 use crate::{
@@ -32,6 +32,7 @@ pub(crate) fn encode_remnants(remnants: &Remnants) -> peer::PullSlotsResponse {
             .collect(),
         floors: of_slots(&remnants.floors),
         marks: of_slots(&remnants.marks),
+        omitted: remnants.listed.clone().map(|places| Omitted { places }),
         promises: promises.collect(),
         promised: of_slots(&remnants.promised),
         flushed: encode_flushed(&remnants.flushed),
@@ -92,6 +93,7 @@ pub(crate) fn decode_remnants(response: &peer::PullSlotsResponse) -> Remnants {
         ghosts: ghosts.map(|trace| (trace.place, version(trace))).collect(),
         floors: of_slots(&response.floors),
         marks: of_slots(&response.marks),
+        listed: response.omitted.as_ref().map(|it| it.places.clone()),
         promises: promises.collect(),
         promised: of_slots(&response.promised),
         flushed: decode_flushed(&response.flushed),

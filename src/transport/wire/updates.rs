@@ -183,6 +183,7 @@ fn encode_result(result: Result<UpdateOutcome, UpdateError>) -> WireResult {
             NotUpdated::Late => Outcome::Late,
             NotUpdated::Overloaded => Outcome::Overloaded,
             NotUpdated::OutOfMemory => Outcome::OutOfMemory,
+            NotUpdated::TombstonesFull => Outcome::TombstonesFull,
         },
     };
     encoded.outcome = outcome.into();
@@ -215,6 +216,7 @@ fn decode_result(result: WireResult) -> Result<Result<UpdateOutcome, UpdateError
         }
         Outcome::Overloaded => return undone(NotUpdated::Overloaded),
         Outcome::OutOfMemory => return undone(NotUpdated::OutOfMemory),
+        Outcome::TombstonesFull => return undone(NotUpdated::TombstonesFull),
         Outcome::Late => return undone(NotUpdated::Late),
         Outcome::OldMember => return undone(NotUpdated::OldMember),
         Outcome::QueueFull => return undone(NotUpdated::QueueFull { max: limit }),
@@ -351,6 +353,7 @@ mod tests {
             undone(NotUpdated::OldMember),
             undone(NotUpdated::QueueFull { max: 10 }),
             undone(NotUpdated::PromisesFull),
+            undone(NotUpdated::TombstonesFull),
             undone(NotUpdated::Contended { tries: 8 }),
             undone(NotUpdated::Late),
             undone(NotUpdated::Overloaded),

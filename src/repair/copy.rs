@@ -1,0 +1,152 @@
+//! Copies the records of some slots that another owner has and this node lacks.
+//!
+//! The other owner may have a value that this node's mark covers. Usually that owner has missed the delete of the key,
+//! and the tombstone was dropped since. This node then settles the key, which gives all owners the same record.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures_util::future::join_all;
+
+use crate::{
+    background::RateLimiter,
+    clock::BoxFuture,
+    context::NodeContext,
+    key::{Key, Slot},
+    ring::RingMember,
+    slot_copy::{
+        copier::{COPY_SLOTS_MAX, CopyError, HELD_RECORDS_MAX, SlotCopy, begin_span},
+        polling::with_timeout,
+    },
+    slot_set::SlotSet,
+    telemetry::traces,
+};
+
+/// How many keys are settled at the same time.
+const SETTLED_KEYS_MAX: usize = 128;
+
+/// Settles a key if all its owners answer. Returns whether it succeeded.
+pub type Settle = Arc<dyn Fn(Key) -> BoxFuture<bool> + Send + Sync>;
+
+pub struct Copier {
+    context: NodeContext,
+    limiter: RateLimiter,
+    /// `None` if keys below the mark are left to another task.
+    settle: Option<Settle>,
+}
+
+impl Copier {
+    /// Copies at most `bytes_per_second_max` bytes of keys and values per second.
+    pub fn new(context: NodeContext, bytes_per_second_max: u64, settle: Option<Settle>) -> Self {
+        Self {
+            limiter: RateLimiter::new(bytes_per_second_max, context.budget.clone()),
+            context,
+            settle,
+        }
+    }
+
+    /// Copies slots that have these `roots` on the peer. Returns whether all copies succeeded.
+    ///
+    /// Adds a slot to `refused` if it must be copied again later: a version in it is too far ahead of the local clock, an
+    /// update of one of its keys is in progress, or a key could not be settled.
+    pub(super) async fn copy_all(
+        &mut self,
+        peer: RingMember,
+        slots: &[Slot],
+        roots: &BTreeMap<Slot, u64>,
+        refused: &mut SlotSet,
+    ) -> bool {
+        let mut is_complete = true;
+        for some in slots.chunks(COPY_SLOTS_MAX) {
+            let mut span = begin_span(&self.context, "slot.repair", peer, some.len());
+            let copied = self.copy(peer, some.iter().copied().collect(), roots, refused);
+            let copied = copied.await;
+            traces::end(&mut span, [], copied.as_ref().err().map(CopyError::word));
+            if let Err(error) = copied {
+                tracing::debug!(peer = %peer.node_id, %error, "could not copy differing slots");
+                is_complete = false;
+            }
+        }
+        is_complete
+    }
+
+    async fn copy(
+        &mut self,
+        peer: RingMember,
+        slots: SlotSet,
+        roots: &BTreeMap<Slot, u64>,
+        refused: &mut SlotSet,
+    ) -> Result<(), CopyError> {
+        let mut pending = vec![slots];
+        while let Some(slots) = pending.pop() {
+            let held = self.context.store.held(&slots, HELD_RECORDS_MAX);
+            if held.is_none() && slots.len() > 1 {
+                // A request lists the hashes of the records that this node has, so that the peer does not send them.
+                // These slots have too many records for one list, so each half of the slots is copied separately.
+                let half = slots.len() / 2;
+                pending.push(slots.iter().skip(half).collect());
+                pending.push(slots.iter().take(half).collect());
+                continue;
+            }
+            let copy = SlotCopy::new(peer, slots.clone(), held);
+            self.copy_few(copy, &slots, roots, refused).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_few(
+        &mut self,
+        mut copy: SlotCopy,
+        slots: &SlotSet,
+        roots: &BTreeMap<Slot, u64>,
+        refused: &mut SlotSet,
+    ) -> Result<(), CopyError> {
+        let NodeContext {
+            replica,
+            clock,
+            metrics,
+            map,
+            ..
+        } = &self.context;
+        let root_of = |slot: Slot| roots.get(&slot).copied();
+        while !copy.is_complete() {
+            let merge = |records, now| replica.merge(root_of, records, now);
+            let page = copy.next_page(&self.context, &mut self.limiter, merge);
+            let page = with_timeout(&**clock, page).await?;
+            metrics.repair_bytes.inc_by(page.bytes);
+            metrics.repair_records.inc_by(page.merged.stored);
+            let ahead = page.merged.refused;
+            metrics.hlc_rejected.inc_by(ahead.len() as u64);
+            let snapshot = map.snapshot.load();
+            refused.extend(ahead.iter().map(|it| snapshot.slot(&it.key)));
+            refused.extend(page.merged.promised_slots.iter());
+            let unsettled = self.settle_all(&page.merged.below_mark).await;
+            refused.extend(unsettled.iter().map(|key| snapshot.slot(key)));
+            if !page.pause.is_zero() {
+                clock.sleep(page.pause).await;
+            }
+        }
+        if copy.without_marks().finish(&self.context, root_of) > 0 {
+            refused.extend(slots.iter());
+        }
+        Ok(())
+    }
+
+    /// Settles keys until one fails. Returns the keys that may still differ.
+    async fn settle_all<'a>(&self, keys: &'a [Key]) -> &'a [Key] {
+        // In a full cache, most of these are values that this node has evicted. Settling would store them again.
+        let Some(settle) =
+            (self.settle.as_ref()).filter(|_| !self.context.store.is_about_to_evict())
+        else {
+            return &[];
+        };
+        for (number, some) in keys.chunks(SETTLED_KEYS_MAX).enumerate() {
+            let results = join_all(some.iter().map(|key| settle(key.clone()))).await;
+            let settled = results.iter().filter(|it| **it).count();
+            self.context.metrics.repair_settled.inc_by(settled as u64);
+            if settled < some.len() {
+                return &keys[number * SETTLED_KEYS_MAX..];
+            }
+        }
+        &[]
+    }
+}

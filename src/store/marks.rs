@@ -1,0 +1,149 @@
+//! Marks bound the memory for tombstones and ghosts. `docs/internals/replication.md` has the rules.
+//!
+//! The *mark* of a slot stands for all its dropped tombstones and ghosts: a key without a record or ghost may have had a
+//! value up to this version. The store accepts no such version for the key, and reads ask other owners about it. The store
+//! must therefore have all values of the slot up to a version before the mark rises to it. `repair::marks` ensures this.
+//!
+//! The *seal* is a version up to which the store acknowledges no more writes. It keeps a write that is still in flight
+//! from succeeding below a mark that another owner is about to raise.
+
+use super::{Remnants, Store, ValuesDigest, shard::Shard, totals::Amount};
+use crate::{
+    key::Slot,
+    sync::{atomic::Ordering::Relaxed, lock},
+    version::Version,
+};
+
+/// What a ghost above [`Limits::ghosts`](super::Limits::ghosts) takes from the memory for values, in bytes.
+pub(super) const GHOST_BYTES: usize = 40;
+/// The store keeps all tombstones for their life while they need at most their limit divided by this.
+const KEPT_TOMBSTONES_DIVISOR: usize = 4;
+
+/// How urgently the store needs higher marks.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Pressure {
+    None,
+    /// Tombstones need more than a quarter of their limit, or there are too many ghosts.
+    Low,
+    /// Tombstones need more than half of their limit.
+    High,
+    /// Tombstones have reached their limit. The store rejects deletes and atomic updates.
+    AtLimit,
+}
+
+impl Store {
+    pub fn pressure(&self) -> Pressure {
+        if self.are_tombstones_full() {
+            Pressure::AtLimit
+        } else if self.totals.tombstones.get().bytes > self.limits.tombstone_bytes / 2 {
+            Pressure::High
+        } else if self.has_many_tombstones() || self.totals.excess_ghosts.load(Relaxed) > 0 {
+            Pressure::Low
+        } else {
+            Pressure::None
+        }
+    }
+
+    /// The limit for tombstones, in bytes.
+    pub const fn tombstone_bytes_max(&self) -> usize {
+        self.limits.tombstone_bytes
+    }
+
+    pub(super) fn are_tombstones_full(&self) -> bool {
+        self.totals.tombstones.get().bytes > self.limits.tombstone_bytes
+    }
+
+    fn has_many_tombstones(&self) -> bool {
+        self.totals.tombstones.get().bytes > self.limits.tombstone_bytes / KEPT_TOMBSTONES_DIVISOR
+    }
+
+    /// The limits for values.
+    pub(super) fn capacity(&self) -> Amount {
+        let ghosts = self.totals.excess_ghosts.load(Relaxed) * GHOST_BYTES;
+        Amount {
+            entries: self.limits.capacity_entries,
+            bytes: self.allowed_bytes().saturating_sub(ghosts),
+        }
+    }
+
+    /// The slots in which a higher mark lowers the pressure.
+    pub fn slots_to_mark(&self) -> Vec<Slot> {
+        let for_tombstones = self.has_many_tombstones();
+        let is_wanted = |slot: &Slot| {
+            let shard = lock(self.shard(*slot));
+            (for_tombstones && shard.has_tombstones(*slot))
+                || (shard.excess_ghosts > 0 && shard.fingerprint(*slot).ghosts != 0)
+        };
+        (0..self.limits.slots).map(Slot).filter(is_wanted).collect()
+    }
+
+    pub fn mark(&self, slot: Slot) -> Option<Version> {
+        lock(self.shard(slot)).mark(slot)
+    }
+
+    pub fn values_digest(&self, slot: Slot) -> ValuesDigest {
+        let shard = lock(self.shard(slot));
+        ValuesDigest {
+            digest: shard.values_digest(slot),
+            has_mark: shard.mark(slot).is_some(),
+        }
+    }
+
+    /// Raises the mark of a slot, and drops the tombstones up to it. The store must have all acknowledged values of the
+    /// slot up to this version, except for those that it has evicted.
+    pub fn raise_mark(&self, slot: Slot, version: Version) {
+        self.raise_mark_in(&mut lock(self.shard(slot)), slot, version);
+    }
+
+    pub(super) fn raise_mark_in(&self, shard: &mut Shard, slot: Slot, version: Version) {
+        let dropped = self.change(shard, |it| {
+            it.raise_mark(slot, version);
+            it.drop_covered_tombstones(slot)
+        });
+        (self.totals.tombstones_dropped).fetch_add(dropped as u64, Relaxed);
+    }
+
+    /// Drops excess ghosts that wait behind those of slots whose marks cannot rise.
+    pub fn drop_covered_ghosts(&self) {
+        for shard in &self.shards {
+            let mut shard = lock(shard);
+            for _ in 0..shard.ghosts() {
+                if shard.excess_ghosts == 0 {
+                    break;
+                }
+                shard.requeue_oldest_ghost();
+                self.tidy(&mut shard);
+            }
+        }
+    }
+
+    /// Adopts the marks of an owner from which this store has copied these slots completely. The source has dropped the
+    /// delete or the newer value of each key that its mark covers and that it has not listed, so this store's record of
+    /// such a key is outdated.
+    pub(super) fn adopt_marks(&self, marks: &[(Slot, Version)], remnants: &Remnants) {
+        let mut listed = remnants.listed.clone();
+        listed.iter_mut().for_each(|it| it.sort_unstable());
+        for (slot, mark) in marks {
+            let mut shard = lock(self.shard(*slot));
+            if let Some(listed) = &listed {
+                let outdated =
+                    self.change(&mut shard, |it| it.retire_unlisted((*slot, *mark), listed));
+                (self.totals.values_outdated).fetch_add(outdated as u64, Relaxed);
+            }
+            self.raise_mark_in(&mut shard, *slot, *mark);
+        }
+    }
+
+    /// Raises the seal. When this returns, each client's write up to the version is either stored or will be rejected.
+    pub fn raise_seal(&self, version: Version) {
+        for shard in &self.shards {
+            let mut shard = lock(shard);
+            shard.seal = shard.seal.max(Some(version));
+        }
+    }
+
+    /// The seal that all shards have.
+    pub fn seal(&self) -> Option<Version> {
+        lock(self.shards.last()?).seal
+    }
+}
