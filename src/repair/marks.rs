@@ -36,7 +36,7 @@ const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// version.
 const LAG_MILLIS: u64 = 2_000;
 const URGENT_LAG_MILLIS: u64 = 500;
-/// The same in a cluster with older members, which cannot be sealed. It exceeds the usual deadlines of requests.
+/// How far a mark stays behind the last anti-entropy while a member cannot be sealed. It exceeds usual deadlines.
 const UNSEALED_LAG_MILLIS: u64 = 10_000;
 /// The slots of one survey.
 const SURVEYED_SLOTS_MAX: usize = 2048;
