@@ -40,6 +40,7 @@ PARTS: dict[str, str | None] = {
     "sim-disks": None,
     "sim-blackouts": None,
     "sim-mutants": None,
+    "soak": None,
     "pgo-fits": None,
     "cost": None,
     "bench-memory": "redis and memcached",

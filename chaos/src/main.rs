@@ -1,6 +1,6 @@
 //! `chaos/check` writes through several nodes during faults, and checks that no acknowledged write is lost.
 //! `chaos/processes` does the same with local processes that it starts, and `chaos/figures` measures how fast such
-//! processes adapt to joins, leaves and failures.
+//! processes adapt to joins, leaves and failures. `chaos/soak` runs them until they reach their default bounds.
 //!
 //! ```text
 //! arguments ─► run ─► fault (commands that make and undo faults)
@@ -9,6 +9,7 @@
 //!               └──► audit (every key, at every node)
 //! processes ─► nodes, load, updates, audit, verdict, report
 //! figures ─► nodes, load
+//! soak ─► nodes
 //! ```
 //!
 //! [`verdict`] depends only on the [`history`], the record of all requests and events. `--judge` can therefore check a
@@ -33,6 +34,7 @@ mod recorder;
 mod report;
 mod run;
 mod session;
+mod soak;
 mod timings;
 mod tries;
 mod updates;
@@ -52,7 +54,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     arguments::Arguments, figures::FigureArguments, history::History, processes::ProcessArguments,
-    run::StartError, tries::RetryCounts, verdict::Verdict,
+    run::StartError, soak::SoakArguments, tries::RetryCounts, verdict::Verdict,
 };
 
 const PASSED: u8 = 0;
@@ -84,6 +86,7 @@ struct Line {
 enum Commands {
     Processes(ProcessArguments),
     Figures(FigureArguments),
+    Soak(SoakArguments),
 }
 
 #[tokio::main]
@@ -93,6 +96,7 @@ async fn main() -> ExitCode {
         None => line.check.problem(),
         Some(Commands::Processes(arguments)) => arguments.problem(),
         Some(Commands::Figures(arguments)) => arguments.problem(),
+        Some(Commands::Soak(arguments)) => arguments.problem(),
     };
     if let Some(problem) = problem {
         eprintln!("error: {problem}");
@@ -107,6 +111,10 @@ async fn main() -> ExitCode {
         }
         Some(Commands::Figures(arguments)) => {
             let run = async { Ok(figures::run(arguments, cancelled).await) };
+            interruptible(run, cancelled).await
+        }
+        Some(Commands::Soak(arguments)) => {
+            let run = async { Ok(soak::run(arguments, cancelled).await) };
             interruptible(run, cancelled).await
         }
     };

@@ -277,3 +277,10 @@ pub(crate) fn log_directory(under: Option<&Path>, run: &str) -> anyhow::Result<P
         .with_context(|| format!("cannot create {}", directory.display()))?;
     Ok(directory)
 }
+
+/// Removes a directory that [`log_directory`] has created.
+pub(crate) fn remove_logs(logs: &Path) {
+    std::fs::remove_dir_all(logs).ok();
+    // Removes the parent directory too. This fails harmlessly if it still contains logs of another scenario.
+    logs.parent().map(std::fs::remove_dir);
+}

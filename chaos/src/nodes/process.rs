@@ -22,7 +22,7 @@ pub(crate) struct NodeProcess {
     /// The network namespace of the process. `None` for the namespace of this process.
     pub(super) namespace: Option<String>,
     /// The data directory, which the node gets if its release supports one.
-    pub(super) data_dir: Option<PathBuf>,
+    pub(crate) data_dir: Option<PathBuf>,
     /// Log file. Every start appends to it.
     pub(super) log: PathBuf,
     /// `None` before the first start, and after this tool stopped the process.

@@ -20,11 +20,8 @@ use std::path::Path;
 
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::arguments::ProcessArguments;
-use self::{
-    arguments::Scenario,
-    context::{Check, ScenarioContext},
-};
+pub(crate) use self::{arguments::ProcessArguments, context::Check, restarts::LEAVE_TIME};
+use self::{arguments::Scenario, context::ScenarioContext};
 use crate::{
     INTERRUPTED, PASSED, SKIPPED, UNREACHABLE, VACUOUS, VIOLATED,
     nodes::{self, network::Namespaces},
@@ -103,17 +100,11 @@ async fn one(
     };
     let is_well = matches!(&ended, ScenarioOutcome::Judged(judged) if judged.code() == PASSED);
     if arguments.logs.is_none() && (is_well || cancelled.is_cancelled()) {
-        remove_logs(&logs);
+        nodes::remove_logs(&logs);
     } else {
         eprintln!("{}: the logs are in {}", scenario.name(), logs.display());
     }
     ended
-}
-
-fn remove_logs(logs: &Path) {
-    std::fs::remove_dir_all(logs).ok();
-    // Removes the parent directory too. This fails harmlessly if it still contains logs of another scenario.
-    logs.parent().map(std::fs::remove_dir);
 }
 
 async fn play(

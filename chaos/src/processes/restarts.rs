@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::context::ScenarioContext;
 
 /// Maximum time for a graceful stop. It exceeds the node's own time limit for the stop, which is one minute.
-pub(super) const LEAVE_TIME: Duration = Duration::from_secs(75);
+pub(crate) const LEAVE_TIME: Duration = Duration::from_secs(75);
 /// How long a killed node with an even index stays down, so that other nodes detect the failure. Nodes with an odd
 /// index restart immediately.
 const AWAY: Duration = Duration::from_secs(6);
