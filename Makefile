@@ -8,7 +8,7 @@ SCRIPTS := .ci/run .ci/fresh deploy/image.sh deploy/packages.sh deploy/debian/po
 	deploy/debian/postrm chaos/check chaos/lib.sh chaos/own_cluster.sh chaos/kill.sh chaos/pause.sh chaos/partition.sh \
 	chaos/heal.sh chaos/slow.sh chaos/restart.sh chaos/rolling-restart.sh chaos/scale.sh chaos/flap.sh chaos/starve.sh \
 	chaos/storm.sh chaos/stranger.sh chaos/move.sh chaos/burst.sh chaos/cases.sh chaos/run.sh chaos/mutants.sh \
-	chaos/smoke.sh chaos/processes chaos/figures chaos/tests/interrupted.sh chaos/tests/scripts.sh chaos/tests/views.sh
+	chaos/smoke.sh chaos/processes chaos/soak chaos/figures chaos/tests/interrupted.sh chaos/tests/scripts.sh chaos/tests/views.sh
 
 # If a static C library is installed (glibc's libc.a), the optimised binary is linked statically. It then also runs in an
 # image FROM scratch. STATIC=0 links it dynamically. The explicit --target keeps these flags away from procedural macros,
@@ -27,7 +27,7 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 
 .DEFAULT_GOAL := help
 .PHONY: help build run-local quick stop-local docker deb deb-installed kubernetes installed containers chaos-smoke chaos \
-	compose-variants chaos-pods chaos-mutants planted soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
+	compose-variants chaos-pods chaos-mutants planted soak chaos-soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
 	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-mutants model bench \
 	bench-memory bench-hits bench-restart bench-console steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
 	profiles prometheus redis external engine ci clean
@@ -93,7 +93,15 @@ planted: # Build the node with planted bugs in a separate target directory
 	@cp "$(PLANTED)/$(HOST)/release/shard-cache" "$(PLANTED)/shard-cache"
 
 SEED ?=
-soak: docker ## Run random chaos cases for an hour (MINUTES=10, SEED=7), and check for memory and file descriptor leaks
+SOAK ?=
+ifeq ($(MINUTES)$(SEED),)
+soak: build ## Run local nodes through 180 million operations, past their default bounds, and check every reply (SOAK="room full")
+	chaos/soak $(SOAK)
+else
+soak: chaos-soak
+endif
+
+chaos-soak: docker ## Run random chaos cases for an hour (MINUTES=10, SEED=7), and check for memory and file descriptor leaks
 	chaos/run.sh --minutes $(or $(MINUTES),60) $(if $(SEED),--seed $(SEED))
 
 chaos-scripts: docker ## Test the fault scripts, including their cleanup after signals
@@ -176,6 +184,7 @@ fuzz: ## Fuzz the parsers of untrusted input, ten minutes each (MINUTES=1 FUZZED
 
 sim: ## Simulate 300 clusters for five minutes each with random faults, and check the consistency guarantees
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --seeds 300 --minutes 5 --jobs 2 --twice-every 30 --gate
+	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --scarce --seeds 200 --minutes 1 --jobs 2 --twice-every 30
 
 sim-disks: ## Like `sim`, with data directories, disk faults, and crashes of all nodes at once
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --disks --seeds 300 --minutes 2 --jobs 2 --twice-every 30

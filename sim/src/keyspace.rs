@@ -447,14 +447,11 @@ fn number_of(name: &Bytes) -> Option<u32> {
         .ok()
 }
 
-/// Whether the limits are so high that no owner evicts a value or forgets a ghost (the version of an evicted or expired
-/// value).
+/// Whether the limits are so high that no owner evicts a value.
 pub(crate) fn is_ample(topology: &Topology) -> bool {
     let ample = Topology::default();
     topology.capacity_entries >= ample.capacity_entries
         && topology.memory_bytes >= ample.memory_bytes
-        && topology.tombstone_bytes >= ample.tombstone_bytes
-        && topology.ghosts >= ample.ghosts
 }
 
 #[cfg(test)]

@@ -174,6 +174,16 @@ impl Default for Topology {
 }
 
 impl Topology {
+    /// How long nodes certainly keep a tombstone. If they have little room for tombstones or ghosts, a mark may replace it
+    /// at any time.
+    pub fn shortest_tombstone_life(&self) -> Duration {
+        let ample = Self::default();
+        match self.tombstone_bytes >= ample.tombstone_bytes && self.ghosts >= ample.ghosts {
+            true => self.tombstone_life.0,
+            false => Duration::ZERO,
+        }
+    }
+
     const fn majority(&self) -> u8 {
         self.replication_factor / 2 + 1
     }

@@ -77,6 +77,8 @@ pub fn of(metrics: &Metrics) -> Vec<(&'static str, u64)> {
             "key settled",
             metrics.reads_settled.get() + metrics.promises_settled.get(),
         ),
+        ("round of marks", metrics.mark_rounds.get()),
+        ("key settled by repair", metrics.repair_settled.get()),
     ];
     paths.extend(persistence.into_iter().filter(|(_, count)| *count > 0));
     paths

@@ -233,7 +233,15 @@ async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, plant: Option<
             respond(&duplex, body, plant, exchange).await;
         }
         COMPARE_SLOTS => respond(&duplex, body, plant, |it| api.compare_slots(it)).await,
-        SURVEY => respond(&duplex, body, plant, |it| api.survey(it)).await,
+        SURVEY => {
+            let survey = async |mut request: Request<peer::SurveyRequest>| {
+                if let Some(plant) = plant {
+                    plant::marks::tamper(plant, &parts, request.get_mut());
+                }
+                api.survey(request).await
+            };
+            respond(&duplex, body, plant, survey).await;
+        }
         NOTIFY => respond(&duplex, body, plant, |it| api.notify(it)).await,
         REPORT => respond(&duplex, body, plant, |it| api.report(it)).await,
         DRAIN => respond(&duplex, body, plant, |it| api.drain(it)).await,

@@ -23,9 +23,6 @@ use crate::{
     world::{HostId, HostState, Nanos, World, clock::EPOCH_MILLIS, nanos},
 };
 
-/// If a node's limit on ghosts (versions of expired and evicted values) is below this number, the node may drop ghosts
-/// during a run.
-const GHOSTS_MIN: usize = 10_000;
 /// Time limit for the nodes to form their first ring and report themselves as healthy.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit after the last fault for all nodes to be healthy and in one ring.
@@ -294,7 +291,7 @@ fn header(options: &Options) -> Header {
             // requests only when it resumes.
             stamps_within_ns: None,
         },
-        tombstone_life_ns: Some(nanos(options.topology.tombstone_life.0)),
+        tombstone_life_ns: Some(nanos(options.topology.shortest_tombstone_life())),
         evictions_recorded: true,
         promises: Some(promises(options)),
         ..Header::default()
@@ -309,9 +306,6 @@ fn promises(options: &Options) -> Promises {
     let with_faults = u64::from(!options.faults.is_empty() && seconds >= 60);
     let given = options.given.as_ref();
     let mut promises = Promises {
-        // If nodes forget ghosts, they may accept older values as the newest. The checker then does not apply the
-        // guarantees G3, G4 and G5 of `docs/consistency.md` to a key after a possible eviction or expiry.
-        gone_leaves_a_trace: options.topology.ghosts >= GHOSTS_MIN,
         versions_are_final: false,
         ..Promises::full()
     };
@@ -346,6 +340,9 @@ pub fn replay(options: &Options) -> String {
     } else if options.topology.log_bytes.is_some() {
         command.push_str(" --disks");
         drawn = Options::with_disks(seed, options.duration);
+    }
+    if options.topology.tombstone_bytes != drawn.topology.tombstone_bytes {
+        command.push_str(" --scarce");
     }
     if options.faults != drawn.faults {
         let faults: Vec<_> = options.faults.iter().map(FaultKind::to_string).collect();

@@ -94,6 +94,20 @@ impl Options {
         options
     }
 
+    /// Lowers the limits for tombstones and ghosts, so that nodes raise marks all the time. In a third of the runs, nodes
+    /// also evict.
+    #[must_use]
+    pub fn scarce(mut self) -> Self {
+        let rng = &mut option_rng(self.seed, *b"scarcity");
+        self.topology.tombstone_bytes = rng.random_range(5_000..10_000);
+        self.topology.ghosts = rng.random_range(0..20);
+        self.load.delete = self.load.delete.max(10);
+        if rng.random_ratio(1, 3) {
+            self.topology.capacity_entries = rng.random_range(5..50);
+        }
+        self
+    }
+
     fn draw(seed: u64, duration: Duration) -> Self {
         let rng = &mut option_rng(seed, *b"options!");
         let mut topology = owners(rng);

@@ -147,6 +147,14 @@ impl<'a, 'c> KeyLog<'a, 'c> {
             .map(|(_, set)| *set)
     }
 
+    /// The highest version with which a set of this value was acknowledged. `None` if one of its sets has an unknown
+    /// outcome.
+    pub(super) fn written_version(&self, value: ValueId) -> Option<Version> {
+        let sets = self.writers(value).filter(|it| !it.surely_had_no_effect());
+        let versions: Option<Vec<_>> = sets.map(Operation::written_version).collect();
+        versions?.into_iter().max()
+    }
+
     /// Whether a value may have expired by a time.
     pub(super) fn may_have_expired(&self, value: ValueId, by_ns: u64) -> bool {
         let mut sets = self
@@ -299,10 +307,9 @@ impl<'a, 'c> KeyLog<'a, 'c> {
     /// The first is a read of a value that no set can have written. If such a read proved its version, later correct
     /// reads of a lower version would count as violations.
     ///
-    /// The second is a miss whose version may be the slot's floor (the version up to which all records of the slot
-    /// count as deleted). Deletes of other keys raise the floor, so the floor need not be a version of this key. The
-    /// history records a raised floor as an eviction. After a possible eviction, a miss therefore proves its version
-    /// only if an acknowledged write of this key has that version.
+    /// The second is a miss whose version may be the slot's mark, which need not be a version of this key. An owner that
+    /// evicts raises marks above values that other owners still have. After a possible eviction, a miss therefore proves
+    /// its version only if an acknowledged write of this key has that version.
     fn vouches_for(&self, operation: &Operation) -> Option<(Version, Option<ValueId>)> {
         let over_ns = self.case.cluster_events.over_ns(operation);
         match operation.answered()?.answer {

@@ -12,7 +12,8 @@
 //! - The miss has a higher version. If this is the version of an acknowledged delete, the delete explains the miss. If
 //!   it is the version of an acknowledged set, the value of this set must have had time to expire. Otherwise, some
 //!   other write may have had this version. That write must be a delete that had already started, or a set whose value
-//!   had time to expire.
+//!   had time to expire. Unless `Promises::versions_are_final` is true, the version may also be that of a mark, or of
+//!   a tombstone that settled the key. The miss then needs the same explanation as one without a version.
 //! - The miss has the expected version: the value must have had time to expire.
 //! - The miss has a lower version or none, so the owners that responded no longer know the expected value. Then this
 //!   value or a newer one must have had time to expire, or the tombstone of a newer delete must be old enough to have
@@ -174,6 +175,12 @@ fn judge_value<'a>(
     let Some(known) = log.covered.before(seen.from_ns) else {
         return ReadVerdict::Unjudged;
     };
+    // A value that was stored again with a higher version must still not have been replaced in between.
+    let replacing = log.acknowledged.before(seen.from_ns);
+    let (version, known) = match (log.written_version(value), replacing) {
+        (Some(own), Some(replacing)) if own < version.min(replacing.version) => (own, replacing),
+        _ => (version, known),
+    };
     if version >= known.version {
         return ReadVerdict::Fine;
     }
@@ -259,6 +266,10 @@ fn explain_miss(
     let by_ns = seen.to_ns;
     let has_expired = |value| log.may_have_expired(value, by_ns);
     let above = seen.version.filter(|version| *version > known.version);
+    // The owners may have dropped the tombstone or ghost of a later write.
+    let forgotten = log.forgotten.by(by_ns);
+    let is_forgotten = forgotten.is_some_and(|delete| delete.version > known.version);
+    let is_expired = has_expired(known_value) || log.may_have_expired_above(known.version, by_ns);
     let (is_deleted, may_have_expired) = match above {
         Some(version) => match log.acknowledged_as(version) {
             Some(write) => (
@@ -267,20 +278,16 @@ fn explain_miss(
             ),
             None => {
                 let delete = log.deletes.by(by_ns);
+                let may_be_restamped = !log.case.promises.versions_are_final;
                 (
-                    delete.is_some_and(|delete| delete.version >= version),
-                    log.may_have_expired_above(version, by_ns),
+                    delete.is_some_and(|delete| delete.version >= version)
+                        || (may_be_restamped && is_forgotten),
+                    log.may_have_expired_above(version, by_ns) || (may_be_restamped && is_expired),
                 )
             }
         },
         None if seen.version == Some(known.version) => (false, has_expired(known_value)),
-        None => {
-            let forgotten = log.forgotten.by(by_ns);
-            (
-                forgotten.is_some_and(|delete| delete.version > known.version),
-                has_expired(known_value) || log.may_have_expired_above(known.version, by_ns),
-            )
-        }
+        None => (is_forgotten, is_expired),
     };
     if is_deleted {
         Some(DeviationReason::Deleted)

@@ -178,7 +178,8 @@ pub struct Promises {
     /// Time limit for all nodes to have the same ring, from the end of all faults.
     pub ring_agrees_within_ns: u64,
     /// Whether an owner remembers the version of an evicted or expired value, and still rejects older versions. If
-    /// false, G3, G4 and G5 do not apply to a key after a possible eviction or expiry.
+    /// false, G3, G4 and G5 do not apply to a key after a possible eviction or expiry. False only in
+    /// histories of releases without marks.
     pub gone_leaves_a_trace: bool,
     /// Whether a slot that lost too many owners starts empty. If not, reads may return its older values again.
     pub lost_slot_starts_afresh: bool,

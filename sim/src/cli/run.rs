@@ -36,6 +36,9 @@ pub struct RunParameters {
     /// Like `--disks`, and several machines lose power at once.
     #[arg(long, conflicts_with = "disks")]
     pub blackouts: bool,
+    /// Give the nodes little room for tombstones and ghosts, and sometimes for values.
+    #[arg(long)]
+    pub scarce: bool,
 }
 
 impl RunParameters {
@@ -52,6 +55,9 @@ impl RunParameters {
             Options::of_seed
         };
         let mut options = of_seed(seed, Duration::from_secs(self.seconds()));
+        if self.scarce {
+            options = options.scarce();
+        }
         if let Some(only) = &self.faults {
             options.faults = only.iter().copied().collect();
         }

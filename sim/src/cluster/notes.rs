@@ -77,10 +77,7 @@ impl Cluster {
         }
     }
 
-    /// Records how often a node has evicted values or dropped ghosts.
-    ///
-    /// If a node evicts a tombstone, it raises the slot's floor, the version up to which all records of the slot count
-    /// as deleted. This may remove values of other keys, so raised floors count as well.
+    /// Records how often a node has evicted values.
     fn note_evictions(&self, index: u16, node: &Node) {
         let directory = self.directory(index, |it| (it.is_starting, it.evictions));
         let (false, earlier) = directory.unwrap_or_default() else {
@@ -136,7 +133,7 @@ impl Cluster {
 
 pub(super) fn evictions(node: &Node) -> u64 {
     let stats = node.store().stats();
-    stats.evictions_capacity + stats.evictions_memory + stats.floors_raised + stats.ghosts_forgotten
+    stats.evictions_capacity + stats.evictions_memory
 }
 
 fn held(content: Content, found: &Lookup) -> StoredRecord {
@@ -145,7 +142,8 @@ fn held(content: Content, found: &Lookup) -> StoredRecord {
             Body::Value(value) => (Some(content.first_id(value)), Some(record.version)),
             Body::Tombstone => (None, Some(record.version)),
         },
-        Lookup::Miss(absence) => (None, absence.known()),
+        // A ghost with the version of a mark, which has no writer, stands for no write of this key.
+        Lookup::Miss(absence) => (None, absence.known().filter(|it| it.writer != 0)),
         // The owner does not serve a key in doubt (an unfinished update may have stored a newer value elsewhere), so
         // the key counts as absent.
         Lookup::InDoubt => (None, None),

@@ -2,7 +2,7 @@
 //! them.
 //!
 //! An owner may correctly lack a write if its value has expired, or if its tombstone was *purged*: dropped after
-//! `tombstones.life`.
+//! `tombstones.life`, or replaced by a mark.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +82,7 @@ impl AllWritten {
             by_name: BTreeMap::new(),
             by_slot: BTreeMap::new(),
             taken: 0,
-            tombstones_last: options.topology.tombstone_life.0.as_nanos()
+            tombstones_last: options.topology.shortest_tombstone_life().as_nanos()
                 > u128::from(LASTING_NANOS),
         };
         for place in options.load.all_keys() {

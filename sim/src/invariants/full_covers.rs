@@ -41,8 +41,6 @@ const THOROUGH_EVERY: u64 = 30;
 /// between two samples, and then correctly lack a write.
 const ENTRIES_MIN: usize = 10_000;
 const BYTES_MIN: u64 = 64 << 20;
-const TOMBSTONE_BYTES_MIN: usize = 1 << 20;
-const GHOSTS_MIN: usize = 10_000;
 
 /// The index of a node, its boot id, and a slot.
 type SlotOnNode = (u16, BootId, Slot);
@@ -85,10 +83,8 @@ struct Suspicion {
 impl FullCovers {
     pub(super) fn new(options: &Options) -> Self {
         let topology = &options.topology;
-        let may_evict = topology.capacity_entries < ENTRIES_MIN
-            || topology.memory_bytes < BYTES_MIN
-            || topology.tombstone_bytes < TOMBSTONE_BYTES_MIN
-            || topology.ghosts < GHOSTS_MIN;
+        let may_evict =
+            topology.capacity_entries < ENTRIES_MIN || topology.memory_bytes < BYTES_MIN;
         Self {
             slots: topology.slots,
             written: AllWritten::new(options),
@@ -255,6 +251,5 @@ impl FullCovers {
 
 fn has_evicted(store: &Store) -> bool {
     let stats = store.stats();
-    stats.evictions_capacity + stats.evictions_memory + stats.floors_raised + stats.ghosts_forgotten
-        > 0
+    stats.evictions_capacity + stats.evictions_memory > 0
 }

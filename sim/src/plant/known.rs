@@ -131,6 +131,9 @@ pub fn options(plant: PlantedBug) -> Option<Options> {
         true => Options::with_blackouts(case.seed, duration),
         false => Options::of_seed(case.seed, duration),
     };
+    if plant.needs_scarcity() {
+        options = options.scarce();
+    }
     if !case.is_drawn {
         options.load.flushed = case.flushed;
         options.load.redis = case.redis;

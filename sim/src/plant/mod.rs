@@ -7,11 +7,13 @@
 //!
 //! - `wire`: messages from peers and the replies to them, including those of atomic updates
 //! - `slots`: replies about slots
+//! - `marks`: what an owner does when it is sealed
 //! - `client_side`: requests and replies between a node and its clients
 //! - this file: the node's settings and boot id. `crate::disk` has the bug that concerns the disk
 
 pub(crate) mod client_side;
 pub mod known;
+pub(crate) mod marks;
 pub(crate) mod slots;
 pub(crate) mod wire;
 
@@ -104,6 +106,20 @@ pub enum PlantedBug {
     ChangesDropped,
     /// A node does not notice that a peer has begun a new session, and has thus forgotten the node's watches.
     SessionFrozen,
+    /// A sealed owner makes all records up to the seal count as deleted, instead of only dropping tombstones.
+    FloorRaised,
+    /// A sealed owner raises its marks to the seal, although it has not compared its values with other owners.
+    ValuesNotCompared,
+    /// An owner that is asked to seal itself still acknowledges older writes.
+    SealIgnored,
+    /// An owner does not report its mark to a read.
+    MarkUnreported,
+    /// When a new owner copies a slot, it does not receive the marks of the previous owners.
+    MarksNotCopied,
+    /// A new owner keeps values whose tombstones its source has dropped.
+    OutdatedKept,
+    /// If a read finds no value, the node reports a conditional update as not applied, and stores no tombstone.
+    MissTrusted,
     /// A node does not notice that its machine has lost power, and keeps its boot id.
     PowerLossIgnored,
     /// A node does not tell its peers that it is a successor.
@@ -123,12 +139,19 @@ impl PlantedBug {
             | Self::EmptyPull
             | Self::FullClaimed
             | Self::BootKept
+            | Self::FloorRaised
+            | Self::ValuesNotCompared
+            | Self::SealIgnored
             | Self::NoSuccessors
             | Self::SuccessorIsFull => Invariant::Durability,
             Self::AnyConfiguration | Self::PullUnsealed | Self::SettledEarly => {
                 Invariant::FullCovers
             }
-            Self::NoTombstone | Self::TombstonePurgedEarly => Invariant::NoResurrection,
+            Self::NoTombstone
+            | Self::TombstonePurgedEarly
+            | Self::MarkUnreported
+            | Self::MarksNotCopied
+            | Self::OutdatedKept => Invariant::NoResurrection,
             Self::NewerIgnored => Invariant::WriteOrder,
             Self::DigestSkipped | Self::DriftMerged => Invariant::Convergence,
             Self::ExpiryRestarted | Self::HintBeyondExpiry => Invariant::Expiry,
@@ -147,6 +170,7 @@ impl PlantedBug {
             | Self::DoubtServed
             | Self::DoubtStored
             | Self::UpdateRepeated
+            | Self::MissTrusted
             | Self::WatchForgotten
             | Self::AbortedExecApplied => Invariant::Linearizable,
             Self::FlushForgotten => Invariant::FlushFinal,
@@ -157,6 +181,11 @@ impl PlantedBug {
     /// Whether only runs with blackouts can reveal the bug.
     pub fn needs_blackouts(self) -> bool {
         self >= Self::PowerLossIgnored
+    }
+
+    /// Whether only runs with little room for tombstones, ghosts or values can reveal the bug.
+    pub fn needs_scarcity(self) -> bool {
+        (Self::FloorRaised..=Self::MissTrusted).contains(&self)
     }
 
     /// The start count from which the simulator derives a node's boot id. `life` is the real number of starts. With the

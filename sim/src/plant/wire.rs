@@ -53,12 +53,14 @@ pub(crate) fn handle_batch(
         if let Some(change) = changes.remove(&reply.token) {
             change(parts, reply);
         }
-        if plant == PlantedBug::GhostIgnored && reply.outcome() == Outcome::Miss {
-            let is_trace = |record: &peer::Record| {
-                use peer::record::Kind::{Ghost, Unsure};
-                matches!(record.kind(), Ghost | Unsure)
-            };
-            reply.record = reply.record.take().filter(|record| !is_trace(record));
+        if reply.outcome() == Outcome::Miss {
+            reply.record.take_if(|record| match record.kind() {
+                peer::record::Kind::Ghost => plant == PlantedBug::GhostIgnored,
+                peer::record::Kind::Unsure => {
+                    matches!(plant, PlantedBug::GhostIgnored | PlantedBug::MarkUnreported)
+                }
+                _ => false,
+            });
         }
     }
 }
@@ -360,6 +362,8 @@ impl Tamper for peer::PullSlotsResponse {
                 self.ghosts.clear();
                 self.marks.clear();
             }
+            PlantedBug::MarksNotCopied => self.marks.clear(),
+            PlantedBug::OutdatedKept => self.omitted = None,
             PlantedBug::PromisesNotCopied => {
                 self.promises.clear();
                 self.promised.clear();

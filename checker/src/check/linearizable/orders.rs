@@ -34,18 +34,9 @@ enum EventKind {
 }
 
 impl Span<'_> {
-    /// Whether the operation found no value and changed nothing: a miss, or an update that was not applied to an absent
-    /// key.
-    fn shows_nothing(self) -> bool {
-        self.operation
-            .answered()
-            .is_some_and(|answered| match answered.answer {
-                Response::Miss { .. } => true,
-                Response::Updated {
-                    is_applied, length, ..
-                } => !is_applied && length == 0,
-                Response::Hit { .. } | Response::Written { .. } => false,
-            })
+    fn is_miss(self) -> bool {
+        let answer = self.operation.answered().map(|it| it.answer);
+        matches!(answer, Some(Response::Miss { .. }))
     }
 }
 
@@ -173,9 +164,10 @@ impl Search<'_> {
                     self.take(&state, *next, &mut open);
                 }
             }
-            if may_vanish && self.spans[index].shows_nothing() {
+            if may_vanish && self.spans[index].is_miss() {
                 // Also keeps the state with the value. The owners that answered may have evicted or expired it, while
-                // another owner still holds it and a later read returns it.
+                // another owner still holds it and a later read returns it. An update that finds no value must make
+                // its absence final.
                 found.insert(state.clone());
             }
             if may_vanish {

@@ -92,10 +92,23 @@ fn an_eviction_does_not_excuse_an_older_value() {
 }
 
 #[test]
-fn a_miss_under_a_floor_does_not_bind_later_reads() {
-    // Version 9 may be one owner's floor of the slot, which it raised when it dropped the tombstone of another key. The
-    // other owners may still have the value, so a later read may return it.
+fn a_miss_under_the_mark_of_an_evicting_owner_does_not_bind_later_reads() {
+    // Version 9 may be one owner's mark of the slot. The other owners may still have the value.
     kept("10 set a@1; 16 evictions node=2 boot_id=7 total=1; 20 get -@9; 30 get a@1");
+}
+
+#[test]
+fn a_new_version_excuses_only_what_the_old_one_would() {
+    let restamping = Promises {
+        versions_are_final: false,
+        ..Promises::full()
+    };
+    let is_kept = |story: &str| judged_by(&restamping, story).violations.is_empty();
+    assert!(is_kept("10 set a@1; 30 get a@9"));
+    assert!(!is_kept("10 set a@1; 20 set b@2; 30 get a@9"));
+    assert!(!is_kept("10 set a@1; 20 delete @2; 30 get a@9"));
+    assert!(is_kept("10 set a@1 lives=100; 900 get -@9"));
+    assert!(!is_kept("10 set a@1; 900 get -@9"));
 }
 
 #[test]
