@@ -213,6 +213,7 @@ impl Node {
             },
             seeds: &config.cluster.seeds,
             address_is_ours: advertised.is_bound(addresses),
+            has_data_directory: directory.is_some(),
             clock: &*dependencies.clock,
             dialer: &*dialer,
             resolver,

@@ -6,6 +6,7 @@ use crate::{
     envelope::ClusterHash,
     identity::{NodeId, NodeIdentity},
     state::{State, StateError},
+    view::Liveness,
 };
 
 /// The answer to an inquiry.
@@ -15,6 +16,8 @@ pub struct InquiryResponse {
     pub by: NodeIdentity,
     /// The other members that it knows, including those that are down.
     pub others: Vec<NodeIdentity>,
+    /// Those of the other members that it has not marked as down.
+    pub present: Vec<NodeIdentity>,
 }
 
 /// Encodes the request: a member state of this cluster without members.
@@ -31,9 +34,12 @@ pub fn decode_response(cluster_id: &str, bytes: &[u8]) -> Result<InquiryResponse
     let state = State::decode(ClusterHash::of_id(cluster_id), bytes)?;
     let mut members = state.members.iter().map(|member| member.identity);
     let by = members.next().ok_or(StateError::Malformed)?;
+    let present = state.members[1..].iter();
+    let present = present.filter(|member| member.liveness().is_some_and(Liveness::is_present));
     Ok(InquiryResponse {
         by,
         others: members.collect(),
+        present: present.map(|member| member.identity).collect(),
     })
 }
 

@@ -2,7 +2,8 @@
 //! address.
 //!
 //! Before a node joins, it asks its seeds for members that have its name, and then contacts those members. If one of
-//! them answers, the new node does not start, so that the running node is not affected.
+//! them answers, the new node does not start, so that the running node is not affected. A node with a data directory may
+//! run on a copy, so it repeats this until such a member answers or the seeds have marked it as down.
 //!
 //! This check misses a duplicate that no seed knows yet, or that does not answer in time. The two processes then detect
 //! each other while they run. The process that started later keeps the name, and the older process exits. If two nodes
@@ -52,6 +53,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const SEEDS_MAX: usize = 8;
 /// Maximum number of suspected duplicates that the node contacts before it starts.
 const SUSPECTS_MAX: usize = 8;
+/// How long a node with a data directory waits for a silent member with its name. It exceeds the time in which gossip
+/// with the profile `wan` marks a member as down.
+const SILENT_MEMBER_WAIT: Duration = Duration::from_secs(20);
 /// A running node queries a suspected duplicate twice, with this pause in between. The other process counts as a
 /// duplicate only if it answers both queries.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(500);
@@ -135,20 +139,41 @@ pub(super) struct Search<'a> {
     pub(super) seeds: &'a [String],
     /// Whether the advertised address certainly leads to this process.
     pub(super) address_is_ours: bool,
+    pub(super) has_data_directory: bool,
     pub(super) clock: &'a dyn Clock,
     pub(super) dialer: &'a dyn Dialer,
     pub(super) resolver: &'a dyn Resolver,
 }
 
 impl Search<'_> {
-    /// Asks all nodes that may have this node's name or address. This takes up to three times [`RESPONSE_TIMEOUT`].
-    /// Cancel-safe.
+    /// Asks all nodes that may have this node's name or address. This takes up to three times [`RESPONSE_TIMEOUT`], and
+    /// with a data directory up to [`SILENT_MEMBER_WAIT`] more. Cancel-safe.
     ///
     /// Returns the median difference between this node's clock and those of the seeds. `None` if no seed has answered.
     ///
     /// # Errors
     /// The duplicate that answered.
     pub(super) async fn run(&self) -> Result<Option<Sample>, DuplicateNode> {
+        let give_up = self.clock.monotonic() + SILENT_MEMBER_WAIT;
+        let mut awaited = None;
+        loop {
+            let (clock, silent) = self.ask_all().await?;
+            let Some(address) = silent.filter(|_| self.has_data_directory) else {
+                return Ok(clock);
+            };
+            if self.clock.monotonic() >= give_up {
+                return Ok(clock);
+            }
+            if awaited.replace(address).is_none() {
+                tracing::info!(%address, "waiting until the member with this node's name answers or is marked as down");
+            }
+            self.clock.sleep(CONFIRM_PAUSE).await;
+        }
+    }
+
+    /// Returns the difference of the clocks, and the address of a member with this node's name that has not answered
+    /// although no seed has marked it as down.
+    async fn ask_all(&self) -> Result<(Option<Sample>, Option<SocketAddr>), DuplicateNode> {
         let mut suspects: BTreeSet<SocketAddr> = BTreeSet::new();
         let node_id = NodeId::of_name(&self.claim.name);
         let seeds = self.seed_addresses().await;
@@ -157,6 +182,12 @@ impl Search<'_> {
             suspects.extend(response.named(node_id).map(NodeIdentity::peer_addr));
         }
         let clock = clock_skew::median(responses.iter().flatten().filter_map(|it| it.clock));
+        let present = responses.iter().flatten().map(|it| {
+            let mut members = it.response.present.iter();
+            let member = members.find(|member| member.node_id == node_id);
+            member.map(NodeIdentity::peer_addr)
+        });
+        let present = present.min().flatten();
         if self.address_is_ours {
             suspects.remove(&self.claim.address);
         } else {
@@ -168,7 +199,11 @@ impl Search<'_> {
             .iter()
             .flatten()
             .find_map(|it| self.claim.find_duplicate(it.queried, &it.response.by, None));
-        duplicate.map_or(Ok(clock), Err)
+        let silent = present.filter(|address| {
+            let mut answered = responses.iter().flatten().map(|it| it.queried);
+            *address != self.claim.address && !answered.any(|it| it == *address)
+        });
+        duplicate.map_or(Ok((clock, silent)), Err)
     }
 
     async fn seed_addresses(&self) -> BTreeSet<SocketAddr> {

@@ -1,5 +1,7 @@
 //! Nodes that start on copies of their directories.
 
+use std::time::Duration;
+
 use super::*;
 
 /// Copies the directories one after the other while a client writes, stops the nodes, and restores the copies.
@@ -110,4 +112,27 @@ async fn copies_at_other_addresses_form_a_cluster_of_their_own() {
     for node in original.nodes() {
         assert_values(node, KEYS, Some("old")).await;
     }
+}
+
+#[tokio::test]
+async fn a_copy_does_not_replace_an_original_that_is_briefly_paused() {
+    let scratch = Scratch::new();
+    // With this profile, a paused member is marked as down only after 12 s.
+    let launch = |name, directory| {
+        let launch = scratch.launch(name, directory, 3);
+        launch.setting("server.gossip.profile", "wan")
+    };
+    let original = Cluster::launch(["n1", "n2", "n3"].map(|name| launch(name, name))).await;
+    set(&original[0], KEYS, "old").await;
+    copy(&scratch.of("n2"), &scratch.of("copy"));
+    original[1].freeze();
+    let copy = launch("n2", "copy").seed(original[0].addresses().peer);
+    let thaw = async {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        original[1].thaw();
+    };
+    let (ended, ()) = tokio::join!(copy.refused(), thaw);
+    let (status, log) = ended.expect("the copy does not join");
+    assert_eq!(status.code(), Some(1), "{log}");
+    assert_values(&original[1], KEYS, Some("old")).await;
 }
