@@ -79,9 +79,9 @@ pub enum ClientError {
     #[error("unavailable: {message} (Unavailable)")]
     Unavailable {
         /// The cause, for programs: `no_quorum`, `overloaded`, `joining`, `draining` or `clock`. Atomic updates can
-        /// also fail with `old_member`, `queue_full`, `promises_full`, `contended` or `late`. `unprocessed` means that
-        /// the connection was closed before the node processed the request. `docs/api.md` explains the reasons that
-        /// nodes give.
+        /// also fail with `old_member`, `queue_full`, `promises_full`, `contended` or `late`, and they and deletes with
+        /// `tombstones_full`. `unprocessed` means that the connection was closed before the node processed the request.
+        /// `docs/api.md` explains the reasons that nodes give.
         reason: String,
         /// The node's message.
         message: String,

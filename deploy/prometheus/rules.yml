@@ -210,6 +210,23 @@ groups:
           description: Until it does, only reads detect differences between copies.
           runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#repairstale
 
+      - alert: TombstonesFull
+        expr: increase(shardcache_tombstones_rejected_total[2m]) > 0
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} delays deletes and updates, because its tombstones are at their limit"
+          description: They fail at their deadline if the node cannot compare its values with other owners.
+          runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#tombstonesfull
+
+      - alert: ValuesRemovedByOldMember
+        expr: increase(shardcache_tombstone_floors_raised_total[10m]) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has removed values because the tombstones of an older release overflowed"
+          description: Clients get misses for keys that they have not deleted.
+          runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#valuesremovedbyoldmember
+
   - name: shardcache-resources
     rules:
       - alert: MemoryNearLimit

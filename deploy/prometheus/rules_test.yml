@@ -589,6 +589,48 @@ tests:
               summary: "n1:8081 has a certificate that expires within two weeks"
               description: "After that, clients reject connections to the node."
               runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#certificateexpires
+  # TombstonesFull
+  - interval: 1m
+    input_series:
+      - series: 'shardcache_tombstones_rejected_total{job="shard-cache", instance="n1:8081"}'
+        values: '0+50x8'
+      - series: 'shardcache_tombstones_rejected_total{job="shard-cache", instance="n2:8081"}'
+        values: '0 0 0 50x5'
+    alert_rule_test:
+      - alertname: TombstonesFull
+        eval_time: 2m
+        exp_alerts: []
+      - alertname: TombstonesFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels:
+              severity: "page"
+              job: "shard-cache"
+              instance: "n1:8081"
+            exp_annotations:
+              summary: "n1:8081 delays deletes and updates, because its tombstones are at their limit"
+              description: They fail at their deadline if the node cannot compare its values with other owners.
+              runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#tombstonesfull
+  # ValuesRemovedByOldMember
+  - interval: 1m
+    input_series:
+      - series: 'shardcache_tombstone_floors_raised_total{job="shard-cache", instance="n1:8081"}'
+        values: '0 0 0 1x3'
+    alert_rule_test:
+      - alertname: ValuesRemovedByOldMember
+        eval_time: 2m
+        exp_alerts: []
+      - alertname: ValuesRemovedByOldMember
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels:
+              severity: "page"
+              job: "shard-cache"
+              instance: "n1:8081"
+            exp_annotations:
+              summary: "n1:8081 has removed values because the tombstones of an older release overflowed"
+              description: Clients get misses for keys that they have not deleted.
+              runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#valuesremovedbyoldmember
   # PersistenceFailed
   - interval: 1m
     input_series:

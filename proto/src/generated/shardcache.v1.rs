@@ -124,7 +124,7 @@ pub struct NodeReport {
 /// A condition of one node that needs an operator.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {
-    /// log_failed or disk_stalled. Later releases may add kinds.
+    /// log_failed, disk_stalled, awaits_log or tombstones_full. Later releases may add kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// Follows the name of the node in a sentence, as in "cannot write its log".
