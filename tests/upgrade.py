@@ -31,6 +31,7 @@ RELEASED = [
     "29d8a8016c485d3c0ab13ce5b0cb86c8055a63b1",
     # The node of 18e3300f has the same code.
     "b49e63aaaa2698498acf5c896e0698205f66ce10",
+    "21aaf0c591e2d96c40978d572c681c8bd69f5f66",
 ]
 SCENARIOS = ["upgrade", "upgrade-kills"]
 # A low load and long timeouts, because the nodes are unoptimised and the machine may be busy.

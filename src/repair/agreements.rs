@@ -110,4 +110,16 @@ mod tests {
         agreements.record(BootId(3), 900);
         assert_eq!(agreements.oldest_millis(), 700);
     }
+
+    #[test]
+    fn a_mutual_agreement_needs_comparisons_in_both_directions() {
+        let agreements = Agreements::default();
+        agreements.set_members([BootId(1)].into_iter());
+        agreements.record(BootId(1), 700);
+        assert_eq!(agreements.mutual_millis(), 0);
+        agreements.record_own(BootId(1), 500);
+        assert_eq!(agreements.mutual_millis(), 500);
+        agreements.record_own(BootId(1), 900);
+        assert_eq!(agreements.mutual_millis(), 700);
+    }
 }

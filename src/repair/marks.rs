@@ -322,3 +322,6 @@ impl Marks {
         (equal, differing)
     }
 }
+
+#[cfg(all(test, not(feature = "race")))]
+mod tests;

@@ -22,6 +22,7 @@ mod console;
 mod cpu;
 mod data_directory;
 mod deadlines;
+mod deletes;
 mod drain;
 mod eviction;
 mod explain;

@@ -493,3 +493,32 @@ fn a_read_asks_another_owner_if_one_has_lost_track_of_the_key() {
     assert_eq!(failing.outcome(), ReadOutcome::Answered);
     assert_eq!(failing.newest(), Newest::Unsure);
 }
+
+#[test]
+fn owners_that_are_not_full_do_not_overrule_a_mark() {
+    let copied = || ReadReply::Holds {
+        held: RecordReply::Version(version(4)),
+        vote: EMPTY,
+    };
+    let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1, 2]);
+    tally.record_reply(0, absent(Absence::Unsure(version(5))));
+    tally.record_reply(1, copied());
+    tally.record_reply(2, copied());
+    assert_eq!(tally.newest(), Newest::Unsure);
+}
+
+#[test]
+fn only_ghosts_and_marks_leave_a_miss_open_to_a_value_on_another_owner() {
+    for (absence, may_be_evicted) in [
+        (Absence::Untraced, false),
+        (Absence::Gone(version(5)), false),
+        (Absence::Ghost(version(5)), true),
+        (Absence::Unsure(version(5)), true),
+    ] {
+        let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1]);
+        tally.record_reply(0, absent(absence));
+        tally.record_reply(1, MISS);
+        let found = tally.may_be_evicted(&tally.newest());
+        assert_eq!(found, may_be_evicted, "{absence:?}");
+    }
+}

@@ -1,0 +1,93 @@
+use shard_cache_membership::identity::NodeId;
+
+use super::*;
+use crate::{
+    clock::Clock as _,
+    key::Key,
+    protocol::NEWEST,
+    store::{Applied, Body, Record},
+    test_nodes::{Behaviour, OTHER, OWN, PEER, QUORUMS, SLOTS, TestCluster, boot, key, record},
+};
+
+/// Three owners. The node under test has enough tombstones for low pressure, and its clock is past their lags.
+async fn under_pressure() -> (TestCluster, Marks) {
+    let world = TestCluster::new();
+    world.peers.set_protocol(NEWEST);
+    let tombstone = Record {
+        body: Body::Tombstone,
+        ..record(Duration::from_millis(100))
+    };
+    let store = world.peers.store(OWN);
+    for number in (0..).take_while(|_| store.pressure() == Pressure::None) {
+        store.merge(&key(&format!("deleted-{number}")), tombstone.clone(), 0);
+    }
+    world.clock.sleep(Duration::from_secs(60)).await;
+    let copier = Copier::new(world.context.clone(), 1 << 30, None);
+    let marks = Marks::new(
+        world.context.clone(),
+        Agreements::default(),
+        QUORUMS,
+        copier,
+    );
+    (world, marks)
+}
+
+fn has_mark(world: &TestCluster, key: &Key) -> bool {
+    world.peers.store(OWN).mark(key.slot(SLOTS)).is_some()
+}
+
+fn cut_off(world: &TestCluster, peers: &[NodeId]) {
+    for peer in peers {
+        world.peers.set_behaviour(*peer, Behaviour::Unreachable);
+    }
+}
+
+#[tokio::test]
+async fn a_node_copies_the_values_that_it_lacks_before_it_raises_a_mark_above_them() {
+    let (world, mut marks) = under_pressure().await;
+    let missed = key("missed");
+    (world.peers.store(PEER)).merge(&missed, record(Duration::ZERO), 0);
+    cut_off(&world, &[OTHER]);
+    marks.round(Pressure::Low).await;
+    assert!(has_mark(&world, &missed));
+    assert!(world.peers.holds(OWN, "missed"));
+    assert_eq!(world.peers.store(OWN).stats().tombstones, 0);
+}
+
+#[tokio::test]
+async fn the_compared_owners_acknowledge_no_write_below_the_mark() {
+    let (world, mut marks) = under_pressure().await;
+    marks.round(Pressure::Low).await;
+    for node in [OWN, PEER, OTHER] {
+        let late = (world.peers.store(node)).write(&key("late"), record(Duration::ZERO), 0);
+        assert!(matches!(late, Applied::Newer { .. }), "{node}: {late:?}");
+    }
+}
+
+#[tokio::test]
+async fn without_a_cover_the_tombstones_stay() {
+    let (world, mut marks) = under_pressure().await;
+    cut_off(&world, &[OTHER]);
+    world.peers.set_broken(&[PEER]);
+    marks.round(Pressure::High).await;
+    assert!(!has_mark(&world, &key("deleted-0")));
+    assert_eq!(world.peers.store(OWN).pressure(), Pressure::Low);
+}
+
+#[tokio::test]
+async fn with_an_older_member_marks_wait_for_anti_entropy_in_both_directions() {
+    let (world, mut marks) = under_pressure().await;
+    world.peers.set_protocol(10);
+    let (members, now) = ([PEER, OTHER].map(boot), world.clock.wall_millis());
+    marks.agreements.set_members(members.into_iter());
+    for record in [Agreements::record, Agreements::record_own] {
+        marks.round(Pressure::High).await;
+        assert!(!has_mark(&world, &key("deleted-0")));
+        for member in members {
+            record(&marks.agreements, member, now);
+        }
+    }
+    marks.round(Pressure::High).await;
+    assert!(has_mark(&world, &key("deleted-0")));
+    assert_eq!(world.peers.store(PEER).seal(), None);
+}
