@@ -34,6 +34,9 @@ use crate::{
 
 /// Largest allowed difference to a peer's clock, in milliseconds.
 pub const OFFSET_MAX_MILLIS: u64 = 400;
+/// How far a joining node stays ahead of the earliest time that its peers may have, if its own clock may be right. It is
+/// below `OFFSET_MAX_MILLIS`, so the node serves clients even if the peers have this time.
+const UNCERTAIN_LEAD_MILLIS: i64 = 300;
 /// Samples older than this do not count.
 pub const HEARD_WITHIN: Duration = Duration::from_secs(10);
 /// How long this node must disagree with most of its peers before it rejects clients, and agree before it serves them
@@ -246,11 +249,16 @@ impl PeerClocks {
     ///
     /// Network delay makes the time of the cluster uncertain, and the correction chooses the earliest possible time.
     /// Being slightly behind is safer than being ahead, because after the join, node time can be stepped forward, but
-    /// moves back by only 1 ms per second.
+    /// moves back by only 1 ms per second. If the clock may also be right, the correction is only as large as it must be
+    /// to rule out that the node is too far ahead, because a node that is behind serves values beyond their expiry.
     #[must_use]
     pub fn off_cluster(&self, now: Monotonic) -> Option<i64> {
         let sample = self.cluster_sample(now)?;
-        (sample.is_off() || sample.may_be_ahead()).then(|| sample.peer_ahead_between().0)
+        let earliest = sample.peer_ahead_between().0;
+        if sample.is_off() {
+            return Some(earliest);
+        }
+        (sample.may_be_ahead()).then(|| earliest.saturating_add(UNCERTAIN_LEAD_MILLIS))
     }
 
     /// Whether a joining node should wait for another sample before it adopts the time of the cluster. The node waits

@@ -164,7 +164,7 @@ fn a_joining_node_does_not_trust_a_slow_round_trip() {
     clocks.observe_ring(97_000, now, 3 * SECOND);
     assert!(clocks.awaits_exact_sample(SECOND));
     assert!(!clocks.awaits_exact_sample(SECOND + HEARD_WITHIN));
-    assert_eq!(clocks.off_cluster(SECOND + HEARD_WITHIN), Some(-3_000));
+    assert_eq!(clocks.off_cluster(SECOND + HEARD_WITHIN), Some(-2_700));
     for (peer_millis, correction) in [(100_000, None), (97_000, Some(-3_000))] {
         clocks.observe_ring(peer_millis, now, Duration::ZERO);
         assert!(!clocks.awaits_exact_sample(SECOND));
