@@ -5,7 +5,7 @@
 //! one. This applies only if, since the heal, no fault has started and no node has started, crashed, joined or left.
 //!
 //! **Excused**: an owner may hold no value if the newest value may have expired or been evicted, or if the newest
-//! record is a tombstone that may have been purged. An owner that holds an older *value* is not excused, unless
+//! record is a tombstone that may have been purged or replaced by a mark. An owner that holds an older *value* is not excused, unless
 //! `Promises::gone_leaves_a_trace` is false. If it is false, an owner forgets the version of an evicted or expired
 //! value, and may then accept an older value again from another owner.
 //!
@@ -96,7 +96,9 @@ fn agree(log: &KeyLog<'_, '_>, copy: &OwnerCopy, newest: &OwnerCopy, version: Ve
     let may_be_gone = may_have_expired || log.case.cluster_events.may_be_evicted(copy.at_ns);
     let may_be_forgotten = || {
         let forgotten = log.forgotten.by(copy.at_ns);
-        forgotten.is_some_and(|delete| delete.version >= version)
+        // A mark also replaces a tombstone that no delete has written, such as one that has settled the key.
+        let has_marks = log.case.history.header.tombstone_life_ns == Some(0);
+        has_marks || forgotten.is_some_and(|delete| delete.version >= version)
     };
     let leaves_a_trace = log.case.promises.gone_leaves_a_trace;
     match (copy.held, newest.held) {

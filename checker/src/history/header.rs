@@ -24,7 +24,7 @@ pub struct Header {
     #[serde(default)]
     pub clocks: Clocks,
     /// How long nodes keep the tombstones of deleted keys. `None` if unknown: then the tombstone of every delete may
-    /// already have been purged.
+    /// already have been purged. 0 if a mark may replace any tombstone at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tombstone_life_ns: Option<u64>,
     /// Whether the history has [`super::Event::Evictions`] for all evictions. If not, an eviction may have caused any
