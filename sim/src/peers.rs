@@ -234,9 +234,9 @@ async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, plant: Option<
         }
         COMPARE_SLOTS => respond(&duplex, body, plant, |it| api.compare_slots(it)).await,
         SURVEY => {
-            let survey = async |mut request: Request<peer::SurveyRequest>| {
+            let survey = async |request: Request<peer::SurveyRequest>| {
                 if let Some(plant) = plant {
-                    plant::marks::tamper(plant, &parts, request.get_mut());
+                    plant::marks::tamper(plant, &parts, request.get_ref());
                 }
                 api.survey(request).await
             };

@@ -112,6 +112,9 @@ const CASES: &[Case] = &[
         tracking_clients: 4,
         ..case(PlantedBug::SessionFrozen, 12, 60)
     },
+    drawn(PlantedBug::FloorRaised, 0, 30, &[]),
+    drawn(PlantedBug::ValuesNotCompared, 13, 30, &[]),
+    drawn(PlantedBug::MarkUnreported, 15, 30, &[]),
     drawn(PlantedBug::NoSuccessors, 1, 30, &[]),
     drawn(PlantedBug::SuccessorIsFull, 34, 30, &[]),
     drawn(PlantedBug::ReplyBeforeSync, 13, 30, &[]),

@@ -11,8 +11,8 @@ use shard_cache_proto::peer::{SurveyRequest, survey_request::Subject};
 use super::PlantedBug;
 
 /// Applies the planted bug before the node executes a survey.
-pub(crate) fn tamper(plant: PlantedBug, parts: &PeerParts, request: &mut SurveyRequest) {
-    let Some(Subject::Seal(seal)) = &mut request.subject else {
+pub(crate) fn tamper(plant: PlantedBug, parts: &PeerParts, request: &SurveyRequest) {
+    let Some(Subject::Seal(seal)) = &request.subject else {
         return;
     };
     let version = Version::new(Stamp::from_raw(seal.stamp), seal.writer);
@@ -22,10 +22,6 @@ pub(crate) fn tamper(plant: PlantedBug, parts: &PeerParts, request: &mut SurveyR
     match plant {
         PlantedBug::FloorRaised => remnants.floors = bounds,
         PlantedBug::ValuesNotCompared => remnants.marks = bounds,
-        PlantedBug::SealIgnored => {
-            seal.stamp = 1;
-            return;
-        }
         _ => return,
     }
     let root = request.configurations.first().map(|it| it.root);

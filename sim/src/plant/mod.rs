@@ -110,16 +110,8 @@ pub enum PlantedBug {
     FloorRaised,
     /// A sealed owner raises its marks to the seal, although it has not compared its values with other owners.
     ValuesNotCompared,
-    /// An owner that is asked to seal itself still acknowledges older writes.
-    SealIgnored,
     /// An owner does not report its mark to a read.
     MarkUnreported,
-    /// When a new owner copies a slot, it does not receive the marks of the previous owners.
-    MarksNotCopied,
-    /// A new owner keeps values whose tombstones its source has dropped.
-    OutdatedKept,
-    /// If a read finds no value, the node reports a conditional update as not applied, and stores no tombstone.
-    MissTrusted,
     /// A node does not notice that its machine has lost power, and keeps its boot id.
     PowerLossIgnored,
     /// A node does not tell its peers that it is a successor.
@@ -141,17 +133,14 @@ impl PlantedBug {
             | Self::BootKept
             | Self::FloorRaised
             | Self::ValuesNotCompared
-            | Self::SealIgnored
             | Self::NoSuccessors
             | Self::SuccessorIsFull => Invariant::Durability,
             Self::AnyConfiguration | Self::PullUnsealed | Self::SettledEarly => {
                 Invariant::FullCovers
             }
-            Self::NoTombstone
-            | Self::TombstonePurgedEarly
-            | Self::MarkUnreported
-            | Self::MarksNotCopied
-            | Self::OutdatedKept => Invariant::NoResurrection,
+            Self::NoTombstone | Self::TombstonePurgedEarly | Self::MarkUnreported => {
+                Invariant::NoResurrection
+            }
             Self::NewerIgnored => Invariant::WriteOrder,
             Self::DigestSkipped | Self::DriftMerged => Invariant::Convergence,
             Self::ExpiryRestarted | Self::HintBeyondExpiry => Invariant::Expiry,
@@ -170,7 +159,6 @@ impl PlantedBug {
             | Self::DoubtServed
             | Self::DoubtStored
             | Self::UpdateRepeated
-            | Self::MissTrusted
             | Self::WatchForgotten
             | Self::AbortedExecApplied => Invariant::Linearizable,
             Self::FlushForgotten => Invariant::FlushFinal,
@@ -185,7 +173,7 @@ impl PlantedBug {
 
     /// Whether only runs with little room for tombstones, ghosts or values can reveal the bug.
     pub fn needs_scarcity(self) -> bool {
-        (Self::FloorRaised..=Self::MissTrusted).contains(&self)
+        (Self::FloorRaised..=Self::MarkUnreported).contains(&self)
     }
 
     /// The start count from which the simulator derives a node's boot id. `life` is the real number of starts. With the

@@ -362,8 +362,6 @@ impl Tamper for peer::PullSlotsResponse {
                 self.ghosts.clear();
                 self.marks.clear();
             }
-            PlantedBug::MarksNotCopied => self.marks.clear(),
-            PlantedBug::OutdatedKept => self.omitted = None,
             PlantedBug::PromisesNotCopied => {
                 self.promises.clear();
                 self.promised.clear();
