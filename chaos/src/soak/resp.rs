@@ -68,6 +68,7 @@ fn result((step, value): (&Step, Value)) -> Result<Reply, Failure> {
     Ok(match (&step.command, value) {
         (_, Value::ServerError(error)) => {
             let details = error.details().unwrap_or_default();
+            let details = details.split_once(" (").map_or(details, |it| it.0);
             return Err(Failure {
                 may_be_applied: !details.ends_with("not applied"),
                 cause: format!("{} {details}", error.code()),
