@@ -5,9 +5,9 @@
 //! one. This applies only if, since the heal, no fault has started and no node has started, crashed, joined or left.
 //!
 //! **Excused**: an owner may hold no value if the newest value may have expired or been evicted, or if the newest
-//! record is a tombstone that may have been purged or replaced by a mark. An owner that holds an older *value* is not excused, unless
-//! `Promises::gone_leaves_a_trace` is false. If it is false, an owner forgets the version of an evicted or expired
-//! value, and may then accept an older value again from another owner.
+//! record is a tombstone that may have been purged or replaced by a mark. An owner that holds an older *value* is not
+//! excused, unless `Promises::gone_leaves_a_trace` is false. If it is false, an owner forgets the version of an evicted
+//! or expired value, and may then accept an older value again from another owner.
 //!
 //! **Not checked**: the check skips a key if it has no copies, or if they were not recorded at least 60 s after a heal.
 //! It ignores copies on nodes that do not own the key. G2 applies only if at most 100 MiB of data differ between the
