@@ -47,7 +47,7 @@ mod state;
 use following::Following;
 pub use recovery::{DatedRoster, Decision, Obsolete, Recovery};
 use seeking::{RingSearch, Seeking};
-pub use stale::{LogCheck, LogReport, StaleLog};
+pub use stale::{GIVEN_UP_MARK_MULTIPLE, LogCheck, LogReport, StaleLog};
 pub use state::{RosterState, STATE_BYTES_MAX, StateError};
 
 /// How long a node without a ring waits for a member's ring before it asks the next member. It asks with a push-pull

@@ -28,6 +28,7 @@ use super::{
 use crate::{
     clock::{Clock, Monotonic},
     patch,
+    ring::roster::GIVEN_UP_MARK_MULTIPLE,
     store::{Item, ItemSink, ValueItem},
     telemetry::{Metrics, WalSource},
     version::Version,
@@ -291,7 +292,8 @@ impl Writer {
     /// Ends the present WAL without touching its files. Peers learn from the durable mark that they are outdated.
     pub(super) fn end(&self, output: &mut Output, next: State) {
         if let State::Open(files) = std::mem::replace(&mut output.state, next) {
-            self.durable_mark.fetch_max(files.end + 1, SeqCst);
+            let mark = (files.end + 1).next_multiple_of(GIVEN_UP_MARK_MULTIPLE);
+            self.durable_mark.fetch_max(mark, SeqCst);
         }
         output.generation += 1;
         self.is_crowded.store(false, SeqCst);

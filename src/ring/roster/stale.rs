@@ -5,8 +5,8 @@
 //! directories are backups from different moments, all logs but the last are stale, and no member has all writes. The
 //! first case that applies is used:
 //!
-//! 1. A peer that knows of the later writes has run together with the node. The cluster was not restored, so the node
-//!    starts empty.
+//! 1. The log is no backup: the node has continued without it after a failure, or a peer that knows of the later writes
+//!    has run together with the node. The node starts empty.
 //! 2. A member of the ring has not answered. The node waits.
 //! 3. The members that lack writes are too few for a write quorum. The node starts empty.
 //! 4. Otherwise the node keeps its data as a successor, as after a power loss.
@@ -23,6 +23,10 @@ use crate::{
     protocol::Feature,
     ring::{RingMember, operator_commands::OperatorCommands, slot::Quorums},
 };
+
+/// A node that gives up its log raises its durable mark to a multiple of this. It can begin a new log only after it has
+/// removed the old one, so a log that has failed is below such a mark for as long as it exists.
+pub const GIVEN_UP_MARK_MULTIPLE: u64 = 1 << 32;
 
 /// What a peer knows about logs.
 #[derive(Clone, Default, Debug)]
@@ -49,7 +53,7 @@ pub struct LogCheck {
     boots: Vec<BootId>,
     end: u64,
     marks: BTreeMap<BootId, u64>,
-    /// Whether case 1 applies.
+    /// Whether a peer has seen the later writes since its own start.
     has_witness: bool,
     /// The `log_end` of each peer that has answered.
     log_ends: BTreeMap<NodeId, Option<u64>>,
@@ -82,9 +86,13 @@ impl LogCheck {
     }
 
     pub fn is_stale(&self) -> bool {
-        self.boots
-            .iter()
-            .any(|it| self.marks.get(it) > Some(&self.end))
+        self.later_marks().next().is_some()
+    }
+
+    /// The node's own marks that are beyond the end of its log.
+    fn later_marks(&self) -> impl Iterator<Item = u64> {
+        let own = self.boots.iter().filter_map(|it| self.marks.get(it));
+        own.copied().filter(|it| *it > self.end)
     }
 
     /// `None` if the log is not known to be stale. `roster` is the latest one that the node knows.
@@ -95,8 +103,12 @@ impl LogCheck {
         commands: &OperatorCommands,
         quorums: Quorums,
     ) -> Option<StaleLog> {
-        if self.has_witness || !self.is_stale() {
-            return self.has_witness.then_some(StaleLog::StartEmpty);
+        let is_given_up = |mark: u64| mark.is_multiple_of(GIVEN_UP_MARK_MULTIPLE);
+        if self.has_witness || self.later_marks().any(is_given_up) {
+            return Some(StaleLog::StartEmpty);
+        }
+        if !self.is_stale() {
+            return None;
         }
         let peers = roster.kept().filter(|it| it.node_id != view.own);
         let peers = Vec::from_iter(peers.filter(|it| !commands.is_forgotten(*it)));

@@ -1,6 +1,7 @@
 //! Damaged logs, and disks that fail.
 
 use super::*;
+use crate::ring::roster::GIVEN_UP_MARK_MULTIPLE;
 
 /// A node with the values 1 to 5 in one segment, and the size of the segment after each value.
 fn with_five_values() -> (Node, Vec<usize>) {
@@ -102,6 +103,7 @@ async fn a_failing_disk_ends_the_log_until_a_new_one_is_complete() {
         let left = inspect(&node.disk).unwrap();
         assert_eq!(left.is_some(), fault == DiskFault::ReadOnly);
         assert!(left.is_none_or(|it| it.segments.end < node.wal.durable_mark()));
+        assert_eq!(node.wal.durable_mark(), GIVEN_UP_MARK_MULTIPLE);
 
         node.disk.set_fault(None);
         node.set(7);

@@ -83,6 +83,21 @@ fn a_stale_log_is_used_only_if_the_other_members_lack_writes() {
 }
 
 #[test]
+fn a_log_that_has_failed_is_not_taken_for_a_backup() {
+    let others = |mark| [restarted(mark, Some(0)), restarted(50, Some(0))];
+    assert_eq!(among(3, &others(101)), Some(StaleLog::Succeed));
+    assert_eq!(
+        among(3, &others(GIVEN_UP_MARK_MULTIPLE)),
+        Some(StaleLog::StartEmpty)
+    );
+    assert_eq!(
+        among(3, &others(GIVEN_UP_MARK_MULTIPLE + 101)),
+        Some(StaleLog::Succeed),
+        "the node has begun a new log since, so the old one is a copy"
+    );
+}
+
+#[test]
 fn a_node_waits_for_all_members_and_counts_one_that_is_forgotten_meanwhile() {
     let (reports, mut commands) = ([restarted(200, None)], OperatorCommands::default());
     let mut waiting = check(&reports);
