@@ -125,6 +125,7 @@ impl RingController {
                 "the system clock is behind the log: continuing at the time of the log"
             );
             clock.step(millis);
+            self.context.clocks.correct(millis, clock.monotonic());
         }
         let _within_bounds = (self.context.hybrid).observe(loaded.newest, clock.wall_millis());
         self.commands.merge(&loaded.commands);
