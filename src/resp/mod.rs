@@ -138,10 +138,10 @@ impl Port {
             unread: UnreadBudget::new(memory_bytes, guard.metrics.unread_bytes.clone()),
             clients: Clients::new(seed),
             monitoring: monitoring::Monitoring::new(&guard),
+            scripts: Arc::new(Scripts::new(guard.metrics.cached_scripts.clone())),
             guard,
             number,
             discovery: discovery::Discovery::default(),
-            scripts: Arc::default(),
             waiters: blocking::Waiters::default(),
             seed: AtomicU64::new(seed),
         })

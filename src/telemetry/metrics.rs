@@ -127,6 +127,8 @@ metrics! {
     tracking_clients: Gauge,
     /// Redis clients that wait in a blocking command such as BLPOP.
     blocked_clients: Gauge,
+    /// Lua scripts that this node keeps in memory.
+    cached_scripts: Gauge,
     /// Memory for published messages, watches and reports of changed keys that wait to be sent to other nodes.
     notice_queue_bytes: Gauge,
     /// Published messages for another node that may not have arrived, because the call failed or the queue was full.

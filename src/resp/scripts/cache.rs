@@ -9,6 +9,7 @@ use std::{
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use lru::LruCache;
+use prometheus_client::metrics::gauge::Gauge;
 use sha1::{Digest as _, Sha1};
 
 use crate::resp::{
@@ -25,8 +26,10 @@ const TOTAL_BYTES_MAX: usize = 32 << 20;
 const SCRIPT_BYTES_MAX: usize = 1024 * 1024;
 
 /// Loaded scripts, by the SHA-1 of their text.
-#[derive(Default)]
-pub(in crate::resp) struct Scripts(Mutex<Loaded>);
+pub(in crate::resp) struct Scripts {
+    loaded: Mutex<Loaded>,
+    count: Gauge,
+}
 
 struct Loaded {
     by_digest: LruCache<String, Arc<Script>>,
@@ -69,6 +72,14 @@ impl Loaded {
 }
 
 impl Scripts {
+    /// `count` follows the number of scripts.
+    pub(in crate::resp) fn new(count: Gauge) -> Self {
+        Self {
+            loaded: Mutex::default(),
+            count,
+        }
+    }
+
     /// Remembers a script.
     pub(super) fn load(&self, text: &[u8]) -> Result<Arc<Script>, Fault> {
         let (size, max) = (text.len(), SCRIPT_BYTES_MAX);
@@ -84,7 +95,9 @@ impl Scripts {
             // Copies the text. A slice would keep the whole command in memory, including its possibly large arguments.
             text: Bytes::copy_from_slice(text),
         });
-        self.lock().insert(&script);
+        let mut loaded = self.lock();
+        loaded.insert(&script);
+        self.count.set(loaded.by_digest.len() as i64);
         Ok(script)
     }
 
@@ -94,8 +107,9 @@ impl Scripts {
 
     /// Forgets all scripts, and returns their digests.
     pub(super) fn flush(&self) -> Vec<String> {
-        let loaded = std::mem::take(&mut *self.lock());
-        loaded
+        let mut loaded = self.lock();
+        self.count.set(0);
+        std::mem::take(&mut *loaded)
             .by_digest
             .into_iter()
             .map(|(digest, _)| digest)
@@ -103,7 +117,7 @@ impl Scripts {
     }
 
     fn lock(&self) -> MutexGuard<'_, Loaded> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -113,7 +127,7 @@ mod tests {
 
     #[test]
     fn large_scripts_displace_the_oldest_ones() {
-        let scripts = Scripts::default();
+        let scripts = Scripts::new(Gauge::default());
         let load = |number: usize| {
             let text = format!("return {number:02} --{}", "x".repeat(SCRIPT_BYTES_MAX - 12));
             scripts
@@ -128,5 +142,6 @@ mod tests {
             .filter(|digest| scripts.find(digest).is_none());
         assert_eq!(forgotten.collect::<Vec<_>>(), [&digests[0]]);
         assert_eq!(scripts.lock().by_text.len(), 32);
+        assert_eq!(scripts.count.get(), 32);
     }
 }
