@@ -67,8 +67,12 @@ impl Driver {
             // Scattered, so that each kind of step reaches each node by each protocol.
             let choice = (self.attempts.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40) as usize;
             let position = choice / 2 % self.nodes.len();
-            let needs_resp = |step: &Step| matches!(step.command, Command::Redis(..));
-            let results = match choice % 2 == 1 || steps.iter().any(needs_resp) {
+            let uses_resp = steps.iter().find_map(|step| match step.command {
+                Command::Redis(..) => Some(true),
+                Command::GrpcDelete => Some(false),
+                _ => None,
+            });
+            let results = match uses_resp.unwrap_or(choice % 2 == 1) {
                 true => self.by_resp(position, &steps).await,
                 false => self.by_grpc(position, &steps).await,
             };

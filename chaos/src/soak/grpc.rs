@@ -13,15 +13,14 @@ pub(super) const LOCK_TTL: Duration = Duration::from_secs(60);
 pub(super) async fn execute(client: &Client, steps: &[Step]) -> Vec<Result<Reply, Failure>> {
     let options = &CallOptions::default();
     let keys = Vec::from_iter(steps.iter().map(|step| step.key.as_str()));
-    let all_are = |command| steps.iter().all(|step| step.command == command);
     let item = |step: &Step| match &step.command {
         Command::Set(value, ttl) => Some((step.key.clone(), value.as_str().into(), ttl_of(*ttl))),
         _ => None,
     };
-    if all_are(Command::Get) {
+    if steps.iter().all(|step| step.command == Command::Get) {
         let reads = client.get_many(&keys, options).await;
         replies(reads, keys.len(), |read| text(read.hit.map(|it| it.value)))
-    } else if all_are(Command::Delete) {
+    } else if steps.iter().all(|step| step.command.is_delete()) {
         let deletes = client.delete_many(&keys, options).await;
         replies(deletes, keys.len(), |_| Reply::Done)
     } else if let Some(items) = steps.iter().map(item).collect() {
@@ -43,7 +42,9 @@ async fn execute_one(client: &Client, step: &Step) -> Result<Reply, ClientError>
             client.set(key, value, ttl_of(*ttl), options).await?;
             Reply::Done
         }
-        Command::Delete => client.delete(key, options).await.map(|_| Reply::Done)?,
+        Command::Delete | Command::GrpcDelete => {
+            client.delete(key, options).await.map(|_| Reply::Done)?
+        }
         Command::GetDelete => text(update(Update::delete()).await?.value),
         Command::Lock(holder) => {
             let lock = Update::set(holder.as_str().into()).if_absent();

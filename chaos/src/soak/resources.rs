@@ -19,6 +19,8 @@ const LOG_BASE_BYTES: f64 = 128.0 * MIB;
 const DESCRIPTOR_SLACK: f64 = 32.0;
 /// The default of `server.resp.watched_keys_max`.
 const WATCHED_KEYS_MAX: f64 = 100_000.0;
+/// The number of scripts that a node keeps in memory.
+const SCRIPTS_MAX: f64 = 1000.0;
 
 /// A default bound that normal traffic fills over time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -26,6 +28,7 @@ enum Bound {
     Tombstones,
     Log,
     WatchedKeys,
+    Scripts,
     Memory,
     Ghosts,
     Hints,
@@ -34,7 +37,12 @@ enum Bound {
 impl Bound {
     const fn of(scenario: Scenario) -> &'static [Self] {
         match scenario {
-            Scenario::Room => &[Self::Tombstones, Self::Log, Self::WatchedKeys],
+            Scenario::Room => &[
+                Self::Tombstones,
+                Self::Log,
+                Self::WatchedKeys,
+                Self::Scripts,
+            ],
             Scenario::Full => &[Self::Tombstones, Self::Log, Self::Memory, Self::Ghosts],
             Scenario::DeletesOffline => &[Self::Tombstones, Self::Log, Self::Hints],
             _ => &[Self::Tombstones],
@@ -46,6 +54,7 @@ impl Bound {
             Self::Tombstones => "tombstones.bytes_max",
             Self::Log => "the size of the log",
             Self::WatchedKeys => "server.resp.watched_keys_max",
+            Self::Scripts => "the size of the script cache",
             Self::Memory => "server.cache.max_memory",
             Self::Ghosts => "server.cache.ghosts_max",
             Self::Hints => "hints.target_bytes_max",
@@ -61,6 +70,7 @@ impl Bound {
                 sample.sum_of(written, "by", "checkpoint")?
             }
             Self::WatchedKeys => sample.sum("shardcache_watched_keys")? - 0.99 * WATCHED_KEYS_MAX,
+            Self::Scripts => sample.sum("shardcache_cached_scripts")? - 0.99 * SCRIPTS_MAX,
             Self::Memory => sample.sum("shardcache_evictions_total")?,
             Self::Ghosts => sample.sum("shardcache_ghosts_forgotten_total")?,
             Self::Hints => sample.sum_of("shardcache_hints_dropped_total", "reason", "overflow")?,

@@ -44,7 +44,7 @@ pub(super) async fn execute(
             Command::Get => pipeline.get(key),
             Command::Set(value, None) => pipeline.set(key, value),
             Command::Set(value, Some(ttl)) => pipeline.set(key, value).arg("EX").arg(ttl.as_secs()),
-            Command::Delete => pipeline.del(key),
+            Command::Delete | Command::GrpcDelete => pipeline.del(key),
             Command::GetDelete => pipeline.get_del(key),
             Command::Lock(holder) => {
                 let set = pipeline.set(key, holder);
@@ -52,7 +52,7 @@ pub(super) async fn execute(
             }
             // The comment makes the scripts differ, so that they fill the node's script cache.
             Command::Unlock(holder) => {
-                let eval = pipeline.cmd("EVAL").arg(format!("{UNLOCK} -- {holder}"));
+                let eval = pipeline.cmd("EVAL").arg(format!("{UNLOCK} -- {key}"));
                 eval.arg(1).arg(key).arg(holder)
             }
             Command::Increment => pipeline.cmd("INCR").arg(key),

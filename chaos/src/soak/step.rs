@@ -13,6 +13,8 @@ pub(super) enum Command {
     Get,
     Set(String, Option<Duration>),
     Delete,
+    /// A delete that is sent over gRPC. Unlike `DEL`, it stores a tombstone even if the key has no value.
+    GrpcDelete,
     /// Deletes the key, and returns its value.
     GetDelete,
     /// Stores the value for a minute if the key has none. Returns whether it was stored, as a number.
@@ -22,6 +24,12 @@ pub(super) enum Command {
     Increment,
     /// A command that only the Redis protocol has: its name, and its arguments after the key.
     Redis(&'static str, &'static [&'static str]),
+}
+
+impl Command {
+    pub(super) const fn is_delete(&self) -> bool {
+        matches!(self, Self::Delete | Self::GrpcDelete)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -112,7 +120,7 @@ impl Tally {
             }
         };
         self.operations += 1;
-        self.deletes += u64::from(step.command == Command::Delete);
+        self.deletes += u64::from(step.command.is_delete());
         if reply == step.expected || self.unknown_keys.contains(&step.key) {
             return false;
         }

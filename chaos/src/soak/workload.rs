@@ -122,7 +122,7 @@ impl Rounds {
                 Some("session") => is_old && !is_permanent(index),
                 Some("collection") => is_old,
                 Some("token") => self.token_rounds.front().is_some_and(|it| round < it.1),
-                Some("lock" | "deleted") => true,
+                Some("lock" | "deleted" | "absent") => true,
                 _ => false,
             }
     }
@@ -232,11 +232,14 @@ impl Rounds {
 
     fn deletes(&self) -> Vec<Batch> {
         let (round, earlier) = (self.round, self.scattered(self.round + 1));
+        let with_values = ("deleted", round, SET_AND_DELETED_KEYS);
+        let others = ("absent", round, DELETED_KEYS - SET_AND_DELETED_KEYS);
         vec![
-            self.batch(("deleted", round, SET_AND_DELETED_KEYS), |key, _| {
-                set(key, 0)
+            self.batch(with_values, |key, _| set(key, 0)),
+            self.batch(with_values, |key, _| Step::delete(key)),
+            self.batch(others, |key, _| {
+                Step::new(key, Command::GrpcDelete, Reply::Done)
             }),
-            self.batch(("deleted", round, DELETED_KEYS), |key, _| Step::delete(key)),
             self.batch(("deleted", earlier, SET_AND_DELETED_KEYS), |key, _| {
                 Step::get(key, None)
             }),
@@ -279,7 +282,9 @@ mod tests {
             let steps = (0..LIFE_ROUNDS + 5).flat_map(|_| rounds.next()).flatten();
             let last = |step: Step| match step.command {
                 Command::Get | Command::Set(_, Some(_)) => None,
-                Command::Delete | Command::GetDelete | Command::Unlock(_) => Some((step.key, true)),
+                Command::Delete | Command::GrpcDelete | Command::GetDelete | Command::Unlock(_) => {
+                    Some((step.key, true))
+                }
                 _ => Some((step.key, false)),
             };
             let mut keys = BTreeMap::new();
