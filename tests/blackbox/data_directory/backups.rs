@@ -1,7 +1,5 @@
 //! Nodes that start on copies of their directories.
 
-use std::time::Duration;
-
 use super::*;
 
 /// Copies the directories one after the other while a client writes, stops the nodes, and restores the copies.
@@ -127,11 +125,8 @@ async fn a_copy_does_not_replace_an_original_that_is_briefly_paused() {
     copy(&scratch.of("n2"), &scratch.of("copy"));
     original[1].freeze();
     let copy = launch("n2", "copy").seed(original[0].addresses().peer);
-    let thaw = async {
-        tokio::time::sleep(Duration::from_secs(3)).await;
-        original[1].thaw();
-    };
-    let (ended, ()) = tokio::join!(copy.refused(), thaw);
+    let waiting = "waiting until the member with this node's name answers";
+    let ended = copy.refused_after(waiting, || original[1].thaw()).await;
     let (status, log) = ended.expect("the copy does not join");
     assert_eq!(status.code(), Some(1), "{log}");
     assert_values(&original[1], KEYS, Some("old")).await;

@@ -2,6 +2,18 @@
 
 use super::*;
 
+/// Starts nodes with `cluster.on_loss: manual`, and writes the value "old".
+async fn manual_cluster(scratch: &Scratch, names: &[&str], min_members: usize) -> Cluster {
+    let launch = |name: &&str| {
+        let launch = scratch.launch(name, name, min_members);
+        launch.setting("cluster.on_loss", "manual")
+    };
+    let cluster = Cluster::launch(names.iter().map(launch)).await;
+    cluster.wait_until_safe().await;
+    set(&cluster[0], KEYS, "old").await;
+    cluster
+}
+
 async fn forget(node: &NodeProcess, name: &str) {
     let endpoint = format!("--endpoint={}", node.addresses().grpc);
     until("the member is forgotten", PATIENCE, async || {
@@ -14,13 +26,7 @@ async fn forget(node: &NodeProcess, name: &str) {
 #[tokio::test]
 async fn three_nodes_scale_down_to_one_without_a_loss() {
     let (scratch, names) = (Scratch::new(), ["n1", "n2", "n3"]);
-    let launch = |name| {
-        scratch
-            .launch(name, name, 3)
-            .setting("cluster.on_loss", "manual")
-    };
-    let mut cluster = Cluster::launch(names.map(launch)).await;
-    set(&cluster[0], KEYS, "old").await;
+    let mut cluster = manual_cluster(&scratch, &names, 3).await;
     for node in [2, 1] {
         let endpoint = format!("--endpoint={}", cluster[node].addresses().grpc);
         command::run(&["node", "safe-to-stop", "--wait=60s", &endpoint])
@@ -42,14 +48,7 @@ async fn three_nodes_scale_down_to_one_without_a_loss() {
 /// Restarts all nodes, and the `late` ones first on empty directories. Returns when those have got their volumes back.
 async fn mount_late(names: &[&str], late: &[usize], while_late: &[&str]) {
     let scratch = Scratch::new();
-    let launch = |name: &&str| {
-        scratch
-            .launch(name, name, 2)
-            .setting("cluster.on_loss", "manual")
-    };
-    let mut cluster = Cluster::launch(names.iter().map(launch)).await;
-    cluster.wait_until_safe().await;
-    set(&cluster[0], KEYS, "old").await;
+    let mut cluster = manual_cluster(&scratch, names, 2).await;
     (0..names.len()).for_each(|node| cluster[node].kill9());
     let volume = |node: usize| scratch.of(&format!("volume{node}"));
     for node in late {
@@ -92,13 +91,7 @@ async fn volumes_that_are_mounted_late_lose_nothing() {
 #[tokio::test]
 async fn nodes_without_their_logs_enter_when_the_loss_is_accepted() {
     let (scratch, names) = (Scratch::new(), ["n1", "n2", "n3"]);
-    let launch = |name| {
-        scratch
-            .launch(name, name, 3)
-            .setting("cluster.on_loss", "manual")
-    };
-    let mut cluster = Cluster::launch(names.map(launch)).await;
-    set(&cluster[0], KEYS, "old").await;
+    let mut cluster = manual_cluster(&scratch, &names, 3).await;
     for node in [1, 2] {
         cluster[node].kill9();
         fs::remove_dir_all(scratch.of(names[node])).expect("a directory");

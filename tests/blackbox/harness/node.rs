@@ -122,8 +122,23 @@ impl LaunchOptions {
     /// Starts a node that is expected to exit before it joins, because its name or address is taken. Returns its exit
     /// status and log. Returns `None` if the node joined, because no member reported the conflict in time.
     pub(crate) async fn refused(&self) -> Option<(ExitStatus, String)> {
+        self.refused_after("", || ()).await
+    }
+
+    /// Like [`Self::refused`], and calls `then` when the node has logged `words`.
+    pub(crate) async fn refused_after(
+        &self,
+        words: &str,
+        then: impl FnOnce(),
+    ) -> Option<(ExitStatus, String)> {
         let log = scratch_file(&format!("{}.log", self.name));
         let mut process = self.spawn(Ports::default(), &log);
+        until(&format!("the node logs {words:?}"), PATIENCE, async || {
+            let text = read(&log);
+            text.contains(words).then_some(()).ok_or(text)
+        })
+        .await;
+        then();
         let ended = match process.addresses(PATIENCE).await {
             Ok(_) => None,
             Err(_) => Some((end_of(&mut process, PATIENCE).await, read(&log))),
