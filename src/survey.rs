@@ -26,7 +26,8 @@ pub enum SurveyKind {
     Count(Database),
     /// Flushes each of these databases: all its records up to the given version count as deleted.
     Flush(Vec<(Database, Version)>),
-    /// Raises the node's seal to this version, and then requests the digests of the slots' values.
+    /// Raises the node's seal to this version, and asks it to raise the slots' cutoffs as well. Requests the present
+    /// cutoffs, and the digests of the slots' values.
     Seal(Version),
 }
 
@@ -42,6 +43,8 @@ pub struct SurveyResult {
     pub count: u64,
     /// After a seal, the digest of the values of each slot of the query.
     pub digests: Vec<u64>,
+    /// After a seal, the cutoff that each slot had before its digest was read. 0 if it had none.
+    pub cutoffs: Vec<Stamp>,
     /// After a flush, the highest ballot that the node has promised for any key. If it is above the flush's version, an
     /// atomic update could restore flushed data, so the coordinator repeats the flush with a higher version.
     pub promised: Option<Version>,

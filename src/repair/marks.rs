@@ -1,12 +1,16 @@
-//! Raises the marks of slots, so that the store can drop tombstones and ghosts. `store::marks` defines *mark* and *seal*.
+//! Raises the marks of slots, so that the store can drop tombstones and ghosts. `store::marks` defines *mark*, *seal* and
+//! *cutoff*.
 //!
-//! Before a full owner raises a mark to a version, it must have every acknowledged value of the slot up to that version.
-//! A *round* ensures this without the owners that are offline:
+//! Before a full owner raises a mark to a version, it must have every value of the slot up to that version that is or will
+//! be on a write quorum. A *round* ensures this without the owners that are offline:
 //!
-//! 1. This node seals itself and the reachable owners at the version. They return the digests of their values.
+//! 1. This node seals itself and the reachable owners. They return their cutoffs and the digests of their values.
 //! 2. If a digest keeps differing from its own, this node copies the slot from that owner.
-//! 3. If this node and the owners whose values it has form a cover, it raises the mark. A cover intersects every write
-//!    quorum, so no write up to the version was or will be acknowledged without one of these owners.
+//! 3. If this node and the owners whose values it has form a cover, it raises its cutoff to the seal.
+//! 4. It raises the mark to the version that the cutoffs of such a cover had reached. A cover intersects every write
+//!    quorum, and its owners confirm no further value up to their cutoffs.
+//!
+//! The sealed owners run a round as well, so the mark reaches the seal in this node's next round.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -42,6 +46,8 @@ const UNSEALED_LAG_MILLIS: u64 = 10_000;
 const SURVEYED_SLOTS_MAX: usize = 2048;
 /// How often digests are compared before a slot is copied. A single difference is usually a write in flight.
 const COMPARISONS_MAX: usize = 4;
+/// Shortest time between two rounds that copy slots. Digests can differ until anti-entropy has settled a key.
+const COPY_PAUSE: Duration = Duration::from_millis(500);
 /// For this long after an eviction, a node with `eviction: all` raises marks without a comparison. The digests of
 /// evicting owners always differ, and a value that the node lacks counts as evicted.
 const EVICTING_TIME: Duration = Duration::from_secs(60);
@@ -50,9 +56,24 @@ const EVICTING_TIME: Duration = Duration::from_secs(60);
 struct Candidate {
     slot: Slot,
     configuration: Configuration,
-    /// The owners whose values this node has, including itself.
-    compared: usize,
+    /// The cutoffs of the other owners whose values this node has.
+    cutoffs: Vec<Stamp>,
 }
+
+impl Candidate {
+    /// The highest version that the cutoffs of a cover have reached, if this node's cutoff is `own`. `None` if the compared
+    /// owners form no cover.
+    fn covered(&self, own: Version, quorums: Quorums) -> Option<Version> {
+        let others = self.cutoffs.iter().map(|it| own.min(Version::new(*it, 0)));
+        let mut cutoffs = Vec::from_iter(others.chain([own]));
+        cutoffs.sort_unstable();
+        let cover = quorums.cover(self.configuration.owners().len());
+        cutoffs.iter().rev().nth(cover.checked_sub(1)?).copied()
+    }
+}
+
+/// An index into the candidates, and the cutoff that another owner has reported for its slot.
+type Reported = (usize, Stamp);
 
 /// The task that raises the marks of one node.
 pub struct Marks {
@@ -62,6 +83,10 @@ pub struct Marks {
     copier: Copier,
     /// The store's number of evictions at the last check, and until when the node counts as evicting.
     evictions: (u64, Monotonic),
+    /// When the node last copied slots.
+    copied: Option<Monotonic>,
+    /// Whether the present round may copy slots.
+    may_copy: bool,
 }
 
 impl Marks {
@@ -77,6 +102,8 @@ impl Marks {
             quorums,
             copier,
             evictions: (0, Monotonic::ZERO),
+            copied: None,
+            may_copy: true,
         }
     }
 
@@ -96,7 +123,7 @@ impl Marks {
             .snapshot
             .load()
             .slots()
-            .any(|slot| store.mark(slot).is_some())
+            .any(|slot| store.cutoff_and_digest(slot).0.millis() > 0)
         {
             store.raise_seal(self.version_before(0));
         }
@@ -105,9 +132,9 @@ impl Marks {
             clock.sleep(TICK).await;
             self.note_evictions();
             let pressure = store.pressure();
-            let is_due = pressure == Pressure::Low && clock.monotonic() >= next_round;
-            if is_due || pressure >= Pressure::High {
-                self.round(pressure).await;
+            if (pressure >= Pressure::High || clock.monotonic() >= next_round)
+                && self.round(pressure).await
+            {
                 next_round = clock.monotonic() + ROUND_PAUSE;
             }
             was_at_limit = self.log_limit(was_at_limit);
@@ -148,17 +175,22 @@ impl Marks {
         Version::new(Stamp::new(now_millis.saturating_sub(lag_millis), 0), 0)
     }
 
-    /// Raises the marks of the slots that cause the pressure, as far as their owners are reachable.
-    pub(super) async fn round(&mut self, pressure: Pressure) {
+    /// Raises the marks of the slots that cause pressure here or on another owner, as far as their owners are reachable.
+    /// Returns whether there are such slots.
+    pub(super) async fn round(&mut self, pressure: Pressure) -> bool {
+        let mut slots = self.context.store.take_requested_cutoffs();
+        if pressure > Pressure::None {
+            slots.extend(self.context.store.slots_to_mark());
+        }
+        if slots.is_empty() {
+            return false;
+        }
         self.context.metrics.mark_rounds.inc();
+        let now = self.context.clock.monotonic();
+        self.may_copy = self.copied.is_none_or(|it| now >= it + COPY_PAUSE);
         let can_seal =
             Feature::Seals.is_supported_by_offline_members_too(&self.context.view.borrow());
-        for slots in self
-            .context
-            .store
-            .slots_to_mark()
-            .chunks(SURVEYED_SLOTS_MAX)
-        {
+        for slots in Vec::from_iter(slots.iter()).chunks(SURVEYED_SLOTS_MAX) {
             let mut candidates = self.candidates(slots);
             if !can_seal {
                 // Anti-entropy has given all members the same records up to this time.
@@ -167,32 +199,42 @@ impl Marks {
                     .mutual_millis()
                     .saturating_sub(UNSEALED_LAG_MILLIS);
                 let agreed = Version::new(Stamp::new(millis, 0), 0);
-                self.raise(
-                    &candidates,
-                    agreed.min(self.version_before(UNSEALED_LAG_MILLIS)),
-                );
+                let mark = agreed.min(self.version_before(UNSEALED_LAG_MILLIS));
+                candidates.iter().for_each(|it| self.raise(it, None, mark));
                 continue;
             }
-            let has_peers = candidates
-                .iter()
-                .any(|it| it.configuration.sole_owner().is_none());
-            let seal = self.version_before(match pressure {
-                Pressure::None | Pressure::Low => LAG_MILLIS,
-                Pressure::High | Pressure::AtLimit if has_peers => URGENT_LAG_MILLIS,
-                Pressure::High | Pressure::AtLimit => 0,
-            });
-            if self.context.clock.monotonic() >= self.evictions.1 {
+            let seal = self.next_seal(pressure, &candidates);
+            if self.context.clock.monotonic() < self.evictions.1 {
+                candidates.iter().for_each(|it| self.raise(it, None, seal));
+            } else {
                 self.context.store.raise_seal(seal);
                 self.compare_with_owners(&mut candidates, seal).await;
-                candidates.retain(|it| {
-                    it.compared >= self.quorums.cover(it.configuration.owners().len())
-                });
+                for candidate in &candidates {
+                    if let Some(mark) = candidate.covered(seal, self.quorums) {
+                        self.raise(candidate, Some(seal), mark);
+                    }
+                }
             }
-            self.raise(&candidates, seal);
             // Lets other tasks of this thread run.
             self.context.clock.sleep(Duration::from_millis(1)).await;
         }
         self.context.store.drop_covered_ghosts();
+        true
+    }
+
+    /// Without pressure of its own, the node keeps the seal that another owner has set. A higher one would make that owner
+    /// run a further round.
+    fn next_seal(&self, pressure: Pressure, candidates: &[Candidate]) -> Version {
+        let present = self.context.store.seal().unwrap_or_default();
+        let has_peers = candidates
+            .iter()
+            .any(|it| it.configuration.sole_owner().is_none());
+        present.max(self.version_before(match pressure {
+            Pressure::None => return present,
+            Pressure::Low => LAG_MILLIS,
+            Pressure::High | Pressure::AtLimit if has_peers => URGENT_LAG_MILLIS,
+            Pressure::High | Pressure::AtLimit => 0,
+        }))
     }
 
     /// Those of the slots in which this node is a full owner.
@@ -203,28 +245,24 @@ impl Marks {
             snapshot.is_full(*slot).then_some(Candidate {
                 slot: *slot,
                 configuration,
-                compared: 1,
+                cutoffs: Vec::new(),
             })
         };
         slots.iter().filter_map(candidate).collect()
     }
 
-    /// Raises the marks of the slots that are still in their configuration.
-    fn raise(&self, candidates: &[Candidate], version: Version) {
+    /// Raises the cutoff and the mark of a slot, if it is still in its configuration.
+    fn raise(&self, candidate: &Candidate, cutoff: Option<Version>, mark: Version) {
         let NodeContext { map, store, .. } = &self.context;
-        if version.stamp.millis() == 0 {
+        let _changes_blocked = map.snapshot.block_changes();
+        if !(map.snapshot).is_current(candidate.slot, candidate.configuration.id()) {
             return;
         }
-        for Candidate {
-            slot,
-            configuration,
-            ..
-        } in candidates
-        {
-            let _changes_blocked = map.snapshot.block_changes();
-            if map.snapshot.is_current(*slot, configuration.id()) {
-                store.raise_mark(*slot, version);
-            }
+        if let Some(cutoff) = cutoff {
+            store.raise_cutoff(candidate.slot, cutoff);
+        }
+        if mark.stamp.millis() > 0 {
+            store.raise_mark(candidate.slot, mark);
         }
     }
 
@@ -240,27 +278,32 @@ impl Marks {
         }
         for (peer, indexes) in by_peer {
             if self.context.transport.reach(peer.node_id) == LinkState::Up {
-                for index in self.compare(peer, (candidates, indexes), seal).await {
-                    candidates[index].compared += 1;
+                for (index, cutoff) in self.compare(peer, (candidates, indexes), seal).await {
+                    candidates[index].cutoffs.push(cutoff);
                 }
             }
         }
     }
 
-    /// Returns those of the indexes for whose slots this node has the values that the peer had when it was sealed.
+    /// Returns those of the indexes for whose slots this node has the values that the peer had when it reported its cutoff.
     async fn compare(
         &mut self,
         peer: RingMember,
-        (candidates, mut open): (&[Candidate], Vec<usize>),
+        (candidates, mut indexes): (&[Candidate], Vec<usize>),
         seal: Version,
-    ) -> Vec<usize> {
-        let mut complete = Vec::new();
+    ) -> Vec<Reported> {
+        let (mut complete, mut open) = (Vec::new(), BTreeMap::new());
         for _ in 0..COMPARISONS_MAX {
-            let (equal, differing) = self.seal_peer(peer, (candidates, &open), seal).await;
+            let (equal, differing) = self.seal_peer(peer, (candidates, &indexes), seal).await;
             complete.extend(equal);
-            open = differing;
+            open = BTreeMap::from_iter(differing);
+            indexes = open.keys().copied().collect();
         }
-        let copied = open.iter().map(|index| &candidates[*index]);
+        if indexes.is_empty() || !self.may_copy {
+            return complete;
+        }
+        self.copied = Some(self.context.clock.monotonic());
+        let copied = indexes.iter().map(|index| &candidates[*index]);
         let roots: BTreeMap<_, _> = copied
             .map(|it| (it.slot, it.configuration.id().root))
             .collect();
@@ -270,22 +313,23 @@ impl Marks {
             .copy_all(peer, &slots, &roots, &mut refused)
             .await
         {
-            open.retain(|index| !refused.contains(candidates[*index].slot));
+            indexes.retain(|index| !refused.contains(candidates[*index].slot));
             // If the peer is still in the configuration, it has not deleted the slot during the copy.
-            let (equal, differing) = self.seal_peer(peer, (candidates, &open), seal).await;
-            complete.extend(equal.into_iter().chain(differing));
+            let (equal, differing) = self.seal_peer(peer, (candidates, &indexes), seal).await;
+            let before_copy = |(index, _): Reported| Some((index, *open.get(&index)?));
+            complete.extend(equal.into_iter().chain(differing).filter_map(before_copy));
         }
         complete
     }
 
-    /// Seals a peer. Returns the indexes of the slots whose values equal this node's, and those of the slots whose values
-    /// differ. Slots in which the peer has another configuration are in neither list.
+    /// Seals a peer. Returns the slots whose values equal this node's, and those whose values differ. Slots in which the
+    /// peer has another configuration are in neither list.
     async fn seal_peer(
         &self,
         peer: RingMember,
         (candidates, indexes): (&[Candidate], &[usize]),
         seal: Version,
-    ) -> (Vec<usize>, Vec<usize>) {
+    ) -> (Vec<Reported>, Vec<Reported>) {
         let NodeContext {
             store,
             transport,
@@ -311,12 +355,12 @@ impl Marks {
                 return (equal, differing);
             }
         };
-        let answers = result.votes.iter().zip(result.digests);
-        for ((index, before), (vote, theirs)) in indexes.iter().zip(before).zip(answers) {
+        let answers = (result.votes.iter()).zip(result.digests.into_iter().zip(result.cutoffs));
+        for ((index, before), (vote, (theirs, cutoff))) in indexes.iter().zip(before).zip(answers) {
             match vote {
                 None => {}
-                Some(_) if theirs == before || theirs == own(index) => equal.push(*index),
-                Some(_) => differing.push(*index),
+                Some(_) if theirs == before || theirs == own(index) => equal.push((*index, cutoff)),
+                Some(_) => differing.push((*index, cutoff)),
             }
         }
         (equal, differing)

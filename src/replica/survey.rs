@@ -50,11 +50,12 @@ impl Replica {
                     return result;
                 }
                 self.store.raise_seal(*version);
+                self.store.request_cutoffs(voting);
+                let of_slot = |((slot, _), vote): (&(Slot, _), &Option<Vote>)| {
+                    vote.map_or_else(Default::default, |_| self.store.cutoff_and_digest(*slot))
+                };
                 let slots = survey.slots.iter().zip(&before);
-                let digests = slots.map(|((slot, _), vote)| {
-                    vote.map_or(0, |_| self.store.values_digest(*slot).digest)
-                });
-                result.digests = digests.collect();
+                (result.cutoffs, result.digests) = slots.map(of_slot).unzip();
             }
         }
         let after = self.snapshot.load();

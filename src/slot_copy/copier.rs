@@ -119,10 +119,11 @@ impl SlotCopy {
         })
     }
 
-    /// Leaves out the source's marks when the copy is finished. Only slot handoff adopts marks: after other copies, this
-    /// node may still lack values that they cover.
+    /// Leaves out the source's marks and cutoffs when the copy is finished. Only slot handoff adopts them: after other
+    /// copies, this node may still lack values that they cover.
     pub(crate) fn without_marks(mut self) -> Self {
         self.remnants.marks.clear();
+        self.remnants.cutoffs.clear();
         self
     }
 

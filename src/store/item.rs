@@ -54,6 +54,7 @@ pub enum Bound {
     Mark,
     /// The highest version that was ever promised for a key.
     Promised,
+    Cutoff,
 }
 
 impl Item<'_> {

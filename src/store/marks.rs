@@ -6,12 +6,16 @@
 //!
 //! The *seal* is a version up to which the store acknowledges no more writes. It keeps a write that is still in flight
 //! from succeeding below a mark that another owner is about to raise.
+//!
+//! The *cutoff* of a slot does the same for copies. A value that reaches the store by a hint, repair or handoff, and is not
+//! above the cutoff, puts its key in doubt. Otherwise a write that was never acknowledged could reach a quorum below the
+//! mark of an owner that lacks it. One read would return it, and the next one a miss.
 
-use super::{Remnants, Store, ValuesDigest, shard::Shard, totals::Amount};
+use super::{Remnants, SlotSet, Store, ValuesDigest, shard::Shard, source::Source, totals::Amount};
 use crate::{
     key::Slot,
     sync::{atomic::Ordering::Relaxed, lock},
-    version::Version,
+    version::{Stamp, Version},
 };
 
 /// What a ghost above [`Limits::ghosts`](super::Limits::ghosts) takes from the memory for values, in bytes.
@@ -117,10 +121,15 @@ impl Store {
         }
     }
 
-    /// Adopts the marks of an owner from which this store has copied these slots completely. The source has dropped the
-    /// delete or the newer value of each key that its mark covers and that it has not listed, so this store's record of
-    /// such a key is outdated.
-    pub(super) fn adopt_marks(&self, marks: &[(Slot, Version)], remnants: &Remnants) {
+    /// Adopts the marks and cutoffs of an owner from which this store has copied these slots completely. The source has
+    /// dropped the delete or the newer value of each key that its mark covers and that it has not listed, so this store's
+    /// record of such a key is outdated. An unlisted value up to the cutoff is in doubt.
+    pub(super) fn adopt_marks_and_cutoffs(
+        &self,
+        marks: &[(Slot, Version)],
+        cutoffs: &[(Slot, Version)],
+        remnants: &Remnants,
+    ) {
         let mut listed = remnants.listed.clone();
         listed.iter_mut().for_each(|it| it.sort_unstable());
         for (slot, mark) in marks {
@@ -132,6 +141,42 @@ impl Store {
             }
             self.raise_mark_in(&mut shard, *slot, *mark);
         }
+        for (slot, cutoff) in cutoffs {
+            let mut shard = lock(self.shard(*slot));
+            shard.doubt_unlisted((*slot, *cutoff), listed.as_deref().unwrap_or_default());
+            shard.raise_cutoff(*slot, *cutoff);
+        }
+    }
+
+    /// Raises the cutoff of a slot. Call this only when the store lacks few values up to this version, because each of
+    /// them must then be settled.
+    pub fn raise_cutoff(&self, slot: Slot, version: Version) {
+        lock(self.shard(slot)).raise_cutoff(slot, version);
+    }
+
+    /// The cutoff of a slot for other owners, and the digest of its values. A store that evicts has only a mark.
+    pub fn cutoff_and_digest(&self, slot: Slot) -> (Stamp, u64) {
+        let shard = lock(self.shard(slot));
+        let cutoff = shard.cutoff(slot).max(shard.mark(slot));
+        (cutoff.unwrap_or_default().stamp, shard.values_digest(slot))
+    }
+
+    /// Notes that another owner waits until the cutoffs of these slots reach the seal.
+    pub fn request_cutoffs(&self, slots: impl Iterator<Item = Slot>) {
+        lock(&self.requested_cutoffs).extend(slots);
+    }
+
+    /// The requested slots whose cutoffs are still below the seal. Ends the requests.
+    pub fn take_requested_cutoffs(&self) -> SlotSet {
+        let requested = std::mem::take(&mut *lock(&self.requested_cutoffs));
+        let seal = self.seal().unwrap_or_default().stamp;
+        let is_behind = |slot: &Slot| self.cutoff_and_digest(*slot).0 < seal;
+        requested.iter().filter(is_behind).collect()
+    }
+
+    /// Whether a hint or repair must wait because its key would be in doubt, and half of the promises are in use.
+    pub(super) fn has_no_room_for_doubt(&self, shard: &Shard, source: Source) -> bool {
+        source == Source::Background && shard.promises() >= self.promises_per_shard() / 2
     }
 
     /// Raises the seal. When this returns, each client's write up to the version is either stored or will be rejected.

@@ -31,6 +31,11 @@ pub(super) enum Source {
 }
 
 impl Source {
+    /// Whether the record is a hint, or was copied from another owner.
+    pub(super) const fn is_copy(self) -> bool {
+        matches!(self, Self::Background | Self::Handoff)
+    }
+
     pub(super) const fn warmth(self) -> Warmth {
         match self {
             Self::Client | Self::Update | Self::Replacement { .. } | Self::WriteBack => Warmth::Hot,

@@ -116,6 +116,7 @@ pub(crate) fn encode_result(result: SurveyResult) -> peer::SurveyResponse {
         next_cursor: result.keys.next_cursor,
         count: result.count,
         digests: result.digests,
+        cutoffs: result.cutoffs.into_iter().map(Stamp::raw).collect(),
         promised: result.promised.map(encode_ballot),
         ..Default::default()
     }
@@ -149,6 +150,7 @@ pub(crate) fn decode_result(
         },
         count: response.count,
         digests: response.digests,
+        cutoffs: response.cutoffs.into_iter().map(Stamp::from_raw).collect(),
         promised: response.promised.map(decode_ballot),
     })
 }
@@ -231,7 +233,8 @@ mod tests {
         ) {
             let (slots, clock) = (votes.len(), Stamp::from_raw(clock));
             let keys = KeyPage { keys, next_cursor };
-            let result = SurveyResult { votes, clock, keys, count, digests: vec![7; slots], promised };
+            let (digests, cutoffs) = (vec![7; slots], vec![clock; slots]);
+            let result = SurveyResult { votes, clock, keys, count, digests, cutoffs, promised };
             let bytes = encode_result(result.clone()).encode_to_vec();
             let received = peer::SurveyResponse::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(decode_result(received, slots), Ok(result));

@@ -29,6 +29,7 @@ const END: u8 = 16;
 /// A reader skips unknown kinds from this one on.
 const OPTIONAL: u8 = 128;
 pub(super) const FORMER_BOOTS: u8 = 128;
+const CUTOFF: u8 = 129;
 
 /// The flags of a value.
 const TEXT: u8 = 1;
@@ -108,6 +109,10 @@ pub(super) fn put_item(out: &mut Vec<u8>, item: &Item<'_>) {
             out.put_u64_le(ghost.position);
             out.extend([number_of(&CAUSES, ghost.cause), ghost.is_own.into()]);
         }),
+        Item::Bound(Bound::Cutoff, slot, version) => put(out, CUTOFF, |out| {
+            out.put_u16_le(slot.0);
+            put_version(out, version);
+        }),
         Item::Bound(bound, slot, version) => put(out, BOUND, |out| {
             out.push(number_of(&BOUNDS, bound));
             out.put_u16_le(slot.0);
@@ -171,6 +176,7 @@ pub(super) fn next<'a>(items: &mut Fields<'a>) -> Option<Decoded<'a>> {
             let bound = *BOUNDS.get(usize::from(body.u8()?))?;
             Item::Bound(bound, Slot(body.u16()?), body.version()?)
         }
+        CUTOFF => Item::Bound(Bound::Cutoff, Slot(body.u16()?), body.version()?),
         DROP_SLOT => Item::DropSlot(Slot(body.u16()?)),
         FLUSH => Item::Flush(Database::new(body.u8()?)?, body.version()?),
         PATCH => {

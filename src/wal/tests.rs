@@ -163,7 +163,10 @@ fn change(store: &Store, step: u64, random: &mut StdRng) {
     match random.random_range(0..1000) {
         0 => drop(store.flush(&[(Database::new(0).unwrap(), version(step))])),
         1..5 => store.drop_slots(&SlotSet::from_iter([Slot(random.random_range(0..SLOTS))])),
-        5..50 => drop(store.promise(&key, version(step), NOW)),
+        5..50 => {
+            drop(store.promise(&key, version(step), NOW));
+            store.raise_cutoff(key.slot(SLOTS), version(step / 2));
+        }
         50..100 => {
             // The WAL stores large values of updates as differences.
             let (key, mut bytes) = (self::key(step % 2), vec![b'x'; 5000]);
@@ -198,6 +201,7 @@ async fn after_a_crash_the_store_has_what_it_had() {
         for step in 1..=4000 {
             change(&node.store, step, random);
             node.wal.write();
+            assert_eq!(node.wal.failure(), None, "seed {seed}, step {step}");
             assert!(node.disk.bytes() <= LOG_BYTES);
             if step % 5 == 0 {
                 node.upkeep();

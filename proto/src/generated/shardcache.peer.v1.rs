@@ -737,10 +737,14 @@ pub struct PullSlotsResponse {
     /// Absent in older releases.
     #[prost(message, optional, tag = "11")]
     pub omitted: ::core::option::Option<pull_slots_response::Omitted>,
+    /// Per slot: a value up to this version that the sender lacks puts its key in doubt.
+    #[prost(message, repeated, tag = "12")]
+    pub cutoffs: ::prost::alloc::vec::Vec<pull_slots_response::Trace>,
 }
 /// Nested message and enum types in `PullSlotsResponse`.
 pub mod pull_slots_response {
-    /// The places of the records and ghosts that the page omits because the requester holds them. Only for slots with a mark.
+    /// The places of the records and ghosts that the page omits because the requester holds them. Only for slots with a mark
+    /// or a cutoff.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Omitted {
         #[prost(fixed64, repeated, tag = "1")]
@@ -989,8 +993,8 @@ pub mod survey_request {
         Count(u32),
         #[prost(message, tag = "9")]
         Flush(Flush),
-        /// Acknowledge no more writes up to this version, and return the digests of the slots' values. Since version 11 of the
-        /// protocol between nodes.
+        /// Acknowledge no more writes up to this version, and raise the slots' cutoffs to it soon. Return the present cutoffs and
+        /// the digests of the slots' values. Since version 11 of the protocol between nodes.
         #[prost(message, tag = "10")]
         Seal(super::Ballot),
     }
@@ -1022,6 +1026,9 @@ pub struct SurveyResponse {
     /// For a seal: the digest of each slot's values.
     #[prost(fixed64, repeated, tag = "9")]
     pub digests: ::prost::alloc::vec::Vec<u64>,
+    /// For a seal: the timestamp of each slot's cutoff, or 0.
+    #[prost(fixed64, repeated, tag = "10")]
+    pub cutoffs: ::prost::alloc::vec::Vec<u64>,
 }
 /// Nested message and enum types in `SurveyResponse`.
 pub mod survey_response {

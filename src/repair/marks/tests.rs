@@ -36,7 +36,16 @@ fn has_mark(world: &TestCluster, key: &Key) -> bool {
     world.peers.store(OWN).mark(key.slot(SLOTS)).is_some()
 }
 
-fn cut_off(world: &TestCluster, peers: &[NodeId]) {
+/// Raises the cutoffs that a peer was asked for, as its own round would.
+fn raise_cutoffs(world: &TestCluster, peer: NodeId) {
+    let store = world.peers.store(peer);
+    let seal = store.seal().expect("the peer was sealed");
+    for slot in store.take_requested_cutoffs().iter() {
+        store.raise_cutoff(slot, seal);
+    }
+}
+
+fn disconnect(world: &TestCluster, peers: &[NodeId]) {
     for peer in peers {
         world.peers.set_behaviour(*peer, Behaviour::Unreachable);
     }
@@ -47,11 +56,38 @@ async fn a_node_copies_the_values_that_it_lacks_before_it_raises_a_mark_above_th
     let (world, mut marks) = under_pressure().await;
     let missed = key("missed");
     (world.peers.store(PEER)).merge(&missed, record(Duration::ZERO), 0);
-    cut_off(&world, &[OTHER]);
+    disconnect(&world, &[OTHER]);
+    marks.round(Pressure::Low).await;
+    assert!(world.peers.holds(OWN, "missed"));
+    raise_cutoffs(&world, PEER);
     marks.round(Pressure::Low).await;
     assert!(has_mark(&world, &missed));
-    assert!(world.peers.holds(OWN, "missed"));
     assert_eq!(world.peers.store(OWN).stats().tombstones, 0);
+}
+
+#[tokio::test]
+async fn a_mark_waits_for_the_cutoffs_of_a_cover() {
+    let (world, mut marks) = under_pressure().await;
+    for _ in 0..2 {
+        marks.round(Pressure::High).await;
+        assert!(!has_mark(&world, &key("deleted-0")));
+    }
+    raise_cutoffs(&world, OTHER);
+    marks.round(Pressure::High).await;
+    assert!(has_mark(&world, &key("deleted-0")));
+}
+
+#[tokio::test]
+async fn a_node_without_pressure_raises_a_requested_cutoff_to_the_seal_once() {
+    let (world, mut marks) = under_pressure().await;
+    let (store, slot) = (world.peers.store(OWN), Slot(1));
+    let seal = marks.version_before(5_000);
+    store.raise_seal(seal);
+    for expects_round in [true, false] {
+        store.request_cutoffs([slot].into_iter());
+        assert_eq!(marks.round(Pressure::None).await, expects_round);
+        assert_eq!(store.cutoff_and_digest(slot).0, seal.stamp);
+    }
 }
 
 #[tokio::test]
@@ -67,7 +103,7 @@ async fn the_compared_owners_acknowledge_no_write_below_the_mark() {
 #[tokio::test]
 async fn without_a_cover_the_tombstones_stay() {
     let (world, mut marks) = under_pressure().await;
-    cut_off(&world, &[OTHER]);
+    disconnect(&world, &[OTHER]);
     world.peers.set_broken(&[PEER]);
     marks.round(Pressure::High).await;
     assert!(!has_mark(&world, &key("deleted-0")));

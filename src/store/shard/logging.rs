@@ -84,6 +84,7 @@ impl Shard {
             let bounds = [
                 (Bound::Floor, self.floor_of(slot)),
                 (Bound::Mark, self.mark(slot)),
+                (Bound::Cutoff, self.cutoff(slot)),
                 (Bound::Promised, self.promised(slot)),
             ];
             let bound = |(kind, it): (Bound, Option<Version>)| Some(Item::Bound(kind, slot, it?));

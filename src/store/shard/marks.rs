@@ -1,7 +1,7 @@
-//! The marks of a shard's slots, and its seal. `store::marks` explains both.
+//! The marks and cutoffs of a shard's slots. `store::marks` explains both.
 
 use super::{
-    Item, MissCause, Position, Revision, Shard,
+    Item, MissCause, Position, Probe, Revision, Shard,
     head::{GHOST, Head},
     pages::Queue,
     records::Stored,
@@ -24,6 +24,40 @@ impl Shard {
         if self.mark(slot) < Some(version) {
             self.log(Item::Bound(Bound::Mark, slot, version));
             self.note_mark(slot, version);
+        }
+    }
+
+    pub(in crate::store) fn cutoff(&self, slot: Slot) -> Option<Version> {
+        self.cutoffs[self.span(slot)]
+    }
+
+    pub(in crate::store) fn raise_cutoff(&mut self, slot: Slot, version: Version) {
+        if self.cutoff(slot) < Some(version) {
+            self.log(Item::Bound(Bound::Cutoff, slot, version));
+            let span = self.span(slot);
+            self.cutoffs[span] = Some(version);
+        }
+    }
+
+    /// Puts the values of a slot in doubt that are not above another owner's cutoff, and whose positions are not `listed`.
+    pub(in crate::store) fn doubt_unlisted(
+        &mut self,
+        (slot, cutoff): (Slot, Version),
+        listed: &[u64],
+    ) {
+        let is_late = |it: &Stored| {
+            it.head.is_value()
+                && it.head.version <= cutoff
+                && listed.binary_search(&it.position.0).is_err()
+                && Some(it.head.version) > self.floor(&self.probe_of(it))
+        };
+        let records = self.walk_keys(Position::first(slot)..Position::end(slot));
+        let late = records
+            .filter(is_late)
+            .map(|it| (it.position, self.probe_of(&it).to_key()));
+        for (position, key) in Vec::from_iter(late) {
+            let bytes = key.bytes();
+            self.adopt_promise(&Probe { position, bytes }, cutoff);
         }
     }
 

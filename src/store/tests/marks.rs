@@ -1,4 +1,4 @@
-//! Marks, seals and the limit for tombstones.
+//! Marks, seals, cutoffs and the limit for tombstones.
 
 use super::*;
 
@@ -69,6 +69,62 @@ fn a_seal_rejects_writes_but_not_copies() {
 }
 
 #[test]
+fn a_copy_up_to_the_cutoff_puts_its_key_in_doubt() {
+    let (store, cutoff) = (one_slot(1 << 20), version(5));
+    store.write(&key("early"), value(3), 0);
+    store.raise_cutoff(SLOT, cutoff);
+    assert_eq!(store.merge(&key("early"), value(3), 0), Applied::Same);
+    assert_eq!(store.merge(&key("late"), value(4), 0), STORED);
+    assert_eq!(store.take_over(&key("handed over"), value(4), 0), STORED);
+    assert_eq!(store.merge(&key("newer"), value(6), 0), STORED);
+    assert_eq!(store.peek(&key("early"), 0), Lookup::Hit(value(3)));
+    assert_eq!(store.peek(&key("newer"), 0), Lookup::Hit(value(6)));
+    for name in ["late", "handed over"] {
+        assert_eq!(store.read(&key(name), 0), Lookup::InDoubt);
+        assert_eq!(
+            store.write(&key(name), value(4), 0),
+            Applied::Promised { version: cutoff }
+        );
+    }
+}
+
+#[test]
+fn late_copies_leave_half_of_the_promises_to_updates() {
+    let store = Store::new(Limits {
+        promises: 10,
+        slots: 1,
+        ..AMPLE
+    });
+    store.raise_cutoff(SLOT, version(5));
+    let stored = (0..20).filter(|id| store.merge(&padded(*id), value(4), 0) == STORED);
+    assert_eq!(stored.count(), 5);
+    assert!(store.promise(&key("updated"), version(6), 0).is_ok());
+}
+
+/// Adopts what the source has besides records, as at the end of a handoff.
+fn finish_handoff(store: &Store, source: &Store) {
+    let all = SlotSet::all(1);
+    let mut page = source.scan(&all, 0, 1 << 20, &store.held(&all, 10).unwrap(), 0);
+    store.complete_listing(&mut page.remnants, &page.records);
+    store.take_remnants(&page.remnants, |_, _| true, |_| true);
+}
+
+#[test]
+fn a_new_owner_doubts_the_values_that_its_source_lacks_below_its_cutoff() {
+    let (store, source) = (one_slot(1 << 20), one_slot(1 << 20));
+    source.write(&key("shared"), value(3), 0);
+    source.raise_cutoff(SLOT, version(5));
+    for (name, millis) in [("shared", 3), ("late", 4), ("newer", 9)] {
+        store.write(&key(name), value(millis), 0);
+    }
+    finish_handoff(&store, &source);
+    assert_eq!(store.read(&key("shared"), 0), Lookup::Hit(value(3)));
+    assert_eq!(store.read(&key("late"), 0), Lookup::InDoubt);
+    assert_eq!(store.read(&key("newer"), 0), Lookup::Hit(value(9)));
+    assert_eq!(store.cutoff_and_digest(SLOT).0, version(5).stamp);
+}
+
+#[test]
 fn a_new_owner_removes_the_values_whose_tombstones_its_source_has_dropped() {
     let (store, source) = (one_slot(1 << 20), one_slot(1 << 20));
     for name in ["kept", "deleted"] {
@@ -78,10 +134,7 @@ fn a_new_owner_removes_the_values_whose_tombstones_its_source_has_dropped() {
     store.write(&key("newer"), value(9), 0);
     source.write(&key("deleted"), tombstone(5), 0);
     source.raise_mark(SLOT, version(5));
-    let all = SlotSet::all(1);
-    let mut page = source.scan(&all, 0, 1 << 20, &store.held(&all, 10).unwrap(), 0);
-    store.complete_listing(&mut page.remnants, &page.records);
-    store.take_remnants(&page.remnants, |_, _| true, |_| true);
+    finish_handoff(&store, &source);
     assert_eq!(store.peek(&key("kept"), 0), Lookup::Hit(value(3)));
     assert_eq!(store.peek(&key("newer"), 0), Lookup::Hit(value(9)));
     assert_eq!(store.peek(&key("deleted"), 0), ghost_of(5));

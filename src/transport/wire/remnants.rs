@@ -1,5 +1,5 @@
-//! Encodes *remnants*, which are what slot copies contain besides records: database flushes, ghosts, floors, marks and
-//! promises. The glossary in `docs/internals/architecture.md` defines the last four.
+//! Encodes *remnants*, which are what slot copies contain besides records: database flushes, ghosts, floors, marks,
+//! cutoffs and promises. The glossary in `docs/internals/architecture.md` defines the last five.
 
 use shard_cache_proto::peer::{
     self,
@@ -32,6 +32,7 @@ pub(crate) fn encode_remnants(remnants: &Remnants) -> peer::PullSlotsResponse {
             .collect(),
         floors: of_slots(&remnants.floors),
         marks: of_slots(&remnants.marks),
+        cutoffs: of_slots(&remnants.cutoffs),
         omitted: remnants.listed.clone().map(|places| Omitted { places }),
         promises: promises.collect(),
         promised: of_slots(&remnants.promised),
@@ -93,6 +94,7 @@ pub(crate) fn decode_remnants(response: &peer::PullSlotsResponse) -> Remnants {
         ghosts: ghosts.map(|trace| (trace.place, version(trace))).collect(),
         floors: of_slots(&response.floors),
         marks: of_slots(&response.marks),
+        cutoffs: of_slots(&response.cutoffs),
         listed: response.omitted.as_ref().map(|it| it.places.clone()),
         promises: promises.collect(),
         promised: of_slots(&response.promised),
