@@ -10,10 +10,11 @@ use super::{
     cpu_time::speed,
     judged::JudgedRun,
     report_file::ReportArguments,
-    run::{OutputOptions, RunParameters},
+    run::{OutputOptions, RunParameters, named},
 };
 use crate::{
     options::Options,
+    plant::PlantedBug,
     scenario::{Scenario, read_file},
 };
 
@@ -22,6 +23,9 @@ use crate::{
 pub struct ScenarioArguments {
     /// The scenario, as YAML.
     pub file: PathBuf,
+    /// Plant a known bug in every node.
+    #[arg(long, value_name = "NAME", value_parser = named::<PlantedBug>)]
+    pub plant: Option<PlantedBug>,
     #[command(flatten)]
     pub output_options: OutputOptions,
     /// Fail with exit code 8 if the run is less than this many times as fast as real time.
@@ -80,7 +84,8 @@ fn open(file: &Path) -> Result<(Scenario, Options), Exit> {
 
 /// Runs the command. An error is the exit code.
 pub fn run(arguments: &ScenarioArguments) -> Result<Exit, Exit> {
-    let (scenario, options) = open(&arguments.file)?;
+    let (scenario, mut options) = open(&arguments.file)?;
+    options.plant = arguments.plant;
     let judged = arguments.output_options.run(options)?;
     let (full, text) = (judged.to_report(), judged.text());
     println!("{text}");

@@ -120,13 +120,32 @@ const CASES: &[Case] = &[
     drawn(PlantedBug::ReplyBeforeSync, 13, 30, &[]),
 ];
 
+/// The bugs that random faults rarely reveal, each with the file in `sim/scenarios` that does.
+const SCENARIOS: &[(PlantedBug, &str)] = &[
+    (PlantedBug::CutoffClaimed, "late-writes.yaml"),
+    (
+        PlantedBug::MarksNotCopied,
+        "copy-from-an-outdated-owner.yaml",
+    ),
+    (PlantedBug::OutdatedKept, "copy-from-an-outdated-owner.yaml"),
+    (PlantedBug::MissTrusted, "updates-in-a-full-cache.yaml"),
+    (
+        PlantedBug::PowerLossIgnored,
+        "power-loss-in-a-partition.yaml",
+    ),
+    (PlantedBug::StaleLogUsed, "outdated-logs.yaml"),
+    (PlantedBug::FailedLogUsed, "outdated-logs.yaml"),
+];
+
 /// The options of the run that is known to reveal a bug. They do not plant it.
 pub fn options(plant: PlantedBug) -> Option<Options> {
-    if plant == PlantedBug::PowerLossIgnored {
-        // Random faults rarely cut off the right node at the moment of a power loss.
-        let file =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/power-loss-in-a-partition.yaml");
-        return Some(read_file(&file).ok()?.options(String::new()));
+    if let Some((_, name)) = SCENARIOS.iter().find(|it| it.0 == plant) {
+        let scenarios = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+        return Some(
+            read_file(&scenarios.join(name))
+                .ok()?
+                .options(String::new()),
+        );
     }
     let case = CASES.iter().find(|it| it.plant == plant)?;
     let duration = Duration::from_secs(case.seconds);

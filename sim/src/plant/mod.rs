@@ -110,8 +110,16 @@ pub enum PlantedBug {
     FloorRaised,
     /// A sealed owner raises its marks to the seal, although it has not compared its values with other owners.
     ValuesNotCompared,
+    /// An owner reports a cutoff that it has not reached, so it still confirms older values that repair brings.
+    CutoffClaimed,
     /// An owner does not report its mark to a read.
     MarkUnreported,
+    /// When a new owner copies a slot, it does not receive the marks of the previous owners.
+    MarksNotCopied,
+    /// A new owner keeps values whose tombstones its source has dropped.
+    OutdatedKept,
+    /// If a read finds no value, the node reports a conditional update as not applied, and stores no tombstone.
+    MissTrusted,
     /// A node does not notice that its machine has lost power, and keeps its boot id.
     PowerLossIgnored,
     /// A node does not tell its peers that it is a successor.
@@ -120,6 +128,10 @@ pub enum PlantedBug {
     SuccessorIsFull,
     /// With `sync: batch`, a node replies before it has synced.
     ReplyBeforeSync,
+    /// Peers do not tell a restarting node that its log is an old copy.
+    StaleLogUsed,
+    /// Peers report a log that has failed as they would report a backup.
+    FailedLogUsed,
 }
 
 impl PlantedBug {
@@ -138,14 +150,19 @@ impl PlantedBug {
             Self::AnyConfiguration | Self::PullUnsealed | Self::SettledEarly => {
                 Invariant::FullCovers
             }
-            Self::NoTombstone | Self::TombstonePurgedEarly | Self::MarkUnreported => {
-                Invariant::NoResurrection
-            }
+            Self::NoTombstone
+            | Self::TombstonePurgedEarly
+            | Self::MarkUnreported
+            | Self::MarksNotCopied
+            | Self::OutdatedKept
+            | Self::StaleLogUsed
+            | Self::FailedLogUsed => Invariant::NoResurrection,
             Self::NewerIgnored => Invariant::WriteOrder,
             Self::DigestSkipped | Self::DriftMerged => Invariant::Convergence,
             Self::ExpiryRestarted | Self::HintBeyondExpiry => Invariant::Expiry,
             Self::NoWriteBack
             | Self::GhostIgnored
+            | Self::CutoffClaimed
             | Self::ChangesDropped
             | Self::SessionFrozen
             | Self::PowerLossIgnored
@@ -159,6 +176,7 @@ impl PlantedBug {
             | Self::DoubtServed
             | Self::DoubtStored
             | Self::UpdateRepeated
+            | Self::MissTrusted
             | Self::WatchForgotten
             | Self::AbortedExecApplied => Invariant::Linearizable,
             Self::FlushForgotten => Invariant::FlushFinal,
@@ -173,7 +191,7 @@ impl PlantedBug {
 
     /// Whether only runs with little room for tombstones, ghosts or values can reveal the bug.
     pub fn needs_scarcity(self) -> bool {
-        (Self::FloorRaised..=Self::MarkUnreported).contains(&self)
+        (Self::FloorRaised..=Self::MissTrusted).contains(&self)
     }
 
     /// The start count from which the simulator derives a node's boot id. `life` is the real number of starts. With the

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use shard_cache::{
     api::peer::PeerParts,
     key::{Key, Slot},
+    ring::roster::GIVEN_UP_MARK_MULTIPLE,
     store::{Body, Form, Inventory, Record, Remnants, SlotSet},
     transport::records,
     version::{Stamp, Version},
@@ -251,12 +252,36 @@ impl Tamper for peer::ExchangeSlotsResponse {}
 impl Tamper for peer::DeliverResponse {}
 impl Tamper for peer::Introduction {}
 impl Tamper for peer::PullSlotsRequest {}
-impl Tamper for peer::PushPullRequest {}
-impl Tamper for peer::PushPullResponse {}
 impl Tamper for peer::DrainRequest {}
 impl Tamper for peer::DrainResponse {}
 impl Tamper for peer::ReportRequest {}
 impl Tamper for peer::ReportResponse {}
+
+impl Tamper for peer::PushPullRequest {
+    fn tamper(&mut self, plant: PlantedBug) {
+        self.recovery.iter_mut().for_each(|it| it.tamper(plant));
+    }
+}
+
+impl Tamper for peer::PushPullResponse {
+    fn tamper(&mut self, plant: PlantedBug) {
+        self.recovery.iter_mut().for_each(|it| it.tamper(plant));
+    }
+}
+
+impl Tamper for peer::Recovery {
+    fn tamper(&mut self, plant: PlantedBug) {
+        match plant {
+            PlantedBug::StaleLogUsed => self.marks.clear(),
+            PlantedBug::FailedLogUsed => {
+                let marks = self.marks.iter_mut().map(|it| &mut it.position);
+                let given_up = marks.filter(|it| it.is_multiple_of(GIVEN_UP_MARK_MULTIPLE));
+                given_up.for_each(|it| *it = it.saturating_sub(1));
+            }
+            _ => {}
+        }
+    }
+}
 
 impl Tamper for peer::DeliverRequest {
     fn tamper(&mut self, plant: PlantedBug) {
@@ -322,6 +347,9 @@ impl Tamper for peer::SurveyResponse {
         if plant == PlantedBug::KeysLeftOut {
             self.keys.retain(|key| key.last() != Some(&b'7'));
         }
+        if plant == PlantedBug::CutoffClaimed {
+            self.cutoffs.fill(self.clock);
+        }
     }
 }
 
@@ -362,6 +390,11 @@ impl Tamper for peer::PullSlotsResponse {
                 self.ghosts.clear();
                 self.marks.clear();
             }
+            PlantedBug::MarksNotCopied => {
+                self.marks.clear();
+                self.cutoffs.clear();
+            }
+            PlantedBug::OutdatedKept => self.omitted = None,
             PlantedBug::PromisesNotCopied => {
                 self.promises.clear();
                 self.promised.clear();
