@@ -21,7 +21,7 @@ use crate::{
     replica::MergeResult,
     ring::RingMember,
     slot_set::SlotSet,
-    store::{Inventory, Record, Remnants},
+    store::{Inventory, Record, Remnants, ScanPage, Store},
     telemetry::traces::{self, KeyValue, Span},
     transport::records::{self, NotRecords},
     transport::{CallError, PageRequest},
@@ -50,6 +50,10 @@ pub(crate) struct SlotCopy {
     asked: Option<Monotonic>,
     /// Versions of removed values from the pages so far, for [`finish`](Self::finish).
     remnants: Remnants,
+    /// The slots whose mark has risen between two of their pages.
+    with_risen_mark: SlotSet,
+    /// Whether the pages belong to the second pass over these slots.
+    is_second_pass: bool,
 }
 
 /// The result of one page.
@@ -73,6 +77,8 @@ impl SlotCopy {
             cursor: Some(0),
             asked: None,
             remnants: Remnants::default(),
+            with_risen_mark: SlotSet::new(),
+            is_second_pass: false,
         }
     }
 
@@ -109,8 +115,8 @@ impl SlotCopy {
         let now = clock.monotonic();
         let pause = limiter.charge(bytes, now.saturating_sub(asked), now);
         self.asked = None;
+        self.add_remnants(page.remnants);
         self.cursor = page.next_cursor;
-        self.remnants.add(page.remnants);
         Ok(CopiedPage {
             records: count,
             bytes: bytes as u64,
@@ -119,11 +125,33 @@ impl SlotCopy {
         })
     }
 
+    fn add_remnants(&mut self, mut remnants: Remnants) {
+        if self.is_second_pass {
+            remnants.remove_marks_and_cutoffs();
+        }
+        let continued = self.cursor.and_then(ScanPage::continued_slot);
+        let marks = remnants.marks.iter().filter(|it| Some(it.0) == continued);
+        let risen = marks.filter(|it| !self.remnants.marks.contains(it));
+        self.with_risen_mark.extend(risen.map(|it| it.0));
+        self.remnants.add(remnants);
+    }
+
+    /// If the last page was merged, begins a second pass over the slots whose mark has risen during the copy. Their earlier
+    /// pages lack the values that were written meanwhile, and [`finish`](Self::finish) would take these for deleted.
+    pub(crate) fn catch_up_with_marks(&mut self, store: &Store) {
+        if self.is_complete() && !self.with_risen_mark.is_empty() {
+            self.slots = std::mem::take(&mut self.with_risen_mark);
+            self.held = store
+                .held(&self.slots, HELD_RECORDS_MAX)
+                .unwrap_or_default();
+            (self.cursor, self.is_second_pass) = (Some(0), true);
+        }
+    }
+
     /// Leaves out the source's marks and cutoffs when the copy is finished. Only slot handoff adopts them: after other
     /// copies, this node may still lack values that they cover.
     pub(crate) fn without_marks(mut self) -> Self {
-        self.remnants.marks.clear();
-        self.remnants.cutoffs.clear();
+        self.remnants.remove_marks_and_cutoffs();
         self
     }
 

@@ -230,6 +230,7 @@ impl SlotHandoff {
         let mut copy = SlotCopy::new(source, set.clone(), held);
         while !copy.is_complete() {
             let page = self.next_page(&mut copy, &slots).await?;
+            copy.catch_up_with_marks(&self.context.store);
             let metrics = &self.context.metrics;
             metrics.slot_pages.inc();
             metrics.slot_records.inc_by(page.records);

@@ -7,7 +7,7 @@ use super::*;
 use crate::{
     ring::table::SlotTable,
     slot_copy::slots::Slots,
-    store::{Inventory, Lookup},
+    store::{Body, Form, Inventory, Lookup, Record, Value},
     telemetry::traces::Tracer,
     test_nodes::{
         FORMER, LeapClock, OTHER, OWN, PEER, Peers, QUORUMS, SLOTS, key, member, record, ring_of,
@@ -106,4 +106,67 @@ async fn a_source_that_becomes_full_during_the_copy_is_copied_again() {
         "the full owner lacks an acknowledged write: {held:?}"
     );
     assert!(peers.pages_of(PEER).len() >= 2);
+}
+
+/// `PEER` sends a slot in several pages. After the first one, it stores new values and raises its mark above them.
+#[tokio::test]
+async fn a_mark_that_rises_during_the_copy_hides_no_value() {
+    let (first, second) = (
+        ring_of(&[PEER, OTHER, FORMER]),
+        ring_of(&[OWN, PEER, OTHER]),
+    );
+    let clock = Arc::new(LeapClock::default());
+    let peers = Peers::new(SLOTS, &[OWN, PEER, OTHER], clock, Tracer::off());
+    let [own, peer, other] = [OWN, PEER, OTHER].map(|node| Node::new(&peers, node));
+    let slot = Slot(0);
+    let keys = |prefix: &str, count| {
+        let all = (0..).map(|number| key(&format!("{prefix}-{number}")));
+        Vec::from_iter(all.filter(|it| it.slot(SLOTS) == slot).take(count))
+    };
+    let large = Record {
+        body: Body::Value(Value {
+            bytes: vec![0; 40_000].into(),
+            form: Form::Bytes,
+        }),
+        ..record(Duration::ZERO)
+    };
+    for key in keys("large", 10) {
+        peer.context.store.merge(&key, large.clone(), 0);
+    }
+    for node in [&peer, &other] {
+        node.slots.form(&first);
+        node.slots.set_ring(Arc::clone(&second));
+    }
+    own.slots.set_ring(Arc::clone(&second));
+    peer.pull(slot, &other);
+    let present = |node| shown(node, Liveness::Alive, Phase::Active);
+    peers.show(vec![present(OWN), present(PEER)]);
+
+    // `OWN` receives half of the new values too.
+    let (written, value) = (keys("written", 20), record(Duration::from_millis(10)));
+    let (stores, late) = (
+        [PEER, OWN].map(|it| Arc::clone(peers.store(it))),
+        written.clone(),
+    );
+    peers.after_page(move || {
+        for (store, keys) in stores.iter().zip([&late[..], &late[..10]]) {
+            for key in keys {
+                store.write(key, value.clone(), 0);
+            }
+        }
+        stores[0].raise_mark(slot, value.version);
+    });
+    let poller = SlotPoller {
+        context: own.context.clone(),
+        slots: Arc::clone(&own.slots),
+    };
+    let mut handoff = SlotHandoff::new(poller, 1 << 30, StdRng::seed_from_u64(1));
+    for _ in 0..10 {
+        handoff.round().await;
+    }
+    assert!(own.context.store.mark(slot).is_some());
+    for key in written {
+        let held = own.context.store.peek(&key, 0);
+        assert!(matches!(held, Lookup::Hit(_)), "{key:?}: {held:?}");
+    }
 }
