@@ -24,7 +24,7 @@ use crate::{
         },
         read::{ReadPlan, SettlePolicy},
         recorder::Recorder,
-        request::{CommandResult, Consistency, RequestError, RequestOptions, Unavailable},
+        request::{CommandResult, Consistency, Detail, RequestError, RequestOptions, Unavailable},
     },
     key::Key,
     operation::{Failure, Lease, Projection, QueuedUpdate},
@@ -459,15 +459,28 @@ impl Coordinator {
 
     /// Settles a key if all its owners answer, and returns whether it succeeded. Without one of them, the others might not
     /// be able to tell that the value is current, and would delete it.
+    ///
+    /// A node that is about to evict leaves a key alone if a quorum finds its value. It has probably evicted this value,
+    /// and settling would store it again.
     pub async fn settle_on_all(self: Arc<Self>, key: Key) -> bool {
         let arrived = self.clock.monotonic();
-        let options = RequestOptions {
-            consistency: Consistency::All,
-            ..RequestOptions::quorum(arrived, arrived + SETTLE_TIMEOUT)
-        };
+        let quorum = RequestOptions::quorum(arrived, arrived + SETTLE_TIMEOUT);
         let recorder = Recorder::off(&self);
-        let read = self.read(&key, ReadPlan::of(Projection::Version), options, &recorder);
-        read.await.is_ok() && self.settle(&key, options).await.is_ok()
+        let read = |options| self.read(&key, ReadPlan::of(Projection::Version), options, &recorder);
+        if self.store.is_about_to_evict() {
+            let without_access = RequestOptions {
+                detail: Detail::Inspected,
+                ..quorum
+            };
+            if read(without_access).await.is_ok_and(|it| it.found) {
+                return true;
+            }
+        }
+        let all = RequestOptions {
+            consistency: Consistency::All,
+            ..quorum
+        };
+        read(all).await.is_ok() && self.settle(&key, all).await.is_ok()
     }
 
     /// Settles keys with old promises, because the coordinators that got these promises have probably failed before

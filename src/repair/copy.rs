@@ -133,10 +133,7 @@ impl Copier {
 
     /// Settles keys until one fails. Returns the keys that may still differ.
     async fn settle_all<'a>(&self, keys: &'a [Key]) -> &'a [Key] {
-        // In a full cache, most of these are values that this node has evicted. Settling would store them again.
-        let Some(settle) =
-            (self.settle.as_ref()).filter(|_| !self.context.store.is_about_to_evict())
-        else {
+        let Some(settle) = &self.settle else {
             return &[];
         };
         for (number, some) in keys.chunks(SETTLED_KEYS_MAX).enumerate() {

@@ -44,6 +44,9 @@ const URGENT_LAG_MILLIS: u64 = 500;
 const UNSEALED_LAG_MILLIS: u64 = 10_000;
 /// The slots of one survey.
 const SURVEYED_SLOTS_MAX: usize = 2048;
+/// After the store has visited this many records to drop tombstones, the task pauses, so that requests can run.
+const STEP_RECORDS: usize = 8192;
+const STEP_PAUSE: Duration = Duration::from_millis(1);
 /// How often digests are compared before a slot is copied. A single difference is usually a write in flight.
 const COMPARISONS_MAX: usize = 4;
 /// Shortest time between two rounds that copy slots. Digests can differ until anti-entropy has settled a key.
@@ -200,23 +203,18 @@ impl Marks {
                     .saturating_sub(UNSEALED_LAG_MILLIS);
                 let agreed = Version::new(Stamp::new(millis, 0), 0);
                 let mark = agreed.min(self.version_before(UNSEALED_LAG_MILLIS));
-                candidates.iter().for_each(|it| self.raise(it, None, mark));
+                self.raise(&candidates, None, |_| Some(mark)).await;
                 continue;
             }
             let seal = self.next_seal(pressure, &candidates);
             if self.context.clock.monotonic() < self.evictions.1 {
-                candidates.iter().for_each(|it| self.raise(it, None, seal));
+                self.raise(&candidates, None, |_| Some(seal)).await;
             } else {
                 self.context.store.raise_seal(seal);
                 self.compare_with_owners(&mut candidates, seal).await;
-                for candidate in &candidates {
-                    if let Some(mark) = candidate.covered(seal, self.quorums) {
-                        self.raise(candidate, Some(seal), mark);
-                    }
-                }
+                let mark_of = |it: &Candidate| it.covered(seal, self.quorums);
+                self.raise(&candidates, Some(seal), mark_of).await;
             }
-            // Lets other tasks of this thread run.
-            self.context.clock.sleep(Duration::from_millis(1)).await;
         }
         self.context.store.drop_covered_ghosts();
         true
@@ -251,19 +249,34 @@ impl Marks {
         slots.iter().filter_map(candidate).collect()
     }
 
-    /// Raises the cutoff and the mark of a slot, if it is still in its configuration.
-    fn raise(&self, candidate: &Candidate, cutoff: Option<Version>, mark: Version) {
-        let NodeContext { map, store, .. } = &self.context;
-        let _changes_blocked = map.snapshot.block_changes();
-        if !(map.snapshot).is_current(candidate.slot, candidate.configuration.id()) {
-            return;
+    /// Raises the cutoffs and marks of the slots that get a mark from `mark_of`, and are still in their configuration.
+    async fn raise(
+        &self,
+        candidates: &[Candidate],
+        cutoff: Option<Version>,
+        mark_of: impl Fn(&Candidate) -> Option<Version>,
+    ) {
+        let NodeContext {
+            map, store, clock, ..
+        } = &self.context;
+        let raise_one = |candidate: &Candidate| {
+            let (slot, mark) = (candidate.slot, mark_of(candidate)?);
+            let _changes_blocked = map.snapshot.block_changes();
+            (map.snapshot.is_current(slot, candidate.configuration.id())).then_some(())?;
+            if let Some(cutoff) = cutoff {
+                store.raise_cutoff(slot, cutoff);
+            }
+            (mark.stamp.millis() > 0).then(|| store.raise_mark(slot, mark))
+        };
+        let mut visited = 0;
+        for candidate in candidates {
+            visited += raise_one(candidate).unwrap_or(0);
+            if visited >= STEP_RECORDS {
+                visited = 0;
+                clock.sleep(STEP_PAUSE).await;
+            }
         }
-        if let Some(cutoff) = cutoff {
-            store.raise_cutoff(candidate.slot, cutoff);
-        }
-        if mark.stamp.millis() > 0 {
-            store.raise_mark(candidate.slot, mark);
-        }
+        clock.sleep(STEP_PAUSE).await;
     }
 
     /// Compares the candidates with all their reachable owners, not only with a cover. This node then also gets the values

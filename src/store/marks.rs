@@ -94,17 +94,18 @@ impl Store {
     }
 
     /// Raises the mark of a slot, and drops the tombstones up to it. The store must have all acknowledged values of the
-    /// slot up to this version, except for those that it has evicted.
-    pub fn raise_mark(&self, slot: Slot, version: Version) {
-        self.raise_mark_in(&mut lock(self.shard(slot)), slot, version);
+    /// slot up to this version, except for those that it has evicted. Returns the number of records that it has visited.
+    pub fn raise_mark(&self, slot: Slot, version: Version) -> usize {
+        self.raise_mark_in(&mut lock(self.shard(slot)), slot, version)
     }
 
-    pub(super) fn raise_mark_in(&self, shard: &mut Shard, slot: Slot, version: Version) {
-        let dropped = self.change(shard, |it| {
+    pub(super) fn raise_mark_in(&self, shard: &mut Shard, slot: Slot, version: Version) -> usize {
+        let (dropped, visited) = self.change(shard, |it| {
             it.raise_mark(slot, version);
             it.drop_covered_tombstones(slot)
         });
         (self.totals.tombstones_dropped).fetch_add(dropped as u64, Relaxed);
+        visited
     }
 
     /// Drops excess ghosts that wait behind those of slots whose marks cannot rise.

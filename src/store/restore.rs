@@ -132,7 +132,9 @@ impl Store {
             Item::Bound(Bound::Floor, slot, version) => {
                 self.change(shard, |it| it.raise_floor(slot, version));
             }
-            Item::Bound(Bound::Mark, slot, version) => self.raise_mark_in(shard, slot, version),
+            Item::Bound(Bound::Mark, slot, version) => {
+                self.raise_mark_in(shard, slot, version);
+            }
             Item::Bound(Bound::Cutoff, slot, version) => shard.raise_cutoff(slot, version),
             Item::Bound(Bound::Promised, slot, version) => shard.raise_promised(slot, version),
             Item::DropSlot(slot) => self.change(shard, |it| it.drop_slot(slot)),

@@ -220,7 +220,8 @@ metrics! {
     repair_records: Counter,
     /// Bytes of records that this node copied from other owners, for anti-entropy.
     repair_bytes: Counter,
-    /// Keys that anti-entropy wrote again to all their owners, because another owner had a value below this node's mark.
+    /// Keys that anti-entropy settled, or in a full cache found intact, after another owner had sent a value below this
+    /// node's mark.
     repair_settled: Counter = "repair_keys_settled",
     /// Times that this node tried to raise the marks of its slots, so that it can drop tombstones and ghosts.
     mark_rounds: Counter,

@@ -70,19 +70,21 @@ impl Shard {
         self.tombstone_digests[self.span(slot)] != 0
     }
 
-    /// Drops the tombstones of a slot that its mark covers, and returns their number.
-    pub(in crate::store) fn drop_covered_tombstones(&mut self, slot: Slot) -> usize {
+    /// Drops the tombstones of a slot that its mark covers, and returns their number, and that of the visited records.
+    pub(in crate::store) fn drop_covered_tombstones(&mut self, slot: Slot) -> (usize, usize) {
         if !self.has_tombstones(slot) {
-            return 0;
+            return (0, 0);
         }
         let (mark, pages) = (self.mark(slot), &self.pages);
         let locations = self.index.walk(Position::first(slot)..Position::end(slot));
+        let mut visited = 0;
+        let locations = locations.inspect(|_| visited += 1);
         let tombstones = locations.filter(|it| pages.queue(*it) == Queue::Tombstones);
         let covered = tombstones.filter(|it| Some(pages.head(*it).version) <= mark);
         let covered = Vec::from_iter(covered.map(|it| self.stored_at(it)));
         let count = covered.len();
         self.remove_all(covered);
-        count
+        (count, visited)
     }
 
     /// Replaces the records and ghosts of a slot that another owner's mark covers, and whose positions are not `listed`,
