@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use super::PlantedBug;
 use crate::{
-    fault::FaultKind::{self, ClockJump, Isolate, Join, Kill, Leave, Pause, Slow},
+    fault::FaultKind::{self, ClockJump, Isolate, Kill, Pause, Slow},
     options::Options,
     scenario::read_file,
 };
@@ -54,12 +54,11 @@ const CASES: &[Case] = &[
     case(PlantedBug::AckBeforeStore, 2, 10),
     case(PlantedBug::NoTombstone, 0, 10),
     case(PlantedBug::AnyConfiguration, 8, 30),
-    case(PlantedBug::TombstonePurgedEarly, 0, 30),
     drawn(PlantedBug::DriftMerged, 15, 60, &[Kill, Pause, ClockJump]),
     case(PlantedBug::NewerIgnored, 6, 10),
     drawn(PlantedBug::HintCounted, 0, 60, &[]),
     drawn(PlantedBug::HintBeyondExpiry, 12, 60, &[]),
-    case(PlantedBug::DigestSkipped, 15, 10),
+    drawn(PlantedBug::DigestSkipped, 56, 10, &[]),
     case(PlantedBug::GhostIgnored, 15, 10),
     drawn(PlantedBug::EmptyPull, 2, 60, &[]),
     drawn(PlantedBug::ExpiryRestarted, 0, 60, &[]),
@@ -72,12 +71,6 @@ const CASES: &[Case] = &[
     drawn(PlantedBug::BootKept, 62, 30, &[Kill, Pause, Slow, Isolate]),
     case(PlantedBug::PromiseForgotten, 0, 30),
     case(PlantedBug::UpdateRepeated, 0, 30),
-    drawn(
-        PlantedBug::PromisedByAnyone,
-        16,
-        30,
-        &[Slow, Join, Leave, Kill, Pause],
-    ),
     case(PlantedBug::PromisesNotCopied, 17, 30),
     case(PlantedBug::OvertakenServed, 5, 60),
     case(PlantedBug::DoubtServed, 5, 30),
@@ -114,20 +107,21 @@ const CASES: &[Case] = &[
     },
     drawn(PlantedBug::FloorRaised, 0, 30, &[]),
     drawn(PlantedBug::ValuesNotCompared, 13, 30, &[]),
-    drawn(PlantedBug::MarkUnreported, 15, 30, &[]),
     drawn(PlantedBug::NoSuccessors, 1, 30, &[]),
     drawn(PlantedBug::SuccessorIsFull, 34, 30, &[]),
     drawn(PlantedBug::ReplyBeforeSync, 13, 30, &[]),
 ];
 
+const OUTDATED_OWNER: &str = "copy-from-an-outdated-owner.yaml";
+
 /// The bugs that random faults rarely reveal, each with the file in `sim/scenarios` that does.
 const SCENARIOS: &[(PlantedBug, &str)] = &[
+    (PlantedBug::TombstonePurgedEarly, OUTDATED_OWNER),
+    (PlantedBug::PromisedByAnyone, "updates-during-a-copy.yaml"),
+    (PlantedBug::MarkUnreported, OUTDATED_OWNER),
     (PlantedBug::CutoffClaimed, "late-writes.yaml"),
-    (
-        PlantedBug::MarksNotCopied,
-        "copy-from-an-outdated-owner.yaml",
-    ),
-    (PlantedBug::OutdatedKept, "copy-from-an-outdated-owner.yaml"),
+    (PlantedBug::MarksNotCopied, OUTDATED_OWNER),
+    (PlantedBug::OutdatedKept, OUTDATED_OWNER),
     (PlantedBug::MissTrusted, "updates-in-a-full-cache.yaml"),
     (
         PlantedBug::PowerLossIgnored,

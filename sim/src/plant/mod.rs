@@ -43,7 +43,8 @@ pub enum PlantedBug {
     AnyConfiguration,
     /// An owner acknowledges a delete that another node coordinates, but stores no tombstone.
     NoTombstone,
-    /// Nodes purge tombstones after one second, while older writes may still arrive, and keep no ghosts.
+    /// Nodes purge tombstones after one second, while older writes may still arrive. They keep no ghosts, and report no
+    /// marks.
     TombstonePurgedEarly,
     /// A node adopts the time of its system clock or of a peer, even if that is far ahead.
     DriftMerged,
@@ -143,6 +144,7 @@ impl PlantedBug {
             | Self::EmptyPull
             | Self::FullClaimed
             | Self::BootKept
+            | Self::PromisedByAnyone
             | Self::FloorRaised
             | Self::ValuesNotCompared
             | Self::NoSuccessors
@@ -170,7 +172,6 @@ impl PlantedBug {
             Self::SilentDegrade => Invariant::NoSilentDegrade,
             Self::FailedWriteSent => Invariant::FailedMeansFailed,
             Self::PromiseForgotten
-            | Self::PromisedByAnyone
             | Self::PromisesNotCopied
             | Self::OvertakenServed
             | Self::DoubtServed

@@ -58,7 +58,12 @@ pub(crate) fn handle_batch(
             reply.record.take_if(|record| match record.kind() {
                 peer::record::Kind::Ghost => plant == PlantedBug::GhostIgnored,
                 peer::record::Kind::Unsure => {
-                    matches!(plant, PlantedBug::GhostIgnored | PlantedBug::MarkUnreported)
+                    matches!(
+                        plant,
+                        PlantedBug::GhostIgnored
+                            | PlantedBug::MarkUnreported
+                            | PlantedBug::TombstonePurgedEarly
+                    )
                 }
                 _ => false,
             });
