@@ -77,14 +77,20 @@ impl PendingHints {
         if crate::planted::drops_hints() {
             return false;
         }
-        let now_millis = self.clock.wall_millis();
         let (key, record) = unshared(key, record);
-        let added = lock(&self.store).add(target, key, record, now_millis);
+        let added = self.change(|store, now_millis| store.add(target, key, record, now_millis));
         self.count(&added);
         match added.status {
             AddStatus::Added | AddStatus::Superseded => true,
             AddStatus::Overflowed => false,
         }
+    }
+
+    /// Changes the store at the present time. The clock is read under the lock, because the store takes an earlier time
+    /// than that of its last change for a clock that was set back, and then visits all hints.
+    fn change<T>(&self, change: impl FnOnce(&mut HintStore, u64) -> T) -> T {
+        let mut store = lock(&self.store);
+        change(&mut store, self.clock.wall_millis())
     }
 
     fn count(&self, AddOutcome { status, dropped }: &AddOutcome) {
@@ -167,8 +173,7 @@ impl PendingHints {
 
     /// Drops hints that are older than `hints.window`.
     pub fn expire(&self) {
-        let now_millis = self.clock.wall_millis();
-        let dropped = lock(&self.store).expire(now_millis);
+        let dropped = self.change(HintStore::expire);
         self.count_dropped(HintDropReason::Expired, dropped.len());
         self.mark(&dropped);
     }
@@ -176,16 +181,16 @@ impl PendingHints {
     /// Moves hints of a target that has left the cluster to the present owners of their keys, because some of these
     /// owners may lack the records. Moves at most `count_max` hints, oldest first, and returns their number.
     pub fn reassign(&self, target: NodeId, ring: &Ring, count_max: usize) -> usize {
-        let now_millis = self.clock.wall_millis();
-        let mut store = lock(&self.store);
-        let moved = store.drain_target(target, count_max);
-        self.metrics.hints_moved.inc_by(moved.len() as u64);
-        for hint in &moved {
-            for owner in ring.owners(ring.slot(&hint.key)).iter() {
-                self.count(&store.add_since(owner.node_id, hint.clone(), now_millis));
+        self.change(|store, now_millis| {
+            let moved = store.drain_target(target, count_max);
+            self.metrics.hints_moved.inc_by(moved.len() as u64);
+            for hint in &moved {
+                for owner in ring.owners(ring.slot(&hint.key)).iter() {
+                    self.count(&store.add_since(owner.node_id, hint.clone(), now_millis));
+                }
             }
-        }
-        moved.len()
+            moved.len()
+        })
     }
 
     /// Drops all hints of a target at an operator's request. The target still lacks the records, so their slots are

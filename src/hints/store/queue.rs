@@ -138,12 +138,14 @@ impl TargetQueues {
     pub(super) fn date_back(&mut self, now_millis: u64) {
         let back = |(millis, sequence): AgeKey| (millis.min(now_millis), sequence);
         for which in [HintQueue::Fresh, HintQueue::Refused] {
-            for (age_key, hint) in std::mem::take(self.queue_mut(which)) {
+            let queue = self.queue_mut(which);
+            queue
+                .values_mut()
+                .for_each(|it| it.renewed = back(it.renewed));
+            for (age_key, hint) in queue.split_off(&(now_millis, u64::MAX)) {
                 self.age_keys
                     .insert(hint.key.bytes().clone(), (which, back(age_key)));
-                let renewed = back(hint.renewed);
-                self.queue_mut(which)
-                    .insert(back(age_key), Hint { renewed, ..hint });
+                self.queue_mut(which).insert(back(age_key), hint);
             }
         }
     }
