@@ -86,10 +86,8 @@ pub struct Marks {
     copier: Copier,
     /// The store's number of evictions at the last check, and until when the node counts as evicting.
     evictions: (u64, Monotonic),
-    /// When the node last copied slots.
-    copied: Option<Monotonic>,
-    /// Whether the present round may copy slots.
-    may_copy: bool,
+    /// The earliest start of a round that may copy slots.
+    next_copy: Monotonic,
 }
 
 impl Marks {
@@ -105,8 +103,7 @@ impl Marks {
             quorums,
             copier,
             evictions: (0, Monotonic::ZERO),
-            copied: None,
-            may_copy: true,
+            next_copy: Monotonic::ZERO,
         }
     }
 
@@ -189,8 +186,7 @@ impl Marks {
             return false;
         }
         self.context.metrics.mark_rounds.inc();
-        let now = self.context.clock.monotonic();
-        self.may_copy = self.copied.is_none_or(|it| now >= it + COPY_PAUSE);
+        let may_copy = self.context.clock.monotonic() >= self.next_copy;
         let can_seal =
             Feature::Seals.is_supported_by_offline_members_too(&self.context.view.borrow());
         for slots in Vec::from_iter(slots.iter()).chunks(SURVEYED_SLOTS_MAX) {
@@ -211,7 +207,8 @@ impl Marks {
                 self.raise(&candidates, None, |_| Some(seal)).await;
             } else {
                 self.context.store.raise_seal(seal);
-                self.compare_with_owners(&mut candidates, seal).await;
+                self.compare_with_owners(&mut candidates, seal, may_copy)
+                    .await;
                 let mark_of = |it: &Candidate| it.covered(seal, self.quorums);
                 self.raise(&candidates, Some(seal), mark_of).await;
             }
@@ -281,7 +278,12 @@ impl Marks {
 
     /// Compares the candidates with all their reachable owners, not only with a cover. This node then also gets the values
     /// that are on fewer owners than a write quorum, such as those written at level `ONE`.
-    async fn compare_with_owners(&mut self, candidates: &mut [Candidate], seal: Version) {
+    async fn compare_with_owners(
+        &mut self,
+        candidates: &mut [Candidate],
+        seal: Version,
+        may_copy: bool,
+    ) {
         let mut by_peer = BTreeMap::<RingMember, Vec<usize>>::new();
         for (index, candidate) in candidates.iter().enumerate() {
             let owners = candidate.configuration.owners().iter();
@@ -291,7 +293,8 @@ impl Marks {
         }
         for (peer, indexes) in by_peer {
             if self.context.transport.reach(peer.node_id) == LinkState::Up {
-                for (index, cutoff) in self.compare(peer, (candidates, indexes), seal).await {
+                let compared = self.compare(peer, (candidates, indexes), seal, may_copy);
+                for (index, cutoff) in compared.await {
                     candidates[index].cutoffs.push(cutoff);
                 }
             }
@@ -304,6 +307,7 @@ impl Marks {
         peer: RingMember,
         (candidates, mut indexes): (&[Candidate], Vec<usize>),
         seal: Version,
+        may_copy: bool,
     ) -> Vec<Reported> {
         let (mut complete, mut open) = (Vec::new(), BTreeMap::new());
         for _ in 0..COMPARISONS_MAX {
@@ -312,10 +316,10 @@ impl Marks {
             open = BTreeMap::from_iter(differing);
             indexes = open.keys().copied().collect();
         }
-        if indexes.is_empty() || !self.may_copy {
+        if indexes.is_empty() || !may_copy {
             return complete;
         }
-        self.copied = Some(self.context.clock.monotonic());
+        self.next_copy = self.context.clock.monotonic() + COPY_PAUSE;
         let copied = indexes.iter().map(|index| &candidates[*index]);
         let roots: BTreeMap<_, _> = copied
             .map(|it| (it.slot, it.configuration.id().root))

@@ -5,8 +5,8 @@
 //! directories are backups from different moments, all logs but the last are stale, and no member has all writes. The
 //! first case that applies is used:
 //!
-//! 1. The log is no backup: the node has continued without it after a failure, or a peer that knows of the later writes
-//!    has run together with the node. The node starts empty.
+//! 1. The log has failed, or a peer that knows of the later writes has run together with the node. The cluster was not
+//!    restored, so the node starts empty.
 //! 2. A member of the ring has not answered. The node waits.
 //! 3. The members that lack writes are too few for a write quorum. The node starts empty.
 //! 4. Otherwise the node keeps its data as a successor, as after a power loss.

@@ -32,6 +32,14 @@ impl Node {
         }
     }
 
+    fn handoff(&self) -> SlotHandoff {
+        let poller = SlotPoller {
+            context: self.context.clone(),
+            slots: Arc::clone(&self.slots),
+        };
+        SlotHandoff::new(poller, 1 << 30, StdRng::seed_from_u64(1))
+    }
+
     /// Pulls a slot from another node and copies all of its records.
     fn pull(&self, slot: Slot, from: &Self) {
         let question = self.slots.table().pull(slot).expect("a pull is needed");
@@ -88,11 +96,7 @@ async fn a_source_that_becomes_full_during_the_copy_is_copied_again() {
         peer.pull(slot, &other);
         assert!(!peer.slots.table().is_wanting(slot));
     });
-    let poller = SlotPoller {
-        context: own.context.clone(),
-        slots: Arc::clone(&own.slots),
-    };
-    let mut handoff = SlotHandoff::new(poller, 1 << 30, StdRng::seed_from_u64(1));
+    let mut handoff = own.handoff();
     for _ in 0..10 {
         handoff.round().await;
         if !own.slots.table().is_wanting(slot) && !own.slots.table().is_unknown(slot) {
@@ -156,11 +160,7 @@ async fn a_mark_that_rises_during_the_copy_hides_no_value() {
         }
         stores[0].raise_mark(slot, value.version);
     });
-    let poller = SlotPoller {
-        context: own.context.clone(),
-        slots: Arc::clone(&own.slots),
-    };
-    let mut handoff = SlotHandoff::new(poller, 1 << 30, StdRng::seed_from_u64(1));
+    let mut handoff = own.handoff();
     for _ in 0..10 {
         handoff.round().await;
     }

@@ -39,7 +39,7 @@ impl Shard {
         }
     }
 
-    /// Puts the values of a slot in doubt that are not above another owner's cutoff, and whose positions are not `listed`.
+    /// Puts a slot's keys in doubt if their values are not above another owner's cutoff, and are not `listed`.
     pub(in crate::store) fn doubt_unlisted(
         &mut self,
         (slot, cutoff): (Slot, Version),
@@ -70,7 +70,7 @@ impl Shard {
         self.tombstone_digests[self.span(slot)] != 0
     }
 
-    /// Drops the tombstones of a slot that its mark covers, and returns their number, and that of the visited records.
+    /// Drops the tombstones of a slot that its mark covers. Returns the numbers of dropped and of visited records.
     pub(in crate::store) fn drop_covered_tombstones(&mut self, slot: Slot) -> (usize, usize) {
         if !self.has_tombstones(slot) {
             return (0, 0);
