@@ -1,5 +1,5 @@
-# Node 1 misses deletes, and the other nodes drop their tombstones. Just as node 1 returns, node 2 restarts empty and copies
-# from both of its peers. Deleted keys must stay deleted.
+# Node 1 misses deletes, and the other nodes drop their tombstones. Just as node 1 returns, node 2 restarts empty and
+# copies from both of its peers. Deleted keys must stay deleted.
 seed: 1
 seconds: 45
 topology: {nodes: 3, replication_factor: 3, slots: 1024, tombstone_bytes: 8000, hint_window: 1s}

@@ -1,5 +1,5 @@
-# Node 0 cannot reach node 2, and its writes reach node 1 late. Many are never acknowledged, and node 2 raises marks without
-# them. If a read has returned such a write, no later read may miss.
+# Node 0 cannot reach node 2, and its writes reach node 1 late. Many are never acknowledged, and node 2 raises marks
+# without them. If a read has returned such a write, no later read may miss.
 seed: 1
 seconds: 40
 topology: {nodes: 3, replication_factor: 3, tombstone_bytes: 3000, profile: wan, stall_timeout: 5s, slots: 16}

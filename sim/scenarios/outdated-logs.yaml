@@ -1,5 +1,5 @@
-# Each key has one copy. Node 1 restarts on a backup of its directory. Later the log of node 0 fails on a read-only disk,
-# and all nodes crash before the disk works again. Neither log may bring deleted values back.
+# Each key has one copy. Node 1 restarts on a backup of its directory. Later the log of node 0 fails on a read-only
+# disk, and all nodes crash before the disk works again. Neither log may bring deleted values back.
 seed: 1
 seconds: 40
 topology: {nodes: 3, replication_factor: 1, log_bytes: 4000000}

@@ -1,5 +1,5 @@
-# Node 1 misses updates, and its hints expire. Node 2 restarts empty while node 0, which alone has the newest values, is cut
-# off. Node 0 then returns on a slow network. No key may be updated or settled from the values of the other two.
+# Node 1 misses updates, and its hints expire. Node 2 restarts empty while node 0, which alone has the newest values, is
+# cut off. Node 0 then returns on a slow network. No key may be updated or settled from the values of the other two.
 seed: 2
 seconds: 20
 topology: {nodes: 3, replication_factor: 3, hint_window: 1s}
