@@ -30,6 +30,7 @@ use crate::{
     operation::{Failure, Lease, Projection, QueuedUpdate},
     patch::Patch,
     store::{Body, Lookup, Record},
+    transport::LinkState,
     update::{self, NotUpdated, State, Update, UpdateError, UpdateOutcome},
     version::Version,
 };
@@ -359,7 +360,14 @@ impl Coordinator {
             return prepare_result(&tally, requirement, WakeReason::Actionable);
         }
         let mut tally = ReadTally::new(requirement);
-        (0..requirement.owners).for_each(|position| tally.ask(position));
+        for (position, owner) in
+            (0..requirement.owners).zip(attempt.placement.configuration.owners())
+        {
+            tally.ask(position);
+            if self.transport.reach(owner.node_id) == LinkState::Stalled {
+                tally.stall(position);
+            }
+        }
         let exchange = Exchange::Read(Box::new(ReadExchange {
             tally,
             hedge_due: false,

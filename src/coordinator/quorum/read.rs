@@ -155,7 +155,8 @@ impl ReadTally {
         if is_enough {
             return ReadOutcome::Answered;
         }
-        if prompt + late >= wanted {
+        // A refused prepare round can be tried again at once, so it does not wait for a late owner.
+        if prompt + late >= wanted && !self.is_refused() {
             return ReadOutcome::Open;
         }
         let lacks_full_owner = good >= self.requirement.required;
@@ -189,6 +190,11 @@ impl ReadTally {
             ReadReply::Holds { .. } | ReadReply::Miss { .. } | ReadReply::Failed(_) => None,
         });
         newer.max()
+    }
+
+    /// Whether an owner has refused a promise or a lease because of another update or transaction.
+    fn is_refused(&self) -> bool {
+        self.refused_for().is_some() || self.has_failed_by(Failure::Leased)
     }
 
     /// Whether an owner failed with `failure`.

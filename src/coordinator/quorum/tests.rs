@@ -340,6 +340,23 @@ fn a_read_asks_the_next_owner_as_soon_as_one_fails_or_is_late() {
 }
 
 #[test]
+fn a_refused_prepare_round_waits_for_no_late_owner() {
+    for (reply, outcome) in [
+        (ReadReply::Failed(Failure::Leased), ReadOutcome::Hopeless),
+        (ReadReply::Newer(version(9)), ReadOutcome::Hopeless),
+        // Another try would not help.
+        (ReadReply::Failed(Failure::Broken), ReadOutcome::Open),
+    ] {
+        let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1, 2]);
+        tally.record_reply(0, MISS);
+        tally.record_reply(1, reply);
+        assert_eq!(tally.outcome(), ReadOutcome::Open);
+        tally.stall(2);
+        assert_eq!(tally.outcome(), outcome);
+    }
+}
+
+#[test]
 fn a_read_is_hopeless_when_too_few_owners_are_left() {
     let requirement = TWO_OF_THREE;
     let mut tally = tally_of_queried(requirement, &[0, 1, 2]);
