@@ -14,6 +14,7 @@ use clap::ValueEnum as _;
 use shard_cache_sim::{
     cli::judged::JudgedRun,
     fault::FaultKind,
+    history::Event,
     options::Options,
     plan, run,
     scenario::{Scenario, read_file},
@@ -47,6 +48,33 @@ fn the_first_example_has_the_verdict_that_it_expects() {
 #[test]
 fn a_cluster_that_syncs_each_batch_loses_nothing_in_blackouts() {
     assert_expected_verdict(&examples().join("blackout.yaml"));
+}
+
+#[test]
+fn healthy_nodes_do_not_wait_for_a_hung_disk() {
+    // Both are simulated times. The second is half the life of a lease.
+    const DETECTION_NS: u64 = 5_000_000_000;
+    const PROMPT_NS: u64 = 250_000_000;
+    let scenario = read_file(&examples().join("hung-disks.yaml")).unwrap();
+    let history = run::run(&scenario.options(String::new()), false).history;
+    let (mut hung, mut latencies) = (None, Vec::new());
+    for mark in &history.marks {
+        match &mark.event {
+            Event::FaultBegin { nodes, .. } => hung = Some((nodes[0], mark.at_ns + DETECTION_NS)),
+            Event::FaultEnd { .. } => {
+                let (node, since_ns) = hung.take().unwrap();
+                let operations = history.operations.iter();
+                let healthy = operations.filter(|it| {
+                    it.node != node && (since_ns..mark.at_ns).contains(&it.invoked_ns)
+                });
+                latencies.extend(healthy.map(|it| it.completed_ns - it.invoked_ns));
+            }
+            _ => {}
+        }
+    }
+    assert!(latencies.len() > 1000, "{}", latencies.len());
+    latencies.retain(|latency| *latency > PROMPT_NS);
+    assert_eq!(latencies, [0; 0]);
 }
 
 #[test]

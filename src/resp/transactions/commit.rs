@@ -78,11 +78,14 @@ impl Function for ConditionalChange {
 
 impl Requests {
     /// Stores all changes as one request, so that load shedding rejects either all of them or none.
+    ///
+    /// Releases the leases before the request waits for the disk. Otherwise a node whose disk hangs would keep the
+    /// transactions of other nodes from these keys.
     pub(super) async fn commit(
         &self,
         transaction: &Transaction,
         mut changes: Vec<PendingChange>,
-        leases: &Leases<'_>,
+        leases: Leases<'_>,
     ) -> Result<(), Unfinished> {
         // Values that shrink are stored last. If LMOVE or RENAME fails between its two changes, the moved data is then
         // in both keys instead of being lost.
@@ -107,6 +110,9 @@ impl Requests {
         let mut outcome = Err(Unfinished::Conflict);
         let executed = {
             let work = pin!(async {
+                // The future owns the leases, and drops them when it completes.
+                let owned = leases;
+                let leases = &owned;
                 // These tombstones change nothing that a client has read, so the transaction can start again after them.
                 let (tombstones, changes) = changes.split_at(superseding);
                 for some in tombstones.chunks(CONCURRENT_REQUESTS) {

@@ -109,7 +109,7 @@ impl Try<'_> {
         if workspace.has_changes()
             || (workspace.needs_tombstones() && transaction.items.iter().any(Item::may_write))
         {
-            let Some(leases) = &self.leases else {
+            let Some(leases) = self.leases.take() else {
                 return Err(Unfinished::NeedsLeases(workspace.keys()));
             };
             let changes = workspace.into_changes();
