@@ -239,3 +239,65 @@ fn unshared(key: &Key, record: &Record) -> (Key, Record) {
         },
     )
 }
+
+#[cfg(test)]
+#[cfg(not(feature = "race"))]
+mod tests {
+    use std::{
+        sync::{
+            Weak,
+            atomic::{AtomicUsize, Ordering::Relaxed},
+        },
+        time::Duration,
+    };
+
+    use super::*;
+    use crate::{
+        clock::{BoxFuture, Monotonic},
+        sync::try_lock,
+        test_nodes::{EPOCH, PEER, key, record},
+    };
+
+    /// Counts the readings of the wall clock during which the hint store is locked.
+    struct ProbingClock {
+        hints: Weak<PendingHints>,
+        locked_readings: Arc<AtomicUsize>,
+    }
+
+    impl Clock for ProbingClock {
+        fn monotonic(&self) -> Monotonic {
+            Duration::ZERO
+        }
+
+        fn wall_millis(&self) -> u64 {
+            if try_lock(&self.hints.upgrade().unwrap().store).is_none() {
+                self.locked_readings.fetch_add(1, Relaxed);
+            }
+            EPOCH
+        }
+
+        fn sleep(&self, _: Duration) -> BoxFuture<()> {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[test]
+    fn a_thread_that_waits_for_the_lock_passes_no_earlier_time() {
+        let limits = HintLimits {
+            target_bytes_max: 1_000,
+            total_bytes_max: 1_000,
+            window_millis: 1_000,
+        };
+        let locked_readings = Arc::new(AtomicUsize::new(0));
+        let hints = Arc::new_cyclic(|hints| {
+            let clock = ProbingClock {
+                hints: Weak::clone(hints),
+                locked_readings: Arc::clone(&locked_readings),
+            };
+            PendingHints::new(limits, 16, Arc::new(clock), Arc::new(Metrics::new()))
+        });
+        assert!(hints.add(PEER, &key("a"), &record(Duration::ZERO)));
+        hints.expire();
+        assert_eq!(locked_readings.load(Relaxed), 2);
+    }
+}

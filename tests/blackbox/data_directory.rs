@@ -13,8 +13,11 @@ use std::{
 use futures_util::future::join_all;
 use shard_cache_client::{CallOptions, Ttl, Value};
 
-use crate::harness::{
-    Cluster, LaunchOptions, NodeProcess, PATIENCE, command, met, node::scratch_file, until,
+use crate::{
+    harness::{
+        Cluster, LaunchOptions, NodeProcess, PATIENCE, command, met, node::scratch_file, until,
+    },
+    resp::Connection,
 };
 
 const KEYS: Range<usize> = 0..100;
@@ -318,4 +321,34 @@ async fn a_node_serves_from_memory_if_its_directory_fails() {
     cluster[0].kill9();
     cluster[0].restart().await;
     assert_values(&cluster[0], KEYS, None).await;
+}
+
+#[tokio::test]
+async fn the_tools_of_operators_report_a_failed_log() {
+    let scratch = Scratch::new();
+    let cluster = scratch.cluster(&["n1", "n2", "n3"]).await;
+    cluster.wait_until_safe().await;
+    // With a file in the place of its directory, the node cannot begin a new log either.
+    fs::rename(scratch.of("n2"), scratch.of("moved")).expect("a directory");
+    fs::write(scratch.of("n2"), "").expect("a new file");
+    // These values need a new segment.
+    set(&cluster[1], KEYS, &"v".repeat(40_000)).await;
+    until_metric(&cluster[1], "failed", &[]).await;
+
+    for (line, is_check) in [
+        ("cluster health", true),
+        ("node safe-to-stop", true),
+        ("top", false),
+    ] {
+        until(line, PATIENCE, async || {
+            let ended = cluster[0].run(line).await;
+            let output = format!("{}{}", ended.stdout, ended.stderr);
+            let is_named = output.contains("n2") && output.contains("cannot write its log");
+            met(is_named && (ended.code != 0 || !is_check), output)
+        })
+        .await;
+    }
+    let mut connection = Connection::to(&cluster[1]).await;
+    let info = connection.text("INFO persistence").await;
+    assert!(info.contains("aof_last_write_status:err"), "{info}");
 }

@@ -46,7 +46,7 @@ impl Connection {
     }
 
     /// Sends a command whose reply is a string, and returns it.
-    pub(super) async fn text(&mut self, command: &str) -> String {
+    pub(crate) async fn text(&mut self, command: &str) -> String {
         self.json(command)
             .await
             .as_str()
