@@ -8,7 +8,8 @@
 //!
 //! **Not checked**: the check does not see the usage between two samples. The check adds no tolerance, so the recorded
 //! limit must already allow for overhead such as the allocator's. At most one violation is reported per node and
-//! resource.
+//! resource. The number of hints may grow if one fault lasts throughout the last quarter, because a node must keep its
+//! hints for an owner that it cannot reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,6 +74,12 @@ fn check_growth(
         return;
     }
     let quarters = samples.chunks(samples.len().div_ceil(4));
+    if resource == Resource::Hints
+        && let Some([(first_ns, _), .., (last_ns, _)]) = quarters.clone().next_back()
+        && has_fault_throughout(case, *first_ns, *last_ns)
+    {
+        return;
+    }
     let lowest: Vec<u64> = quarters
         .filter_map(|quarter| quarter.iter().map(|(_, used)| *used).min())
         .collect();
@@ -89,4 +96,17 @@ fn check_growth(
             format!("{node}: {name} grow without end, from a minimum of {first} in the first quarter to {last} in the last")
         });
     }
+}
+
+/// Whether a single fault is in effect at both times.
+fn has_fault_throughout(case: &Case<'_>, first_ns: u64, last_ns: u64) -> bool {
+    let mut lasting = BTreeSet::new();
+    for mark in &case.marks {
+        match &mark.event {
+            Event::FaultBegin { fault, .. } if mark.at_ns <= first_ns => lasting.insert(fault),
+            Event::FaultEnd { fault } if mark.at_ns < last_ns => lasting.remove(fault),
+            _ => continue,
+        };
+    }
+    !lasting.is_empty()
 }

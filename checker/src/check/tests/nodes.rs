@@ -98,6 +98,24 @@ fn growth_without_end_breaks_bounded_resources() {
 }
 
 #[test]
+fn hints_may_grow_only_while_one_fault_lasts() {
+    let story = |resource: &str, faults: &str| -> String {
+        let uses = |at| format!("{at} usage node=1 resource={resource} used={};", at * 10);
+        (0..40).map(uses).collect::<String>() + faults
+    };
+    let lasting = "25 fault_begin fault=cut; 45 fault_end fault=cut";
+    kept(story("hints", lasting));
+    breaks(BoundedResources, story("tasks", lasting));
+    for shorter in [
+        "25 fault_begin fault=cut; 35 fault_end fault=cut",
+        "35 fault_begin fault=cut; 45 fault_end fault=cut",
+        "25 fault_begin fault=a; 34 fault_begin fault=b; 35 fault_end fault=a; 45 fault_end fault=b",
+    ] {
+        breaks(BoundedResources, story("hints", shorter));
+    }
+}
+
+#[test]
 fn nodes_that_disagree_long_after_a_heal_break_membership_agreement() {
     let sees = |at: u64, node: u64, members: u64, ring: u64| {
         format!("{at} membership node={node} members={members} ring={ring};")
