@@ -43,8 +43,8 @@ build: ## Build the optimised binary ./shard-cache
 	@[ ! -e "$(PROFILE)" ] || ! command -v $(PYTHON) >/dev/null || $(PYTHON) bench/pgo/fits "$(PROFILE)" shard-cache || true
 
 # The inputs of the binary. It is up to date if none of these files is newer.
-SOURCES = Cargo.toml Cargo.lock .cargo src proto placement membership/src membership/Cargo.toml resolver/src resolver/Cargo.toml client/src client/Cargo.toml \
-	launcher/src launcher/Cargo.toml bench/src bench/Cargo.toml bench/pgo
+SOURCES = Cargo.toml Cargo.lock .cargo src crates proto membership/src membership/Cargo.toml client/src client/Cargo.toml \
+	bench/src bench/Cargo.toml bench/pgo
 run-local: ## Start three nodes on this machine, write a key through one and read it through another
 	@# Use the optimised binary of `make build` if it is up to date. Otherwise build an unoptimised one, which is faster.
 	@if ./shard-cache version 2>/dev/null | grep -q '^build: fast' && [ -z "$$(find $(SOURCES) -newer shard-cache | head -n 1)" ]; \

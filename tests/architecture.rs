@@ -191,7 +191,7 @@ fn all_sources() -> impl Iterator<Item = (String, String)> {
     [
         "src",
         "membership/src",
-        "checker/src",
+        "crates/checker/src",
         "sim/src",
         "sim/model/src",
     ]
@@ -313,9 +313,9 @@ fn no_two_files_import_each_other() {
         "membership/src",
         "client/src",
         "chaos/src",
-        "checker/src",
+        "crates/checker/src",
         "bench/src",
-        "launcher/src",
+        "crates/launcher/src",
         "sim/src",
         "sim/model/src",
     ] {

@@ -78,7 +78,7 @@ fn a_run_writes_the_documented_example() {
     let history = recorder.finish().unwrap();
     let text = std::fs::read_to_string(&file).unwrap();
     std::fs::remove_file(file).unwrap();
-    let example = include_str!("../../checker/src/history/examples/chaos.jsonl");
+    let example = include_str!("../../crates/checker/src/history/examples/chaos.jsonl");
     assert_eq!(text, example);
     let recorded = read(text.as_bytes()).unwrap();
     assert_eq!(History::new(recorded).unwrap(), history);

@@ -36,7 +36,7 @@ pub enum Guarantee {
 
 /// An invariant.
 ///
-/// `checker/src/check` checks most invariants in a history, with one module for each. The first comment of a module
+/// `crates/checker/src/check` checks most invariants in a history, with one module for each. The first comment of a module
 /// says exactly what violates the invariant, and which exceptions apply. Five invariants need data that histories lack,
 /// so the simulator checks them while it runs. `sim/src/invariants` checks the three about slot configurations, and
 /// `sim/src/keyspace.rs` checks the two about flushes and scans.
