@@ -173,13 +173,13 @@ FUZZ_RUSTFLAGS = --cfg fuzzing -Ccodegen-units=1 -Cpasses=sancov-module -Cllvm-a
 	-Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
 	-Cllvm-args=-sanitizer-coverage-trace-compares
 FUZZ = $${CARGO_TARGET_DIR:-target}/fuzz
-FUZZED = $(notdir $(basename $(wildcard fuzz/fuzz_targets/*.rs)))
+FUZZED = $(notdir $(basename $(wildcard tests/fuzz/fuzz_targets/*.rs)))
 fuzz: ## Fuzz the parsers of untrusted input, ten minutes each (MINUTES=1 FUZZED=gossip); needs a C++ compiler
-	RUSTFLAGS="$(FUZZ_RUSTFLAGS)" $(CARGO) build --release --locked --manifest-path fuzz/Cargo.toml --target $(HOST) --target-dir "$(FUZZ)"
+	RUSTFLAGS="$(FUZZ_RUSTFLAGS)" $(CARGO) build --release --locked --manifest-path tests/fuzz/Cargo.toml --target $(HOST) --target-dir "$(FUZZ)"
 	@set -e; for name in $(FUZZED); do \
 		echo "$$name"; mkdir -p "$(FUZZ)/found/$$name"; \
 		(cd "$(FUZZ)/found/$$name" && ../../$(HOST)/release/$$name -max_total_time=$$(($(or $(MINUTES),10) * 60)) . \
-			"$(CURDIR)/fuzz/seeds/$$name"); \
+			"$(CURDIR)/tests/fuzz/seeds/$$name"); \
 	done
 
 sim: ## Simulate 300 clusters for five minutes each with random faults, and check the consistency guarantees
@@ -260,12 +260,12 @@ cover: ## Measure test coverage; needs cargo-llvm-cov and the llvm-tools compone
 
 fmt: ## Format the code
 	$(CARGO) fmt --all
-	$(CARGO) fmt --manifest-path fuzz/Cargo.toml
+	$(CARGO) fmt --manifest-path tests/fuzz/Cargo.toml
 	$(CARGO) fmt --manifest-path tests/redis/redis-rs/Cargo.toml
 
 fmt-check:
 	$(CARGO) fmt --all --check
-	$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
+	$(CARGO) fmt --manifest-path tests/fuzz/Cargo.toml --check
 	$(CARGO) fmt --manifest-path tests/redis/redis-rs/Cargo.toml --check
 
 lint: ## Run Clippy and rustdoc, and check the licences and sources of dependencies
@@ -277,7 +277,7 @@ lint-features: # Run Clippy on code behind optional features
 	$(CARGO) clippy --package shard-cache --all-targets --features criterion --locked -- -D warnings
 	$(CARGO) clippy --package shard-cache --no-default-features --features race,planted-bugs --lib --tests --locked -- -D warnings
 	$(CARGO) clippy --package shard-cache-proto-generate --features generate --locked -- -D warnings
-	$(CARGO) clippy --manifest-path fuzz/Cargo.toml --target-dir "$(FUZZ)" --locked -- -D warnings
+	$(CARGO) clippy --manifest-path tests/fuzz/Cargo.toml --target-dir "$(FUZZ)" --locked -- -D warnings
 
 verify: fmt-check lint ## Run the formatting and lint checks
 

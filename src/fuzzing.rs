@@ -1,6 +1,6 @@
 //! Fuzz targets: a node must accept or reject any received bytes without a panic.
 //!
-//! `make fuzz` runs them with a fuzzer. The test below only mutates the *seeds*, the sample inputs in `fuzz/seeds`.
+//! `make fuzz` runs them with a fuzzer. The test below only mutates the *seeds*, the sample inputs in `tests/fuzz/seeds`.
 //! This is fast and, unlike the fuzzer, needs no C++ compiler.
 
 use std::{
@@ -36,7 +36,7 @@ pub use crate::{
 /// A fuzz target. Panics if the bytes reveal a bug.
 pub type Check = fn(&[u8]);
 
-/// All fuzz targets with their names. The seeds of each are in the folder `fuzz/seeds/NAME`.
+/// All fuzz targets with their names. The seeds of each are in the folder `tests/fuzz/seeds/NAME`.
 pub const CHECKS: [(&str, Check); 10] = [
     ("gossip", gossip),
     ("frames", frames),
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn mutated_seeds_cause_no_panic() {
-        let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds");
+        let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fuzz/seeds");
         for (name, check) in CHECKS {
             let files: Vec<_> = fs::read_dir(seeds.join(name)).unwrap().collect();
             assert!(!files.is_empty(), "{name}");

@@ -71,9 +71,9 @@ mod tests {
 
     #[test]
     fn the_seeds_reach_the_items() {
-        assert!(read(include_bytes!("../../fuzz/seeds/log/segment")));
+        assert!(read(include_bytes!("../../tests/fuzz/seeds/log/segment")));
         assert!(read(&segment_of(include_bytes!(
-            "../../fuzz/seeds/log/items"
+            "../../tests/fuzz/seeds/log/items"
         ))));
         assert!(!read(&segment_of(b"no item")));
     }

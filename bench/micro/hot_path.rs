@@ -21,7 +21,7 @@ use shard_cache_membership::identity::{BootId, NodeId};
 use shard_cache_proto::peer;
 
 #[allow(dead_code, reason = "these benchmarks do not use the client port")]
-#[path = "../tests/inproc/mod.rs"]
+#[path = "../../tests/inproc/mod.rs"]
 mod inproc;
 
 #[global_allocator]
