@@ -15,15 +15,13 @@ use rand::{
     SeedableRng as _, TryRng as _,
     rngs::{StdRng, SysRng},
 };
+pub use shard_cache_core::time::Monotonic;
 
 #[cfg(all(test, not(feature = "race")))]
 pub(crate) use test_clock::{EPOCH, LeapClock};
 
 /// A boxed future with a `'static` lifetime.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send + 'static>>;
-
-/// Monotonic time since an arbitrary origin. Only differences are meaningful.
-pub type Monotonic = Duration;
 
 /// The monotonic clock and the wall clock, read together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

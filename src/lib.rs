@@ -30,7 +30,6 @@ pub mod cli;
 pub mod clock;
 pub mod clock_skew;
 pub mod cluster_map;
-pub mod collections;
 pub mod config;
 pub mod context;
 pub mod coordinator;
@@ -40,38 +39,31 @@ pub mod fuzzing;
 pub mod hints;
 pub mod history;
 pub mod http;
-pub mod key;
 pub mod keyspace;
 pub mod node;
 pub mod notifications;
-pub mod operation;
 pub mod overload;
 mod pacer;
-pub mod patch;
-mod pattern;
-#[cfg(feature = "planted-bugs")]
-pub mod planted;
 mod profiles;
-pub mod protocol;
 pub mod repair;
 pub mod replica;
 pub mod resp;
-pub mod ring;
 pub mod security;
 pub mod slot_copy;
-pub mod slot_set;
-pub mod store;
-pub mod survey;
-mod sync;
 pub mod telemetry;
 #[cfg(all(test, not(feature = "race")))]
 mod test_nodes;
-pub mod trace;
 pub mod transport;
-pub mod update;
-pub mod version;
 pub mod wal;
 pub mod workers;
+
+#[cfg(feature = "planted-bugs")]
+pub use shard_cache_core::planted;
+pub use shard_cache_core::{
+    collections, key, operation, patch, protocol, quorum, ring, slot_set, store, survey, trace,
+    update, version,
+};
+use shard_cache_core::{pattern, sync};
 
 // Concurrency tests that run under the scheduler of the crate `shuttle`. They are compiled as unit tests of the
 // library. A separate test target would make Cargo build the `shard-cache` binary with shuttle's locks as well, and

@@ -4,12 +4,11 @@
 
 use std::time::Duration;
 
+use shard_cache_core::named;
 use shard_cache_membership::{identity::NodeId, view::Liveness};
 
-use crate::{
-    clock::Monotonic, key::Slot, ring::SlotConfiguration, store::MissCause, transport::LinkState,
-    version::Version,
-};
+pub use crate::quorum::{OwnerAnswer, OwnerReply};
+use crate::{clock::Monotonic, key::Slot, ring::SlotConfiguration, transport::LinkState};
 
 /// How a request was executed.
 #[derive(Clone, Debug)]
@@ -75,104 +74,7 @@ pub struct ReplicaRequest {
     pub hint: Hint,
 }
 
-/// An owner's reply in detail.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OwnerReply {
-    /// The reply in one word.
-    pub answer: OwnerAnswer,
-    pub version: Option<Version>,
-    /// Whether the owner is full. `None` if the reply does not report this.
-    pub is_full: Option<bool>,
-    /// Why the owner has no value, if known.
-    pub cause: Option<MissCause>,
-}
-
-impl OwnerReply {
-    /// A reply without details.
-    #[must_use]
-    pub const fn bare(answer: OwnerAnswer) -> Self {
-        Self {
-            answer,
-            version: None,
-            is_full: None,
-            cause: None,
-        }
-    }
-
-    /// The machine-readable cause of a miss.
-    #[must_use]
-    pub const fn miss(self) -> Option<&'static str> {
-        let Some(cause) = self.cause else {
-            return None;
-        };
-        Some(match (cause, self.is_full) {
-            // An owner that is not full may not have copied the key yet.
-            (MissCause::NotSeen | MissCause::TraceLost, Some(false)) => "not_full_yet",
-            (MissCause::NotSeen, _) => "not_seen",
-            (MissCause::TraceLost, _) => "trace_lost",
-            (MissCause::Expired, _) => "expired",
-            (MissCause::Evicted, _) => "evicted",
-            (MissCause::Deleted, _) => "deleted",
-            (MissCause::GoneElsewhere, _) => "gone_elsewhere",
-        })
-    }
-}
-
-/// Declares enums whose values have a name in responses and spans.
-macro_rules! named {
-    ($(
-        $(#[doc = $about:literal])+
-        $enum:ident {
-            $($(#[doc = $doc:literal])* $value:ident = $name:literal,)+
-        }
-    )+) => {$(
-        $(#[doc = $about])+
-        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-        pub enum $enum {
-            $($(#[doc = $doc])* $value,)+
-        }
-
-        impl $enum {
-            /// The name in responses and spans.
-            #[must_use]
-            pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Self::$value => $name,)+
-                }
-            }
-        }
-    )+};
-}
-
 named! {
-    /// An owner's reply in one word.
-    OwnerAnswer {
-        /// The owner stored the record, or returned what it holds.
-        Ok = "ok",
-        /// The owner holds a newer version, or has promised an atomic update to store nothing below a newer version.
-        Newer = "newer",
-        /// The owner has no value.
-        Miss = "miss",
-        /// The owner is in another configuration of the slot than the one that the request names.
-        WrongConfig = "wrong_config",
-        /// The owner rejected the coordinator's version, or the coordinator rejected the owner's version, because the
-        /// version was too far ahead of the receiver's clock.
-        Drift = "drift",
-        /// The owner had no memory for the value, or has reached `updates.promises_max`.
-        Shed = "shed",
-        /// The owner must first copy the slot, an unfinished update of the key must first be completed, or a
-        /// transaction holds the lease of the key.
-        Unsettled = "unsettled",
-        /// The owner received the request after its deadline.
-        Expired = "expired",
-        /// The owner was unreachable, or the link broke before it replied.
-        Unreachable = "unreachable",
-        /// The owner had not replied when the client got the response.
-        Pending = "pending",
-        /// The owner was not asked, because its reply was not needed.
-        NotAsked = "not_asked",
-    }
-
     /// The purpose of a request to an owner.
     Purpose {
         Read = "read",
@@ -277,7 +179,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::version::Stamp;
 
     fn explanation(stages: Vec<(Stage, Duration)>) -> Explanation {
         Explanation {
@@ -325,22 +226,5 @@ mod tests {
             prop_assert_eq!(total, micros(now.saturating_sub(explanation.since)));
             prop_assert_eq!(stages.last().map(|(stage, _)| *stage), Some(Stage::Answer));
         }
-    }
-
-    #[test]
-    fn misses_of_owners_that_are_not_full_have_their_own_cause() {
-        let miss = |cause, is_full| {
-            let reply = OwnerReply {
-                version: Some(Version::new(Stamp::new(1, 0), 1)),
-                is_full: Some(is_full),
-                cause: Some(cause),
-                ..OwnerReply::bare(OwnerAnswer::Miss)
-            };
-            reply.miss()
-        };
-        assert_eq!(miss(MissCause::NotSeen, true), Some("not_seen"));
-        assert_eq!(miss(MissCause::NotSeen, false), Some("not_full_yet"));
-        assert_eq!(miss(MissCause::Deleted, false), Some("deleted"));
-        assert_eq!(OwnerReply::bare(OwnerAnswer::Ok).miss(), None);
     }
 }

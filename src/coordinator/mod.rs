@@ -2,13 +2,12 @@
 //!
 //! Each request is one future. It sends one operation to each owner that it needs, and waits on one entry in the table
 //! of pending exchanges. An *exchange* is the operations of one attempt and the owners' replies to them. A *tally* (see
-//! `quorum`) counts the replies and decides whether the attempt has succeeded, must wait or has failed.
+//! [`quorum`]) counts the replies and decides whether the attempt has succeeded, must wait or has failed.
 //!
 //! Replies to a write that arrive after the client has its answer are still counted. For each owner that has not stored
 //! the record, the coordinator keeps a *hint*, which is a copy of the record that it delivers later.
 //!
 //! - `request`: requests and their results, independent of the client protocol.
-//! - `quorum`: tallies of reads and writes. No I/O.
 //! - `pending`: the table of pending exchanges. No I/O.
 //! - `in_flight`: matches replies to exchanges, and keeps hints for owners that missed a write.
 //! - `exchange`: the states of exchanges.
@@ -33,7 +32,6 @@ mod leases;
 mod out_of_memory;
 pub mod pending;
 mod preference;
-pub mod quorum;
 mod read;
 mod recorder;
 mod replica_requests;
@@ -69,6 +67,7 @@ pub use request::{
 pub use single_owner::SingleOwner;
 pub use update_queue::UpdateLimits;
 
+pub use crate::quorum;
 use crate::{
     clock::{Clock, Monotonic},
     clock_skew::PeerClocks,

@@ -84,7 +84,7 @@ impl Notifications {
             context
                 .store
                 .observer()
-                .connect(Box::new(weak_self.clone()));
+                .connect(Box::new(reporting::Reporter(weak_self.clone())));
             Self {
                 state: Mutex::new(State::new(&context, settings.watched_keys_max)),
                 context,

@@ -16,7 +16,7 @@ use shard_cache_proto::peer::{
 };
 use smallvec::SmallVec;
 
-use super::{Notifications, peer::OnReceipt};
+use super::{Notifications, peer::OnReceipt, wire::encode_revision};
 use crate::{
     key::{Database, Key},
     store::{ChangeSink, Revision},
@@ -132,23 +132,26 @@ impl Notifications {
     }
 }
 
-impl ChangeSink for Weak<Notifications> {
+/// Receives the changes of the store. The reference is weak, because the notifications own the store.
+pub(super) struct Reporter(pub(super) Weak<Notifications>);
+
+impl ChangeSink for Reporter {
     fn changed(&self, key: &[u8], revision: Revision) {
-        let Some(notifications) = self.upgrade() else {
+        let Some(notifications) = self.0.upgrade() else {
             return;
         };
         let nodes = notifications.watchers.of_key(key);
         if !nodes.is_empty() {
             let notice = Kind::Changed(Changed {
                 key: Bytes::copy_from_slice(key),
-                revision: Some(revision.into()),
+                revision: Some(encode_revision(revision)),
             });
             notifications.report(&notice, &nodes);
         }
     }
 
     fn flushed(&self, database: Database, version: Version) {
-        let Some(notifications) = self.upgrade() else {
+        let Some(notifications) = self.0.upgrade() else {
             return;
         };
         let nodes: Vec<NodeId> = {

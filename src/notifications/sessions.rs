@@ -21,7 +21,7 @@ use super::{
     Notifications, Refusal,
     peer::{OnReceipt, Peer, messages_in},
     state::State,
-    wire,
+    wire::{self, decode_revision, encode_revision},
 };
 use crate::{
     key::Database,
@@ -251,7 +251,7 @@ impl Notifications {
                 OnReceipt::ConfirmWatch(key, number) if is_current && receipt.watching => {
                     state
                         .keys
-                        .confirm(&key, number, receipt.revision.map(Into::into));
+                        .confirm(&key, number, receipt.revision.map(decode_revision));
                 }
                 OnReceipt::ConfirmWatch(key, _) => state.keys.lose(&key),
                 OnReceipt::ConfirmPrefixes(waiter) => {
@@ -313,7 +313,7 @@ impl Notifications {
         self.remove_ended(&mut state);
         drop(state);
         for (place, key) in watched {
-            receipts[place].revision = self.revision_of(key).map(Into::into);
+            receipts[place].revision = self.revision_of(key).map(encode_revision);
         }
         Ok(NotifyResponse {
             session: Some(session),
@@ -361,7 +361,7 @@ impl Notifications {
                     state,
                     sender,
                     &it.key,
-                    it.revision.unwrap_or_default().into(),
+                    decode_revision(it.revision.unwrap_or_default()),
                 );
             }
             Kind::Flushed(it) => {

@@ -40,22 +40,18 @@ impl From<peer::Topic> for Topic {
     }
 }
 
-impl From<Revision> for peer::Revision {
-    fn from(revision: Revision) -> Self {
-        Self {
-            stamp: revision.version.stamp.raw(),
-            writer: revision.version.writer,
-            ended: revision.has_ended,
-        }
+pub(super) fn encode_revision(revision: Revision) -> peer::Revision {
+    peer::Revision {
+        stamp: revision.version.stamp.raw(),
+        writer: revision.version.writer,
+        ended: revision.has_ended,
     }
 }
 
-impl From<peer::Revision> for Revision {
-    fn from(revision: peer::Revision) -> Self {
-        Self {
-            version: Version::new(Stamp::from_raw(revision.stamp), revision.writer),
-            has_ended: revision.ended,
-        }
+pub(super) fn decode_revision(revision: peer::Revision) -> Revision {
+    Revision {
+        version: Version::new(Stamp::from_raw(revision.stamp), revision.writer),
+        has_ended: revision.ended,
     }
 }
 

@@ -7,10 +7,9 @@ use super::{
     fault::Fault,
     numbers::database,
     parser::Arguments,
-    pattern::Pattern,
     reply::{OK, Reply},
     row::{Group, ParseResult, other, read, write},
-    scanning::ScanOptions,
+    scanning::{ScanOptions, bounded_pattern},
 };
 
 const SAME_KEY: Fault = Fault::Other("ERR source and destination objects are the same");
@@ -46,7 +45,7 @@ pub(super) const GROUPS: &[Group] = &[
             })
             .options("MATCH COUNT TYPE"),
             other("keys", 2, |command| {
-                let pattern = Pattern::parse(command.bytes(1))?;
+                let pattern = bounded_pattern(command.bytes(1))?;
                 Ok(ParsedCommand::Cluster(Question::Keys(pattern)))
             }),
             other("dbsize", 1, |_| Ok(ParsedCommand::Cluster(Question::Count))),

@@ -6,18 +6,16 @@ use super::{
     entry::Entry, fault::Fault, numbers::integer, parser::Arguments, pattern::Pattern, reply::Reply,
 };
 
-impl Pattern {
-    /// Accepts a pattern that will be matched against many names or large members. A pattern with `*` may have at most
-    /// 256 bytes, because each match takes time proportional to the pattern length times the name length.
-    pub(super) fn parse(given: Bytes) -> Result<Self, Fault> {
-        const WITH_STAR_BYTES_MAX: usize = 256;
-        if given.len() > WITH_STAR_BYTES_MAX && given.contains(&b'*') {
-            return Err(Fault::Other(
-                "ERR shard-cache: a pattern with * can have at most 256 bytes",
-            ));
-        }
-        Ok(Self(given))
+/// Accepts a pattern that will be matched against many names or large members. A pattern with `*` may have at most
+/// 256 bytes, because each match takes time proportional to the pattern length times the name length.
+pub(super) fn bounded_pattern(given: Bytes) -> Result<Pattern, Fault> {
+    const WITH_STAR_BYTES_MAX: usize = 256;
+    if given.len() > WITH_STAR_BYTES_MAX && given.contains(&b'*') {
+        return Err(Fault::Other(
+            "ERR shard-cache: a pattern with * can have at most 256 bytes",
+        ));
     }
+    Ok(Pattern(given))
 }
 
 /// Keys on one page of SCAN, unless COUNT is given.
@@ -57,7 +55,7 @@ impl ScanOptions {
             }
             let (option, given) = (command.get(place), command.bytes(place + 1));
             if option.eq_ignore_ascii_case(b"match") {
-                options.pattern = Some(Pattern::parse(given)?);
+                options.pattern = Some(bounded_pattern(given)?);
             } else if option.eq_ignore_ascii_case(b"count") {
                 let count = usize::try_from(integer(&given)?).ok();
                 options.count = count.filter(|count| *count > 0).ok_or(Fault::Syntax)?;

@@ -8,7 +8,7 @@ use std::{
     hash::{Hash, Hasher},
 };
 
-use shard_cache::ring::slot::Configuration;
+use shard_cache_core::ring::slot::Configuration;
 
 use crate::{
     bug::Bug,

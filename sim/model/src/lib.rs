@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! explore (random schedules) ──┐
-//! exhaustive (all, bounded) ───┼─► world (one method per step, checks) ─► shard_cache: ring::slot, coordinator::quorum
+//! exhaustive (all, bounded) ───┼─► world (one method per step, checks) ─► shard_cache_core: ring::slot, quorum
 //! tests/scenarios (by hand) ───┘     └─ planted (planted bugs)
 //! ```
 //!

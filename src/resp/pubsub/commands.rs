@@ -12,6 +12,7 @@ use crate::{
         parser::Arguments,
         pattern::Pattern,
         row::{Group, ParseResult, other},
+        scanning::bounded_pattern,
         subcommand::Subcommand,
     },
 };
@@ -47,7 +48,7 @@ fn topics(command: &Arguments, first: usize, kind: TopicKind) -> Vec<Topic> {
 fn subscribe(command: &Arguments, kind: TopicKind) -> ParseResult {
     let topics = topics(command, 1, kind);
     for pattern in topics.iter().filter(|it| it.kind == TopicKind::Pattern) {
-        Pattern::parse(pattern.name.clone())?;
+        bounded_pattern(pattern.name.clone())?;
     }
     Ok(ParsedCommand::Session(SessionCommand::Subscribe(topics)))
 }
@@ -78,7 +79,7 @@ fn pubsub(command: &Arguments) -> ParseResult {
         }
         "channels" | "shardchannels" if command.len() > 3 => return Err(part.too_long()),
         "channels" | "shardchannels" => {
-            ChannelCommand::List(kind, Pattern::parse(command.bytes(2))?)
+            ChannelCommand::List(kind, bounded_pattern(command.bytes(2))?)
         }
         "numsub" | "shardnumsub" => ChannelCommand::Subscribers(topics(command, 2, kind)),
         "numpat" => {

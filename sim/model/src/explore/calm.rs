@@ -1,7 +1,7 @@
 //! The last phase of a random schedule (sequence of steps): no further faults happen, and the cluster must recover.
 
 use super::{Explorer, letters};
-use shard_cache::ring::slot::Configuration;
+use shard_cache_core::ring::slot::Configuration;
 
 use crate::{
     names::NodeId,

@@ -6,7 +6,7 @@
 mod calm;
 mod outages;
 
-use shard_cache::ring::slot::{Configuration, SlotState};
+use shard_cache_core::ring::slot::{Configuration, SlotState};
 
 use crate::{
     bug::Bug,

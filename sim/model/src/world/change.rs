@@ -2,7 +2,7 @@
 //! restarts, settled configurations, and slots that are declared lost. `docs/internals/slots.md` has the rules that
 //! comments refer to by number.
 
-use shard_cache::ring::{
+use shard_cache_core::ring::{
     Bootstrap, RingMember,
     slot::{
         Configuration, JoinState, LossEvidence, OnSettled, PullReply, SlotConfiguration, SlotState,

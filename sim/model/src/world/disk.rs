@@ -3,7 +3,7 @@
 //! A node writes its log in the step in which it changes its memory, so only the synced state needs a copy. A restart
 //! takes no time. To the other nodes, a long outage looks like delayed messages.
 
-use shard_cache::ring::{
+use shard_cache_core::ring::{
     RingMember,
     slot::{SlotState, state::SavedState},
 };

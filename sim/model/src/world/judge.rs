@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use shard_cache::{
+use shard_cache_core::{
     ring::{RingMember, slot::Configuration},
     version::Version,
 };

@@ -19,7 +19,7 @@ pub use judge::Violation;
 pub use operation::{Answer, OpId, Operation, Phase, Request};
 pub use requests::Stamping;
 
-use shard_cache::{
+use shard_cache_core::{
     ring::{
         RingMember,
         slot::{Configuration, JoinState, PullReply, Quorums, SlotConfiguration, SlotState},

@@ -2,11 +2,9 @@
 
 use std::fmt;
 
-use shard_cache::{
-    coordinator::quorum::{
-        OnNewer, QuorumRequirement, QuorumRule, ReadTally, WriteOutcome, WriteTally,
-    },
+use shard_cache_core::{
     operation::{ReadReply, RecordReply, WriteReply},
+    quorum::{OnNewer, QuorumRequirement, QuorumRule, ReadTally, WriteOutcome, WriteTally},
     ring::{
         RingMember,
         slot::{Configuration, Vote},

@@ -1,7 +1,7 @@
 //! Calls the production state machine, and applies planted bugs. The production code itself is unchanged: a bug
 //! modifies its input, or how its output is used.
 
-use shard_cache::ring::{
+use shard_cache_core::ring::{
     RingMember,
     slot::{Carry, Configuration, PullReply, SlotConfiguration, SlotState, Vote},
 };

@@ -1,8 +1,8 @@
 //! Coordinators send requests, owners execute them, and coordinators evaluate the answers. `docs/internals/slots.md`
 //! has the rules that comments refer to by number.
 
-use shard_cache::{
-    coordinator::quorum::{OnNewer, ReadOutcome, WriteOutcome},
+use shard_cache_core::{
+    quorum::{OnNewer, ReadOutcome, WriteOutcome},
     ring::{RingMember, slot::SlotConfiguration},
     version::{Stamp, Version},
 };

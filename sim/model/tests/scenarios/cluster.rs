@@ -6,7 +6,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use shard_cache::ring::slot::{Configuration, SlotState};
+use shard_cache_core::ring::slot::{Configuration, SlotState};
 use slot_model::{
     bug::Bug,
     names::{self, Member, NodeId, node_ids},

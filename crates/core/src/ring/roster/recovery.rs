@@ -16,9 +16,9 @@ use shard_cache_membership::{
 
 use super::{RosterState, current_record, holders};
 use crate::{
-    clock::Monotonic,
     protocol::Feature,
     ring::{Bootstrap, RingMember, operator_commands::OperatorCommands},
+    time::Monotonic,
 };
 
 /// How long the node looks for the other nodes of its ring before it gives the ring up.

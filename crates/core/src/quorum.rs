@@ -13,28 +13,30 @@
 //!   is on at least one owner in the cover.
 
 mod read;
+mod reply;
 mod write;
 
 pub use read::{Newest, ReadOutcome, ReadTally};
+pub use reply::{OwnerAnswer, OwnerReply};
 pub use write::{OnNewer, WriteOutcome, WriteTally};
 
-use crate::{coordinator::explanation::OwnerAnswer, operation::Failure, ring::slot::Vote};
+use crate::ring::slot::Vote;
 
 /// Maximum number of owners per slot, and thus the largest replication factor.
 pub const OWNERS_MAX: usize = 7;
 
 /// A set of owners, by their positions in the configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) struct OwnerSet(u8);
+pub struct OwnerSet(u8);
 
 impl OwnerSet {
     const NONE: Self = Self(0);
 
-    pub(super) fn insert(&mut self, position: u8) {
+    pub fn insert(&mut self, position: u8) {
         self.0 |= 1_u8.checked_shl(position.into()).unwrap_or(0);
     }
 
-    pub(super) fn contains(self, position: u8) -> bool {
+    pub fn contains(self, position: u8) -> bool {
         self.0 & 1_u8.checked_shl(position.into()).unwrap_or(0) != 0
     }
 
@@ -71,7 +73,7 @@ pub enum QuorumRule {
 impl QuorumRule {
     /// Whether the votes satisfy the rule. A vote is the part of an owner's answer that says whether the owner is full
     /// or carries an earlier configuration.
-    pub(crate) fn is_met(self, votes: impl Iterator<Item = Vote> + Clone) -> bool {
+    pub fn is_met(self, votes: impl Iterator<Item = Vote> + Clone) -> bool {
         let is_carried = |vote: Vote| {
             vote.carry.is_some_and(|carry| {
                 let same = votes.clone().filter(|other| other.carry == Some(carry));
@@ -81,21 +83,6 @@ impl QuorumRule {
         match self {
             Self::FullOwner => votes.clone().any(|vote| vote.is_full || is_carried(vote)),
             Self::AnyOwner => true,
-        }
-    }
-}
-
-impl From<Failure> for OwnerAnswer {
-    fn from(failure: Failure) -> Self {
-        match failure {
-            Failure::WrongConfig => Self::WrongConfig,
-            Failure::Drift | Failure::Ahead => Self::Drift,
-            Failure::Shed | Failure::OutOfMemory => Self::Shed,
-            Failure::NotFull | Failure::Unsettled | Failure::Leased => Self::Unsettled,
-            Failure::Expired => Self::Expired,
-            // `NoBase` means that the owner cannot apply a patch. The link then sends the whole value instead of
-            // reporting this failure.
-            Failure::NotSent | Failure::Broken | Failure::NoBase => Self::Unreachable,
         }
     }
 }

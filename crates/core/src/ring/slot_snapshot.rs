@@ -316,8 +316,7 @@ impl PublishedSlots {
         self.rounds.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a thread waits to publish a snapshot, or is doing so.
-    #[cfg(test)]
+    /// Whether a thread waits to publish a snapshot, or is doing so. For tests.
     pub fn is_publishing(&self) -> bool {
         self.rounds.try_read().is_err()
     }

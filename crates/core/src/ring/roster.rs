@@ -31,11 +31,11 @@ use shard_cache_membership::{
 use thiserror::Error;
 
 use crate::{
-    clock::Monotonic,
     ring::{
         Bootstrap, Ring, RingMember, Shape,
         zone::{ZoneId, ZonedMember},
     },
+    time::Monotonic,
 };
 
 mod following;

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Pattern(pub(crate) Bytes);
+pub struct Pattern(pub Bytes);
 
 impl Pattern {
     /// The longest literal prefix, with which every matching name begins.
-    pub(crate) fn prefix(&self) -> Bytes {
+    pub fn prefix(&self) -> Bytes {
         let (mut prefix, mut rest) = (Vec::new(), &self.0[..]);
         loop {
             rest = match rest {
@@ -25,7 +25,7 @@ impl Pattern {
     }
 
     /// Whether the whole name matches. Takes at most quadratic time: the product of the lengths of pattern and name.
-    pub(crate) fn matches(&self, name: &[u8]) -> bool {
+    pub fn matches(&self, name: &[u8]) -> bool {
         let (mut pattern, mut rest) = (&self.0[..], name);
         // For backtracking: the pattern after the last star, and the part of the name that follows the bytes matched by
         // the star. After a mismatch, the star matches one byte more.

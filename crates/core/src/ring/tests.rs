@@ -229,7 +229,7 @@ fn list(value: &Value) -> &[Value] {
 }
 
 fn vectors() -> Value {
-    serde_json::from_str(include_str!("../../crates/placement/ring-test-vectors.json")).expect("JSON")
+    serde_json::from_str(include_str!("../../../placement/ring-test-vectors.json")).expect("JSON")
 }
 
 #[test]

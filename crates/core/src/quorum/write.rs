@@ -2,9 +2,8 @@
 //! *quorum*, *full* and *configuration*. A *hint* is a copy of the record that the coordinator keeps for an owner that
 //! missed it.
 
-use super::{OWNERS_MAX, OwnerSet, QuorumRequirement};
+use super::{OWNERS_MAX, OwnerAnswer, OwnerReply, OwnerSet, QuorumRequirement};
 use crate::{
-    coordinator::explanation::{OwnerAnswer, OwnerReply},
     operation::{Failure, Origin, WriteReply},
     ring::slot::Vote,
     version::Version,
@@ -49,7 +48,7 @@ pub enum OnNewer {
 
 impl OnNewer {
     /// The kind of write, as reported to the owners.
-    pub(in crate::coordinator) const fn origin(self) -> Origin {
+    pub const fn origin(self) -> Origin {
         match self {
             Self::Restamp => Origin::Client,
             Self::Satisfied => Origin::Read,
@@ -126,7 +125,7 @@ impl WriteTally {
         *self.other_replies.as_ref()?.get(usize::from(position))?
     }
 
-    pub(in crate::coordinator) const fn requirement(&self) -> QuorumRequirement {
+    pub const fn requirement(&self) -> QuorumRequirement {
         self.requirement
     }
 

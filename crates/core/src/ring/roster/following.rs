@@ -18,11 +18,11 @@ use shard_cache_membership::{
 
 use super::{RosterConfig, RosterState, current_record, state::StateMember, zoned};
 use crate::{
-    clock::Monotonic,
     ring::{
         Bootstrap, MEMBERS_MAX, Ring, RingMember, Shape,
         zone::{ZoneId, ZonedMember},
     },
+    time::Monotonic,
 };
 
 /// Maximum time that a leaving member stays in the ring to wait for a joining node that replaces it.

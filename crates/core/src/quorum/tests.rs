@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    operation::{ReadReply, RecordReply, WriteReply},
+    operation::{Failure, ReadReply, RecordReply, WriteReply},
     ring::{SlotConfiguration, slot::Carry},
     store::Absence,
     version::{Stamp, Version},

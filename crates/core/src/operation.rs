@@ -12,11 +12,11 @@ use bytes::Bytes;
 use shard_cache_membership::identity::NodeId;
 
 use crate::{
-    clock::Monotonic,
     key::{Key, Slot},
     patch::Patch,
     ring::{SlotConfiguration, slot::Vote},
     store::{Absence, MissCause, Record},
+    time::Monotonic,
     trace::TraceParent,
     update::{Compute, Update, UpdateError, UpdateOutcome},
     version::Version,

@@ -93,7 +93,7 @@ impl std::fmt::Debug for Patch {
 }
 
 /// The encoded parts. `None` if they would have more than half the size of `after`.
-pub(crate) fn difference(before: &[u8], after: &[u8]) -> Option<Vec<u8>> {
+pub fn difference(before: &[u8], after: &[u8]) -> Option<Vec<u8>> {
     let mut parts = Vec::new();
     // The parts so far cover `before` up to `read`, and `after` up to `written`.
     let (mut read, mut written) = (0, 0);
@@ -152,7 +152,7 @@ fn common_prefix(one: &[u8], other: &[u8]) -> usize {
 
 /// Applies encoded parts to `before`. Returns `None` unless the parts copy from ascending positions. This rule ensures
 /// that the result is at most as large as both inputs together.
-pub(crate) fn patched(before: &[u8], mut parts: &[u8]) -> Option<Vec<u8>> {
+pub fn patched(before: &[u8], mut parts: &[u8]) -> Option<Vec<u8>> {
     let mut after = Vec::with_capacity(before.len() + parts.len());
     let mut read = 0;
     while !parts.is_empty() {

@@ -6,9 +6,8 @@
 
 use bytes::Bytes;
 
-use super::{OWNERS_MAX, OwnerSet, QuorumRequirement};
+use super::{OWNERS_MAX, OwnerAnswer, OwnerReply, OwnerSet, QuorumRequirement};
 use crate::{
-    coordinator::explanation::{OwnerAnswer, OwnerReply},
     operation::{Failure, ReadReply, RecordReply},
     ring::slot::Vote,
     store::{Absence, Record},

@@ -8,8 +8,8 @@ use shard_cache_membership::{identity::NodeId, record::Phase, view::View};
 
 use super::{ADOPT_INTERVAL, RECOVERING, RosterConfig, current_record, holders, zoned};
 use crate::{
-    clock::Monotonic,
     ring::{Bootstrap, RingMember, zone::ZonedMember},
+    time::Monotonic,
 };
 
 /// State of a node without a ring.
