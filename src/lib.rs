@@ -25,12 +25,8 @@
 )]
 
 pub mod api;
-pub mod background;
 pub mod cli;
-pub mod clock;
-pub mod clock_skew;
 pub mod cluster_map;
-pub mod config;
 pub mod context;
 pub mod coordinator;
 mod documents;
@@ -42,20 +38,14 @@ pub mod http;
 pub mod keyspace;
 pub mod node;
 pub mod notifications;
-pub mod overload;
-mod pacer;
-mod profiles;
 pub mod repair;
 pub mod replica;
 pub mod resp;
-pub mod security;
 pub mod slot_copy;
-pub mod telemetry;
 #[cfg(all(test, not(feature = "race")))]
 mod test_nodes;
 pub mod transport;
 pub mod wal;
-pub mod workers;
 
 #[cfg(feature = "planted-bugs")]
 pub use shard_cache_core::planted;
@@ -64,6 +54,10 @@ pub use shard_cache_core::{
     update, version,
 };
 use shard_cache_core::{pattern, sync};
+pub use shard_cache_runtime::{
+    background, clock, clock_skew, config, overload, security, telemetry, workers,
+};
+use shard_cache_runtime::{pacer, profiles};
 
 // Concurrency tests that run under the scheduler of the crate `shuttle`. They are compiled as unit tests of the
 // library. A separate test target would make Cargo build the `shard-cache` binary with shuttle's locks as well, and

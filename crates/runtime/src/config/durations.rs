@@ -1,0 +1,131 @@
+//! Parses and formats durations, such as `24h` and `1h 30m`.
+//!
+//! Error messages contain the invalid input and the accepted form.
+
+use std::time::Duration;
+
+/// Longest accepted duration: ten years.
+const DURATION_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+/// Accepted form, for error messages.
+pub(super) const DURATION_FORM: &str = "a duration such as 3600s, 100ms, 24h or 1h 30m (a bare number means seconds), at most 10 years";
+
+/// Parses a duration in the format of the crate `humantime`, or a number of seconds. Units are case-insensitive, except
+/// that `M` is a month and `m` is a minute.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let duration = read_duration(text)?;
+    if duration > DURATION_MAX {
+        let text = text.trim();
+        return Err(format!("`{text}` is too long, expected {DURATION_FORM}"));
+    }
+    Ok(duration)
+}
+
+/// Parses a timeout, in the same format as [`parse_duration`]. Longer timeouts than ten years are capped at ten years.
+pub fn parse_timeout(text: &str) -> Result<Duration, String> {
+    Ok(read_duration(text)?.min(DURATION_MAX))
+}
+
+/// Parses a duration of any length. If it does not fit the type, the result is [`Duration::MAX`].
+fn read_duration(text: &str) -> Result<Duration, String> {
+    let text = text.trim();
+    if let Ok(seconds) = text.parse() {
+        return Ok(Duration::from_secs(seconds));
+    }
+    let is_bare = text.parse::<f64>().is_ok() && !text.contains(char::is_alphabetic);
+    let unit = if is_bare { "s" } else { "" };
+    match humantime::parse_duration(&format!("{}{unit}", with_known_units(text))) {
+        Err(humantime::DurationError::NumberOverflow) => Ok(Duration::MAX),
+        read => read.map_err(|error| format!("`{text}`: {error}; expected {DURATION_FORM}")),
+    }
+}
+
+/// Converts units to the names that `humantime` knows: lower case, and `months` for `M`.
+fn with_known_units(text: &str) -> String {
+    let mut known = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(start) = rest.find(char::is_alphabetic) {
+        let (before, from_unit) = rest.split_at(start);
+        let is_after_unit = |letter: char| !letter.is_alphabetic();
+        let end = from_unit.find(is_after_unit).unwrap_or(from_unit.len());
+        let (unit, after) = from_unit.split_at(end);
+        known.push_str(before);
+        if unit == "M" {
+            known.push_str("months");
+        } else {
+            known.push_str(&unit.to_lowercase());
+        }
+        rest = after;
+    }
+    known + rest
+}
+
+/// Formats a duration in the largest unit, up to hours, that represents it exactly. The result parses back to the same
+/// duration.
+pub fn format_duration(duration: Duration) -> String {
+    const UNITS: [(&str, u128); 6] = [
+        ("h", 3_600_000_000_000),
+        ("m", 60_000_000_000),
+        ("s", 1_000_000_000),
+        ("ms", 1_000_000),
+        ("us", 1000),
+        ("ns", 1),
+    ];
+    let nanos = duration.as_nanos();
+    let exact = |&&(_, unit): &&(&str, u128)| nanos != 0 && nanos.is_multiple_of(unit);
+    match UNITS.iter().find(exact) {
+        Some((name, unit)) => format!("{}{name}", nanos / unit),
+        None => "0s".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn units_are_case_insensitive_except_for_months() {
+        const MONTH: f64 = 30.44 * 86_400.0;
+        for (text, seconds) in [
+            ("3600s", 3600.0),
+            ("100ms", 0.1),
+            ("0", 0.0),
+            ("30", 30.0),
+            ("0.5", 0.5),
+            ("1h 30m", 5400.0),
+            ("30S", 30.0),
+            ("100MS", 0.1),
+            ("5 Min", 300.0),
+            ("1H", 3600.0),
+            (" 1 m ", 60.0),
+            ("1M", MONTH),
+            ("2 M", 2.0 * MONTH),
+            ("1M 5m", MONTH + 300.0),
+            ("1H5M", MONTH * 5.0 + 3600.0),
+            ("1month", MONTH),
+            ("1Months", MONTH),
+        ] {
+            let read = parse_duration(text).map(|read| read.as_secs_f64());
+            assert_eq!(read, Ok(seconds), "{text}");
+        }
+    }
+
+    #[test]
+    fn long_timeouts_are_shortened_and_invalid_ones_rejected() {
+        for text in [
+            "999999999",
+            "100years",
+            "200M",
+            "99999999999999999999",
+            "99999999999999999999h",
+        ] {
+            assert_eq!(parse_timeout(text), Ok(DURATION_MAX), "{text}");
+            assert!(parse_duration(text).is_err(), "{text}");
+        }
+        assert_eq!(parse_timeout("1h"), Ok(Duration::from_secs(3600)));
+        for text in ["", "soon", "-1", "5x"] {
+            let error = parse_timeout(text).unwrap_err();
+            assert!(error.contains("such as 3600s"), "{error}");
+        }
+    }
+}

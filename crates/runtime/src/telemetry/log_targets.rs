@@ -1,0 +1,100 @@
+//! Module names in log filters. A filter names any module of a node as `shard_cache::MODULE`, whichever crate contains
+//! it, and under any name that the module has had in a release.
+
+const PREFIX: &str = "shard_cache::";
+/// The crates whose modules a filter can name with [`PREFIX`].
+const CRATES: [&str; 4] = [
+    "shard_cache",
+    "shard_cache_core",
+    "shard_cache_runtime",
+    "shard_cache_replication",
+];
+/// Modules of earlier releases, each with the modules that have its code now. The first match applies.
+const FORMER: &[(&str, &[&str])] = &[("handoff", &["hints", "slot_copy"])];
+
+/// Replaces the module names in a list of directives by the targets that log events have.
+pub(super) fn with_present_names(filter: &str) -> String {
+    let mut directives: Vec<&str> = filter.split(',').collect();
+    // Of two directives with the same target, the later one applies. It must be the one that was more specific.
+    directives.sort_by_key(|directive| directive.matches("::").count());
+    let present: Vec<String> = directives.into_iter().flat_map(translate).collect();
+    present.join(",")
+}
+
+fn translate(directive: &str) -> Vec<String> {
+    let Some(path) = directive.trim_start().strip_prefix(PREFIX) else {
+        return vec![directive.to_owned()];
+    };
+    let renamed = FORMER
+        .iter()
+        .find_map(|(former, modules)| Some((*modules, path.strip_prefix(former)?)));
+    let (modules, rest) = renamed.unwrap_or((&[""], path));
+    let in_each_crate = |module| CRATES.map(|name| format!("{name}::{module}{rest}"));
+    modules.iter().flat_map(in_each_crate).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    use super::*;
+
+    /// Released module names, each with a target that it selects today.
+    const MOVED: &[(&str, &str)] = &[
+        ("collections", "shard_cache_core::collections"),
+        ("key", "shard_cache_core::key"),
+        ("operation", "shard_cache_core::operation"),
+        ("patch", "shard_cache_core::patch"),
+        ("pattern", "shard_cache_core::pattern"),
+        ("protocol", "shard_cache_core::protocol"),
+        ("ring", "shard_cache_core::ring"),
+        ("slot_set", "shard_cache_core::slot_set"),
+        ("store", "shard_cache_core::store"),
+        ("survey", "shard_cache_core::survey"),
+        ("trace", "shard_cache_core::trace"),
+        ("update", "shard_cache_core::update"),
+        ("version", "shard_cache_core::version"),
+        ("background", "shard_cache_runtime::background"),
+        ("clock", "shard_cache_runtime::clock"),
+        ("clock_skew", "shard_cache_runtime::clock_skew"),
+        ("config", "shard_cache_runtime::config"),
+        ("overload", "shard_cache_runtime::overload"),
+        ("pacer", "shard_cache_runtime::pacer"),
+        ("profiles", "shard_cache_runtime::profiles"),
+        ("security", "shard_cache_runtime::security"),
+        ("telemetry", "shard_cache_runtime::telemetry"),
+        ("workers", "shard_cache_runtime::workers"),
+    ];
+
+    fn shows_debug(filter: &str, target: &str) -> bool {
+        let targets: Targets = with_present_names(filter).parse().unwrap();
+        targets.would_enable(target, &Level::DEBUG)
+    }
+
+    /// Whether the repository has the source of a module.
+    fn exists(target: &str) -> bool {
+        let (name, module) = target.split_once("::").unwrap();
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let package = match name.strip_prefix("shard_cache_") {
+            Some(folder) => root.join("crates").join(folder),
+            None => root,
+        };
+        let source = package.join("src").join(module.replace("::", "/"));
+        source.is_dir() || source.with_extension("rs").is_file()
+    }
+
+    #[test]
+    fn released_names_select_the_moved_modules() {
+        for (released, target) in MOVED {
+            assert!(exists(target), "{target} does not exist");
+            let filter = format!("info,shard_cache::{released}=debug");
+            assert!(shows_debug(&filter, target), "{filter}: {target}");
+            assert!(shows_debug("shard_cache=debug", target), "{target}");
+            let other = "info,shard_cache::history=debug";
+            assert!(!shows_debug(other, target), "{target}");
+        }
+    }
+}
