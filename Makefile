@@ -146,7 +146,7 @@ test-long: ## Run the slow tests: all scenarios in the simulator, large membersh
 	PROPTEST_CASES=20000 $(CARGO) test --profile sim --locked --no-fail-fast --package shard-cache-sim --package shard-cache-checker --package shard-cache-membership -- --include-ignored
 
 test-profiling: ## Run the tests of profiling and allocator statistics, which need the feature `profiling`
-	$(CARGO) test --locked --package shard-cache --lib --test blackbox -- profil allocator
+	$(CARGO) test --locked --package shard-cache --package shard-cache-runtime --lib --test blackbox -- profil allocator
 
 timings: ## Run the timing tests sequentially; needs an idle machine
 	$(CARGO) test --workspace --locked --no-default-features --test timings -- --test-threads 1
@@ -158,9 +158,10 @@ proto-anew: # Check that the generator reproduces the committed code
 	CARGO="$(CARGO)" $(PYTHON) scripts/proto.py --anew
 
 race: ## Explore thread interleavings of the store and the pending table with shuttle, and with ThreadSanitizer on nightly
-	$(CARGO) test --locked --no-default-features --features race --lib -- race::
+	$(CARGO) test --locked --package shard-cache-replication --features race --test race
 	@if [ -e "$$(rustc +nightly --print sysroot 2>/dev/null)/lib/rustlib/src/rust/library/Cargo.lock" ]; then \
-		RUSTFLAGS="-Zsanitizer=thread" $(CARGO) +nightly test --locked -Zbuild-std --target "$$(rustc -vV | sed -n 's/^host: //p')" --lib store; \
+		RUSTFLAGS="-Zsanitizer=thread" $(CARGO) +nightly test --locked -Zbuild-std --target $(HOST) \
+			--package shard-cache-core --package shard-cache-replication --lib store; \
 	else \
 		echo "ThreadSanitizer: not run; it needs a nightly toolchain with rust-src (rustup toolchain install nightly -c rust-src)"; \
 	fi
@@ -274,8 +275,8 @@ lint: ## Run Clippy and rustdoc, and check the licences and sources of dependenc
 	$(PYTHON) scripts/dependencies.py
 
 lint-features: # Run Clippy on code behind optional features
-	$(CARGO) clippy --package shard-cache --all-targets --features criterion --locked -- -D warnings
-	$(CARGO) clippy --package shard-cache --no-default-features --features race,planted-bugs --lib --tests --locked -- -D warnings
+	$(CARGO) clippy --workspace --all-targets --features criterion,planted-bugs --locked -- -D warnings
+	$(CARGO) clippy --package shard-cache-replication --features race --test race --locked -- -D warnings
 	$(CARGO) clippy --package shard-cache-proto-generate --features generate --locked -- -D warnings
 	$(CARGO) clippy --manifest-path tests/fuzz/Cargo.toml --target-dir "$(FUZZ)" --locked -- -D warnings
 

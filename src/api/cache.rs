@@ -2,7 +2,7 @@
 //! response messages of each method.
 
 pub(super) mod batch;
-#[cfg(all(test, not(feature = "race")))]
+#[cfg(test)]
 mod tests;
 mod update;
 

@@ -293,7 +293,7 @@ impl Drop for Entry {
     }
 }
 
-#[cfg(all(test, not(feature = "race")))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::clock::LeapClock;

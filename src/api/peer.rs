@@ -617,6 +617,6 @@ fn http2() -> http2::Builder<TokioExecutor> {
     http2
 }
 
-#[cfg(all(test, not(feature = "race")))]
+#[cfg(test)]
 #[path = "peer_tests.rs"]
 mod tests;

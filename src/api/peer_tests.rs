@@ -2,6 +2,10 @@ use peer::{peer_client::PeerClient, reply::Outcome};
 use peer_server::{Peer as _, PeerServer};
 use shard_cache_membership::identity::BootId;
 
+use shard_cache_replication::test_nodes::{
+    EPOCH, OWN, Peers, QUORUMS, SLOTS, boot, coordinator_of, member, ring_of,
+};
+
 use super::*;
 use crate::{
     cluster_map::MarkedSlots,
@@ -11,7 +15,6 @@ use crate::{
     store::{Body, Form, Lookup, Record, Store, Value},
     sync::{Mutex, lock},
     telemetry::traces::Tracer,
-    test_nodes::{EPOCH, OWN, Peers, QUORUMS, SLOTS, boot, coordinator_of, member, ring_of},
     version::{DRIFT_MAX_MILLIS, Version},
 };
 

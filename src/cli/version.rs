@@ -11,8 +11,6 @@ use super::{
 const FEATURES: &[&str] = &[
     #[cfg(feature = "planted-bugs")]
     "planted-bugs",
-    #[cfg(feature = "race")]
-    "race",
 ];
 
 /// The warning to show if this build is unoptimised. `None` in an optimised build.

@@ -148,7 +148,7 @@ impl Drop for Mailbox {
     }
 }
 
-#[cfg(all(test, not(feature = "race")))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::clock::LeapClock;

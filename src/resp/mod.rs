@@ -36,7 +36,7 @@ mod entry;
 mod expiry;
 mod expiry_commands;
 mod fault;
-#[cfg(any(feature = "fuzzing", all(test, not(feature = "race"))))]
+#[cfg(any(feature = "fuzzing", test))]
 pub(crate) mod fuzzing;
 mod hashes;
 mod identity;

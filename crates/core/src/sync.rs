@@ -1,5 +1,5 @@
-//! Locks and atomics. With the feature `race` they are those of `shuttle`, so that the tests in `tests/race/` can
-//! explore thread interleavings of the production code. Otherwise they are those of `std`.
+//! Locks and atomics. With the feature `race` they are those of `shuttle`, so that `make race` can explore
+//! thread interleavings of the production code. Otherwise they are those of `std`.
 
 #[cfg(not(feature = "race"))]
 pub use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, atomic};

@@ -60,7 +60,7 @@ impl Refusals {
     }
 }
 
-#[cfg(all(test, not(feature = "race")))]
+#[cfg(test)]
 mod tests {
     use std::sync::Mutex;
 

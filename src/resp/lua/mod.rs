@@ -43,7 +43,7 @@ mod call;
 mod explanation;
 mod failure;
 mod fields;
-#[cfg(any(feature = "fuzzing", all(test, not(feature = "race"))))]
+#[cfg(any(feature = "fuzzing", test))]
 pub(super) mod fuzzing;
 #[cfg(test)]
 mod harm_tests;

@@ -55,11 +55,10 @@ impl Backoff {
     }
 }
 
-#[cfg(test)]
 impl Backoff {
-    /// Upper bound for the number of attempts within `time`. Once the backoff has reached `pause_max`, each pause is at
-    /// least half of it. The 10 extra attempts allow for the shorter pauses before that.
-    pub(crate) fn attempts_within(time: Duration, pause_max: Duration) -> u64 {
+    /// Upper bound for the number of attempts within `time`, for tests. Once the backoff has reached `pause_max`, each
+    /// pause is at least half of it. The 10 extra attempts allow for the shorter pauses before that.
+    pub fn attempts_within(time: Duration, pause_max: Duration) -> u64 {
         10 + time.div_duration_f64(pause_max / 2) as u64
     }
 }

@@ -38,8 +38,8 @@ impl Entry {
 /// The flag of a field, and the variable that is named after it, such as `grpc-port` and `SHARD_CACHE_GRPC_PORT`.
 pub struct ShortNames {
     /// Flag of `serve`, without dashes.
-    pub(crate) flag: &'static str,
-    pub(crate) variable: String,
+    pub flag: &'static str,
+    pub variable: String,
     pub(super) path: &'static str,
 }
 

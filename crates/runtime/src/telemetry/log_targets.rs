@@ -67,6 +67,23 @@ mod tests {
         ("security", "shard_cache_runtime::security"),
         ("telemetry", "shard_cache_runtime::telemetry"),
         ("workers", "shard_cache_runtime::workers"),
+        ("cluster_map", "shard_cache_replication::cluster_map"),
+        ("context", "shard_cache_replication::context"),
+        ("coordinator", "shard_cache_replication::coordinator"),
+        ("hints", "shard_cache_replication::hints"),
+        ("keyspace", "shard_cache_replication::keyspace"),
+        ("notifications", "shard_cache_replication::notifications"),
+        ("repair", "shard_cache_replication::repair"),
+        ("replica", "shard_cache_replication::replica"),
+        ("slot_copy", "shard_cache_replication::slot_copy"),
+        ("transport", "shard_cache_replication::transport"),
+        ("wal", "shard_cache_replication::wal"),
+        ("handoff", "shard_cache_replication::hints"),
+        ("handoff", "shard_cache_replication::slot_copy"),
+        (
+            "hints::delivery",
+            "shard_cache_replication::hints::delivery",
+        ),
     ];
 
     fn shows_debug(filter: &str, target: &str) -> bool {

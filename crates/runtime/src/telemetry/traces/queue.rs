@@ -44,7 +44,7 @@ impl SpanQueue {
     }
 
     /// Removes and returns the oldest spans, at most one batch.
-    pub(crate) fn take_batch(&self) -> Vec<SpanData> {
+    pub fn take_batch(&self) -> Vec<SpanData> {
         let mut spans = self.lock();
         let count = spans.len().min(self.batch_spans_max);
         spans.drain(..count).collect()

@@ -1,0 +1,657 @@
+//! The coordinator executes a client's request on the owners of its key. Any node can coordinate any request.
+//!
+//! Each request is one future. It sends one operation to each owner that it needs, and waits on one entry in the table
+//! of pending exchanges. An *exchange* is the operations of one attempt and the owners' replies to them. A *tally* (see
+//! [`quorum`]) counts the replies and decides whether the attempt has succeeded, must wait or has failed.
+//!
+//! Replies to a write that arrive after the client has its answer are still counted. For each owner that has not stored
+//! the record, the coordinator keeps a *hint*, which is a copy of the record that it delivers later.
+//!
+//! - `request`: requests and their results, independent of the client protocol.
+//! - `pending`: the table of pending exchanges. No I/O.
+//! - `in_flight`: matches replies to exchanges, and keeps hints for owners that missed a write.
+//! - `exchange`: the states of exchanges.
+//! - `write`, `read`: the two kinds of request. `preference`: the order in which they contact owners. `hedge`: the
+//!   delay and the limit of hedged reads.
+//! - `single_owner`: reads and writes of keys that only this node owns.
+//! - `batch`: several Sets that share one exchange.
+//! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
+//! - `leases`: reserves the keys of a transaction, so that owners refuse other atomic updates of them.
+//! - `out_of_memory`: writes that owners reject because they may not evict.
+//! - `recorder`: receives the events of a request, for metrics, spans and explanations.
+//! - `explanation`: a report on how a request was executed, for clients that ask for one.
+//! - `hot_keys`: the most frequently requested keys.
+
+mod batch;
+mod exchange;
+pub mod explanation;
+mod hedge;
+mod hot_keys;
+mod in_flight;
+mod leases;
+mod out_of_memory;
+pub mod pending;
+mod preference;
+mod read;
+mod recorder;
+mod replica_requests;
+mod request;
+mod rounds;
+mod single_owner;
+#[cfg(test)]
+mod tests;
+mod update_queue;
+mod write;
+
+use std::{
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+pub use shard_cache_core::quorum;
+use shard_cache_membership::{identity::NodeId, view::View};
+use tokio::sync::{Semaphore, watch};
+
+pub use batch::Set;
+pub use exchange::BATCH_SETS_MAX;
+pub use explanation::Explanation;
+pub use hot_keys::HotKey;
+pub use in_flight::InFlightRequests;
+pub use leases::Leases;
+pub use request::{
+    Command, CommandResult, Consistency, Degrade, Detail, Hit, Outcome, Request, RequestError,
+    RequestOptions, Ttl, Unavailable, UpdateReply,
+};
+pub use single_owner::SingleOwner;
+pub use update_queue::UpdateLimits;
+
+use crate::{
+    clock::{Clock, Monotonic},
+    clock_skew::PeerClocks,
+    cluster_map::ClusterMap,
+    context::NodeContext,
+    coordinator::{
+        explanation::{Event, Stage},
+        hedge::HedgeBudget,
+        hot_keys::HotKeys,
+        leases::LeaseQueues,
+        quorum::{QuorumRequirement, QuorumRule},
+        read::ReadPlan,
+        recorder::Recorder,
+        request::Execution,
+        update_queue::UpdateQueues,
+    },
+    key::{Key, Slot},
+    operation::{Lease, Projection},
+    patch::Patch,
+    ring::slot::{Configuration, Quorums},
+    store::{Body, Record, Store},
+    telemetry::{Lookup, Metrics, Op, OperationOutcome},
+    transport::{LinkState, PeerTransport},
+    update::Function,
+    version::{HybridClock, Version},
+    wal::Wal,
+    workers::Workers,
+};
+
+/// Pause before a request is retried because the slot's owners have changed. The pause ends early if this node learns
+/// of the change. With each attempt, the pause grows by this amount, up to `RECONFIGURE_PAUSE_MAX`.
+const RECONFIGURE_PAUSE: Duration = Duration::from_millis(10);
+const RECONFIGURE_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// How long a request that can reach too few owners waits for links to reconnect. It checks every `LINK_PAUSE`.
+const LINK_WAIT_MAX: Duration = Duration::from_millis(500);
+const LINK_PAUSE: Duration = Duration::from_millis(5);
+/// Largest value in bytes that an owner includes in its first reply to a read. For a larger value, the owner returns
+/// only the version, and the coordinator fetches the record with a second request.
+///
+/// At most `LARGE_READS_MAX` of these fetches run at a time. The memory limit for large responses (`api::transit`)
+/// counts a value only after its response has been built, so it does not bound the memory of values that are still
+/// being fetched.
+const PROMPT_VALUE_BYTES_MAX: u32 = 64 * 1024;
+const LARGE_READS_MAX: usize = 8;
+/// Asks an owner for the record, or only for its version if the value is longer than `PROMPT_VALUE_BYTES_MAX`.
+const PROMPT_RECORD: Projection = Projection::RecordUpTo(PROMPT_VALUE_BYTES_MAX);
+
+/// Settings of the coordinator that must be equal on all nodes. [`Tuning`] has the settings that may differ.
+#[derive(Clone, Copy, Debug)]
+pub struct Policy {
+    /// Read quorum (R) in a cluster with at least `replication_factor` members.
+    pub read_quorum: u8,
+    /// Write quorum (W) in a cluster with at least `replication_factor` members.
+    pub write_quorum: u8,
+    /// Number of owners per slot (N). In a cluster with fewer members, every member owns every slot.
+    pub replication_factor: u8,
+}
+
+/// Settings of the coordinator that can change at runtime.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Tuning {
+    /// Time to live of values that are written without one. `None` means no expiry.
+    pub default_ttl: Option<Duration>,
+    /// Longest time that a read waits for an owner before it also asks another one. `None` disables hedging.
+    pub hedge_after: Option<Duration>,
+    /// Maximum share of reads that are hedged, 0 to 1.
+    pub hedge_ratio: f64,
+}
+
+/// An optional duration that can be read without a lock, because every request reads it. The resolution is one
+/// microsecond.
+#[derive(Debug)]
+struct OptionalDuration(AtomicU64);
+
+impl OptionalDuration {
+    const ABSENT: u64 = u64::MAX;
+
+    fn new(duration: Option<Duration>) -> Self {
+        Self(AtomicU64::new(Self::encoded(duration)))
+    }
+
+    fn set(&self, duration: Option<Duration>) {
+        self.0.store(Self::encoded(duration), Ordering::Relaxed);
+    }
+
+    fn get(&self) -> Option<Duration> {
+        let micros = self.0.load(Ordering::Relaxed);
+        (micros != Self::ABSENT).then(|| Duration::from_micros(micros))
+    }
+
+    fn encoded(duration: Option<Duration>) -> u64 {
+        duration.map_or(Self::ABSENT, |duration| {
+            let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+            micros.min(Self::ABSENT - 1)
+        })
+    }
+}
+
+/// Executes clients' requests.
+pub struct Coordinator {
+    own: NodeId,
+    process: Arc<AtomicU64>,
+    policy: Policy,
+    default_ttl: OptionalDuration,
+    hedge_after: OptionalDuration,
+    map: ClusterMap,
+    transport: Arc<dyn PeerTransport>,
+    in_flight: Arc<InFlightRequests>,
+    clock: Arc<dyn Clock>,
+    hybrid: Arc<HybridClock>,
+    clocks: Arc<PeerClocks>,
+    view: watch::Receiver<Arc<View>>,
+    metrics: Arc<Metrics>,
+    hedges: HedgeBudget,
+    hot_keys: HotKeys,
+    large_reads: Semaphore,
+    draining: AtomicBool,
+    queues: UpdateQueues,
+    lease_queues: LeaseQueues,
+    updates: UpdateLimits,
+    /// Until this time of the monotonic clock, Sets are executed one by one and not in batches.
+    batching_paused_until_millis: AtomicU64,
+    store: Arc<Store>,
+    wal: Wal,
+    workers: Arc<dyn Workers>,
+    /// Lets the coordinator pass an `Arc` of itself to the tasks that process update queues.
+    weak_self: Weak<Self>,
+}
+
+/// One attempt of a request.
+#[derive(Clone, Copy)]
+struct Attempt<'a> {
+    placement: &'a Placement,
+    key: &'a Key,
+    options: RequestOptions,
+    recorder: &'a Recorder<'a>,
+    /// Set in the first (prepare) round of an atomic update: owners promise to store nothing below this version for the
+    /// key.
+    ballot: Option<&'a Version>,
+    /// A read-only function of the value, such as a Redis command. If the value is large, an owner may execute the
+    /// function and return its reply instead of the value.
+    function: Option<&'a Arc<dyn Function>>,
+    /// Set in the second (accept) round of an atomic update, if owners can compute the new value from the previous one.
+    /// Owners other than this node are then sent the patch.
+    patch: Option<&'a Arc<Patch>>,
+    /// Set if the attempt belongs to a transaction with leases.
+    lease: Option<&'a Lease>,
+}
+
+impl<'a> Attempt<'a> {
+    const fn new(
+        placement: &'a Placement,
+        key: &'a Key,
+        options: RequestOptions,
+        recorder: &'a Recorder<'a>,
+    ) -> Self {
+        Self {
+            placement,
+            key,
+            options,
+            recorder,
+            ballot: None,
+            function: None,
+            patch: None,
+            lease: None,
+        }
+    }
+}
+
+/// The slot and owners that an attempt uses. This is a snapshot: it stays the same if the slot changes its owners
+/// during the attempt.
+#[derive(Clone)]
+struct Placement {
+    slot: Slot,
+    configuration: Configuration,
+}
+
+impl Placement {
+    /// Number of owners, at most [`quorum::OWNERS_MAX`].
+    fn owner_count(&self) -> u8 {
+        u8::try_from(self.configuration.owners().len()).unwrap_or(u8::MAX)
+    }
+}
+
+impl Coordinator {
+    #[must_use]
+    pub fn new(
+        context: NodeContext,
+        in_flight: Arc<InFlightRequests>,
+        policy: Policy,
+        tuning: Tuning,
+        updates: UpdateLimits,
+    ) -> Arc<Self> {
+        // Fields that every request reads are moved out of the context, which saves an indirection.
+        Arc::new_cyclic(|weak_self| Self {
+            own: context.own,
+            process: context.process,
+            policy,
+            default_ttl: OptionalDuration::new(tuning.default_ttl),
+            hedge_after: OptionalDuration::new(tuning.hedge_after),
+            map: context.map,
+            transport: context.transport,
+            in_flight,
+            clock: context.clock,
+            hybrid: context.hybrid,
+            clocks: context.clocks,
+            view: context.view,
+            metrics: context.metrics,
+            hedges: HedgeBudget::new(tuning.hedge_ratio),
+            hot_keys: HotKeys::default(),
+            large_reads: Semaphore::new(LARGE_READS_MAX),
+            draining: AtomicBool::new(false),
+            queues: UpdateQueues::default(),
+            lease_queues: LeaseQueues::default(),
+            updates,
+            batching_paused_until_millis: AtomicU64::new(0),
+            store: context.store,
+            wal: context.wal,
+            workers: context.workers,
+            weak_self: weak_self.clone(),
+        })
+    }
+
+    /// The most frequently requested keys at this node, in descending order. Omits keys with too few sampled requests,
+    /// so the result can be empty.
+    #[must_use]
+    pub fn hot_keys(&self, count: usize) -> Vec<HotKey> {
+        self.hot_keys.top(count, self.clock.monotonic())
+    }
+
+    /// Prefetches the slots and entries of these keys into the CPU cache before a batch of requests.
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
+        let snapshot = self.map.snapshot.load();
+        snapshot.prefetch(keys.clone().map(|key| snapshot.slot(key)));
+        self.store.prefetch(keys);
+    }
+
+    /// Executes a request. If the future is dropped, a write may still be applied.
+    pub fn execute(&self, request: Request) -> impl Future<Output = Outcome> + Send {
+        // Destructured outside the future, which would otherwise also reserve space for the whole `Request`.
+        let Request {
+            key,
+            command,
+            options,
+            trace,
+        } = request;
+        let (op, work) = (command.op(), command.into_work());
+        async move {
+            self.hot_keys.note(&key, options.deadline, &*self.clock);
+            let recorder = Recorder::begin(self, (op, &key), options, trace.as_ref());
+            let result = match work {
+                Execution::Read(projection, function) => {
+                    let plan = ReadPlan {
+                        function: function.as_ref(),
+                        ..ReadPlan::of(projection)
+                    };
+                    self.read(&key, plan, options, &recorder).await
+                }
+                Execution::Write(body, ttl) => {
+                    let ttl = self.effective_ttl(ttl);
+                    let record = self.new_record(body, ttl, self.clock.wall_millis());
+                    let write = (record, ttl);
+                    self.mutate(&key, write, options, &recorder).await
+                }
+                Execution::Update(what, ttl) => {
+                    Box::pin(self.update(&key, *what, ttl, options, &recorder)).await
+                }
+            };
+            let explain = recorder.end(op, &result, options);
+            Outcome { result, explain }
+        }
+    }
+
+    /// The quorum settings.
+    #[must_use]
+    pub const fn policy(&self) -> Policy {
+        self.policy
+    }
+
+    /// Returns whether a key has a value. Scans use this method. Its reads do not count as requests in metrics.
+    ///
+    /// # Errors
+    /// [`RequestError`]
+    pub async fn exists(&self, key: &Key, deadline: Monotonic) -> Result<bool, RequestError> {
+        let options = RequestOptions::quorum(self.clock.monotonic(), deadline);
+        let recorder = Recorder::off(self);
+        let read = self.read(key, ReadPlan::of(Projection::Version), options, &recorder);
+        Ok(read.await?.found)
+    }
+
+    /// Reads a key from all reachable owners, and explains the read. It counts neither as an access, nor as a hit or a
+    /// miss, nor towards the hot keys.
+    pub async fn inspect(&self, key: &Key, arrived: Monotonic, deadline: Monotonic) -> Outcome {
+        let options = RequestOptions {
+            consistency: Consistency::All,
+            degrade: Degrade::Accept,
+            detail: Detail::Inspected,
+            arrived,
+            deadline,
+        };
+        let recorder = Recorder::begin(self, (Op::Get, key), options, None);
+        let read = self.read(key, ReadPlan::of(PROMPT_RECORD), options, &recorder);
+        let result = read.await;
+        let explain = recorder.end_uncounted(&result);
+        Outcome { result, explain }
+    }
+
+    /// Applies new settings to requests that start from now on.
+    pub fn tune(&self, tuning: Tuning) {
+        self.default_ttl.set(tuning.default_ttl);
+        self.hedge_after.set(tuning.hedge_after);
+        self.hedges.set_ratio(tuning.hedge_ratio);
+    }
+
+    /// Rejects new requests. Requests in progress continue.
+    pub fn stop_admitting(&self) {
+        self.draining.store(true, Ordering::SeqCst);
+    }
+
+    /// Checks whether the node accepts requests. Called once for each request, before any other work. A request that
+    /// has passed this check is completed, with retries, even if the node starts to leave.
+    ///
+    /// # Errors
+    /// [`Unavailable::Draining`] when the node is leaving, [`Unavailable::Clock`] when its clock disagrees with most of
+    /// its peers.
+    pub fn check_admitting(&self) -> Result<(), Unavailable> {
+        if self.draining.load(Ordering::SeqCst) {
+            return Err(Unavailable::Draining);
+        }
+        match self.clocks.clock_off() {
+            None => Ok(()),
+            Some(off) => Err(Unavailable::Clock(off)),
+        }
+    }
+
+    /// Checks whether the node can serve requests for keys.
+    ///
+    /// # Errors
+    /// [`Unavailable::Joining`] before it has a ring, or as [`Self::check_admitting`].
+    pub fn check_serving(&self) -> Result<(), Unavailable> {
+        self.check_admitting()?;
+        let first = self.map.snapshot.configuration(Slot(0));
+        first.map(|_| ()).ok_or(Unavailable::Joining)
+    }
+
+    /// Time of the system clock minus time of the node's hybrid logical clock, in milliseconds.
+    #[must_use]
+    pub fn system_offset(&self) -> i64 {
+        let hybrid_millis = self.hybrid.now(self.clock.wall_millis()).millis();
+        let system_millis = self.clock.system_millis();
+        system_millis.cast_signed() - hybrid_millis.cast_signed()
+    }
+
+    fn placement(&self, key: &Key) -> Result<Placement, Unavailable> {
+        let (slot, configuration) = self.map.snapshot.of_key(key).ok_or(Unavailable::Joining)?;
+        Ok(Placement {
+            slot,
+            configuration,
+        })
+    }
+
+    /// The number of owners, and how many of them must take part for the requested consistency.
+    fn requirement(
+        &self,
+        placement: &Placement,
+        options: RequestOptions,
+        quorum: u8,
+    ) -> QuorumRequirement {
+        let owners = placement.owner_count();
+        let (required, rule) = match options.consistency {
+            Consistency::One => (1, QuorumRule::AnyOwner),
+            Consistency::Quorum => (self.policy.quorum_of(owners, quorum), QuorumRule::FullOwner),
+            Consistency::All => (owners, QuorumRule::FullOwner),
+        };
+        let least = match options.degrade {
+            Degrade::Refuse => required,
+            Degrade::Accept => 1,
+        };
+        QuorumRequirement {
+            owners,
+            required,
+            least,
+            rule,
+        }
+    }
+
+    /// Rejects a request before anything is sent if too few owners are reachable. Waits up to `LINK_WAIT_MAX` for links
+    /// that are reconnecting.
+    async fn check_reachable(
+        &self,
+        placement: &Placement,
+        requirement: QuorumRequirement,
+        options: RequestOptions,
+    ) -> Result<(), Unavailable> {
+        match self.check_reachable_now(placement, requirement) {
+            Ok(()) => Ok(()),
+            // Boxed because it is rare: it would enlarge the future of every request.
+            Err(_) => Box::pin(self.await_links(placement, requirement, options)).await,
+        }
+    }
+
+    async fn await_links(
+        &self,
+        placement: &Placement,
+        requirement: QuorumRequirement,
+        options: RequestOptions,
+    ) -> Result<(), Unavailable> {
+        let until = options.deadline.min(self.clock.monotonic() + LINK_WAIT_MAX);
+        loop {
+            let reached = self.check_reachable_now(placement, requirement);
+            let may_be_reached = count_owners(placement, |owner| {
+                self.transport.reach(owner) != LinkState::Down
+                    || self.transport.is_connecting(owner)
+            });
+            if reached.is_ok()
+                || may_be_reached < requirement.least
+                || self.clock.monotonic() >= until
+            {
+                return reached;
+            }
+            self.clock.sleep(LINK_PAUSE).await;
+        }
+    }
+
+    fn is_any_connecting(&self, placement: &Placement) -> bool {
+        count_owners(placement, |owner| self.transport.is_connecting(owner)) > 0
+    }
+
+    fn check_reachable_now(
+        &self,
+        placement: &Placement,
+        requirement: QuorumRequirement,
+    ) -> Result<(), Unavailable> {
+        let reachable = count_owners(placement, |owner| {
+            self.transport.reach(owner) != LinkState::Down
+        });
+        if reachable < requirement.least {
+            return Err(Unavailable::NoQuorum {
+                reachable,
+                owners: requirement.owners,
+                needed: requirement.least,
+            });
+        }
+        Ok(())
+    }
+
+    /// Pauses before a retry after a change of owners. The pause ends early if this node learns of a change of any slot
+    /// or of the ring. Returns whether the deadline allows another attempt.
+    async fn await_reconfiguration(
+        &self,
+        slot: Slot,
+        attempts: u32,
+        options: RequestOptions,
+        recorder: &Recorder<'_>,
+    ) -> bool {
+        recorder.enter(Stage::Reconfiguration);
+        recorder.note(Event::Reconfigured);
+        self.map.stale.mark([slot]);
+        let left = options.deadline.saturating_sub(self.clock.monotonic());
+        let pause = RECONFIGURE_PAUSE
+            .saturating_mul(attempts)
+            .min(RECONFIGURE_PAUSE_MAX);
+        tokio::select! {
+            biased;
+            () = self.map.changed.notified() => {}
+            () = self.clock.sleep(pause.min(left)) => {}
+        }
+        self.clock.monotonic() < options.deadline
+    }
+
+    fn next_version(&self) -> Version {
+        self.version_at(self.clock.wall_millis())
+    }
+
+    /// Creates a record with a new version.
+    fn new_record(&self, body: Body, ttl: Option<Duration>, wall_millis: u64) -> Record {
+        let version = self.version_at(wall_millis);
+        Record {
+            version,
+            expires_at: ttl.map(|ttl| version.expiry(ttl)),
+            body,
+        }
+    }
+
+    fn version_at(&self, wall_millis: u64) -> Version {
+        Version::new(
+            self.hybrid.stamp(wall_millis),
+            self.process.load(Ordering::Acquire),
+        )
+    }
+
+    fn effective_ttl(&self, requested: Ttl) -> Option<Duration> {
+        match requested {
+            Ttl::Default => self.default_ttl.get(),
+            Ttl::Never => None,
+            Ttl::Keep(fresh) => fresh,
+            Ttl::After(ttl) => Some(ttl),
+        }
+    }
+
+    /// Records the metrics of an operation that arrived at `arrived` and has ended. `Ok(true)` means that it succeeded
+    /// with fewer owners than its consistency level requires.
+    pub(crate) fn count_ended(
+        &self,
+        op: Op,
+        result: Result<bool, &RequestError>,
+        arrived: Monotonic,
+    ) {
+        let outcome = match result {
+            Ok(true) => OperationOutcome::Degraded,
+            Ok(false) => OperationOutcome::Ok,
+            Err(RequestError::Unavailable(Unavailable::OutOfMemory)) => {
+                self.metrics.writes_out_of_memory.inc();
+                OperationOutcome::Unavailable
+            }
+            Err(RequestError::Unavailable(_) | RequestError::NoQuorum { .. }) => {
+                OperationOutcome::Unavailable
+            }
+            Err(RequestError::Unknown { .. }) => OperationOutcome::Unknown,
+            Err(RequestError::ReadTimeout { .. } | RequestError::WriteTimeout { .. }) => {
+                OperationOutcome::Timeout
+            }
+        };
+        let taken = self.clock.monotonic().saturating_sub(arrived);
+        self.count_many(op, outcome, 1, taken);
+    }
+
+    /// Records the metrics of `count` operations with the same outcome and duration.
+    fn count_many(&self, op: Op, outcome: OperationOutcome, count: u64, taken: Duration) {
+        let metrics = &self.metrics;
+        let operations = metrics.coordinator_operations.get((op, outcome));
+        operations.inc_by(count);
+        let durations = metrics.coordinator_duration.get(op);
+        durations.observe_each(count, taken);
+    }
+
+    /// Records the metrics of a request that has ended.
+    fn count(&self, op: Op, result: &Result<CommandResult, RequestError>, options: RequestOptions) {
+        self.count_ended(
+            op,
+            result.as_ref().map(|done| done.degraded),
+            options.arrived,
+        );
+        if let (Op::Get, Ok(done)) = (op, result) {
+            self.count_lookup(done);
+        }
+    }
+
+    /// Records whether a Get was a hit or a miss.
+    fn count_lookup(&self, done: &CommandResult) {
+        let found = if done.found {
+            Lookup::Hit
+        } else {
+            Lookup::Miss
+        };
+        self.metrics.lookups.get(found).inc();
+    }
+}
+
+fn count_owners(placement: &Placement, can: impl Fn(NodeId) -> bool) -> u8 {
+    let owners = placement.configuration.owners().iter();
+    let count = owners.filter(|owner| can(owner.node_id)).count();
+    // At most OWNERS_MAX.
+    u8::try_from(count).unwrap_or(u8::MAX)
+}
+
+impl Policy {
+    /// The size of a quorum among `owners` owners. This is `configured`, or a majority if the slot has fewer owners
+    /// than the replication factor.
+    pub(crate) fn quorum_of(&self, owners: u8, configured: u8) -> u8 {
+        let quorums = Quorums {
+            replication_factor: self.replication_factor,
+            write_quorum: configured,
+        };
+        // At most OWNERS_MAX.
+        u8::try_from(quorums.write(usize::from(owners))).unwrap_or(u8::MAX)
+    }
+
+    /// The size of a cover: this many owners intersect every write quorum and every other cover.
+    pub(crate) fn cover_of(&self, owners: u8) -> u8 {
+        let quorums = Quorums {
+            replication_factor: self.replication_factor,
+            write_quorum: self.write_quorum,
+        };
+        u8::try_from(quorums.cover(usize::from(owners))).unwrap_or(u8::MAX)
+    }
+}

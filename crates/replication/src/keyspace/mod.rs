@@ -1,0 +1,92 @@
+//! Operations on all slots of the key space: scans, key counts and flushes. Any node can coordinate them.
+//!
+//! The coordinator asks each owner about many slots in one query. It counts the answers for each slot separately, as
+//! for reads and writes: a slot needs a quorum of owners that are all in the same configuration (numbered owner list)
+//! of that slot. Slots without a quorum are queried again until the deadline.
+//!
+//! - `query`: selects owners and waits for their answers. `tally`: counts the answers, without I/O.
+//! - `scan`, `flush`, `count`: the operations. `cursor`: cursors of scans, as clients see them.
+
+mod count;
+mod cursor;
+mod flush;
+mod query;
+mod scan;
+mod tally;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::{
+    clock::Monotonic,
+    context::NodeContext,
+    coordinator::{Coordinator, Unavailable},
+    key::{DATABASES, Database},
+    protocol::Feature,
+};
+
+/// Executes operations on many keys. Clones share all state.
+#[derive(Clone)]
+pub struct Keyspace {
+    context: NodeContext,
+    coordinator: Arc<Coordinator>,
+}
+
+/// The databases that a flush removes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    Database(Database),
+    All,
+}
+
+impl Scope {
+    fn databases(self) -> Vec<Database> {
+        match self {
+            Self::Database(database) => vec![database],
+            Self::All => (0..DATABASES).filter_map(Database::new).collect(),
+        }
+    }
+}
+
+/// Request for a page of keys.
+#[derive(Clone, Debug)]
+pub struct ScanRequest {
+    pub database: Database,
+    /// Prefix of the keys' names, without the database.
+    pub prefix: Bytes,
+    /// The `next_cursor` of the previous page, or 0 to request the first page.
+    pub cursor: u64,
+    /// Largest number of keys in the page. 0 counts as 1.
+    pub keys_max: usize,
+    pub deadline: Monotonic,
+}
+
+/// A page of keys. An empty page is not necessarily the last one.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct ScanPage {
+    /// Names of the keys, without the database.
+    pub keys: Vec<Bytes>,
+    /// Cursor of the next page. `None` at the end.
+    pub next_cursor: Option<u64>,
+}
+
+impl Keyspace {
+    #[must_use]
+    pub const fn new(context: NodeContext, coordinator: Arc<Coordinator>) -> Self {
+        Self {
+            context,
+            coordinator,
+        }
+    }
+
+    fn check_members(&self) -> Result<(), Unavailable> {
+        if Feature::Surveys.is_supported_by_all(&self.context.view.borrow()) {
+            Ok(())
+        } else {
+            Err(Unavailable::OldMember)
+        }
+    }
+}

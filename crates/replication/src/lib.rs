@@ -1,0 +1,37 @@
+//! Replication: executes requests on the owners of their keys, and keeps the copies of each slot complete.
+//!
+//! ```text
+//! requests    coordinator ─► transport ─► replica ─► store
+//! missed      coordinator ─► hints ─► transport ─► replica ─► store
+//! copies      slot_copy (new owners), repair (differences) ─► transport ─► replica ─► store
+//! ```
+//!
+//! [`coordinator`], [`hints`], [`slot_copy`], [`repair`] and [`keyspace`] share the components in
+//! [`context::NodeContext`]. The simulator replaces [`transport::dial`] (connections to peers) and [`wal::Disk`] (the
+//! data directory).
+
+#![allow(
+    missing_docs,
+    reason = "only this repository uses the library, and comments do not repeat names"
+)]
+
+pub mod cluster_map;
+pub mod context;
+pub mod coordinator;
+pub mod hints;
+pub mod keyspace;
+pub mod notifications;
+pub mod repair;
+pub mod replica;
+pub mod slot_copy;
+pub mod test_nodes;
+pub mod transport;
+pub mod wal;
+
+#[cfg(feature = "planted-bugs")]
+use shard_cache_core::planted;
+use shard_cache_core::{
+    key, operation, patch, pattern, protocol, quorum, ring, slot_set, store, survey, sync, trace,
+    update, version,
+};
+use shard_cache_runtime::{background, clock, clock_skew, config, security, telemetry, workers};

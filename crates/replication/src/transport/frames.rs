@@ -1,0 +1,362 @@
+//! Framing of links, the long-lived TCP connections that carry operations on keys between nodes. A frame is a length of
+//! four bytes in big-endian order, followed by a protobuf message.
+//!
+//! Links do not use gRPC, because tonic, hyper and h2 would account for a third of the CPU time that the nodes spend on
+//! a quorum write. Here one task reads and writes a connection, and everything that is queued goes out in one write.
+//!
+//! Both sides begin with [`PREAMBLE`], which distinguishes a link from gRPC calls, which arrive on the same port. As
+//! keepalive, a side that has sent nothing for a second sends an empty frame. A side that has received nothing for two
+//! seconds closes the connection.
+
+use std::{
+    io,
+    net::SocketAddr,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures_core::Stream;
+use prost::Message;
+use shard_cache_proto::peer;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio_util::io::poll_read_buf;
+
+use crate::{
+    clock::{BoxFuture, Clock},
+    security::PeerSecurity,
+    transport::{MESSAGE_BYTES_MAX, dial::LinkConnection, peer_link::Outgoing},
+};
+
+/// The first bytes of a link in each direction.
+pub const PREAMBLE: [u8; 8] = *b"SCFRAME1";
+/// Keepalive interval. A side that has sent nothing for this long sends an empty frame.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// A connection is closed after this many consecutive keepalive intervals without data from the other side.
+const SILENT_INTERVALS_MAX: u32 = 2;
+/// Size of the length in front of a message, in bytes.
+const LENGTH_BYTES: usize = 4;
+/// If the write buffer reaches this size in bytes, further batches stay in the queue of the link, which is bounded.
+const WRITE_BYTES_MAX: usize = 256 * 1024;
+/// Minimum free space in the read buffer before each read, in bytes.
+const READ_BYTES: usize = 16 * 1024;
+/// Typical size of the reply to a write, in bytes.
+const REPLY_BYTES: usize = 16;
+/// Maximum number of operations or replies to allocate memory for before they are decoded.
+const EXPECTED_MAX: usize = 64;
+
+/// A connection that carries frames in both directions.
+pub struct Frames<S> {
+    socket: S,
+    incoming: BytesMut,
+    outgoing: BytesMut,
+    /// Whether data was received in the current keepalive interval.
+    has_received: bool,
+    /// Whether a message was sent in the current keepalive interval.
+    has_sent: bool,
+}
+
+impl<S> Frames<S> {
+    pub fn new(socket: S) -> Self {
+        Self {
+            socket,
+            incoming: BytesMut::new(),
+            outgoing: BytesMut::new(),
+            has_received: false,
+            has_sent: false,
+        }
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
+    /// Appends a message to the write buffer.
+    pub fn send(&mut self, message: &impl Message) {
+        self.outgoing.reserve(LENGTH_BYTES + message.encoded_len());
+        self.send_frame(|out| message.encode_raw(out));
+    }
+
+    /// Appends what `put` encodes to the write buffer.
+    fn send_frame(&mut self, put: impl FnOnce(&mut BytesMut)) {
+        self.has_sent = true;
+        let begin = self.outgoing.len();
+        self.outgoing.put_u32(0);
+        put(&mut self.outgoing);
+        // The length always fits, because messages are limited to far less than 4 GiB.
+        let length = self.outgoing.len() - begin - LENGTH_BYTES;
+        let length = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
+        self.outgoing[begin..begin + LENGTH_BYTES].copy_from_slice(&length);
+    }
+
+    /// Whether the write buffer is full. If so, call [`Self::poll_write`] before you send or read further messages.
+    pub fn is_full(&self) -> bool {
+        self.outgoing.len() >= WRITE_BYTES_MAX
+    }
+
+    /// Writes the buffer to the connection, as far as flow control permits.
+    pub fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.outgoing.is_empty() {
+            let written = Pin::new(&mut self.socket).poll_write(context, &self.outgoing);
+            match ready!(written)? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.outgoing.advance(written),
+            }
+        }
+        // TLS may still buffer encrypted data.
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    /// Returns the next message, still encoded. An empty message is a keepalive. Returns `None` if the other side has
+    /// closed the connection.
+    pub fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
+        loop {
+            match take_frame(&mut self.incoming) {
+                Ok(Some(frame)) => return Poll::Ready(Some(Ok(frame))),
+                Ok(None) => {}
+                Err(error) => return Poll::Ready(Some(Err(error))),
+            }
+            self.incoming.reserve(READ_BYTES);
+            let read = poll_read_buf(Pin::new(&mut self.socket), context, &mut self.incoming);
+            match ready!(read) {
+                Ok(0) => return Poll::Ready(None),
+                Ok(_) => self.has_received = true,
+                Err(error) => return Poll::Ready(Some(Err(error))),
+            }
+        }
+    }
+}
+
+/// Removes the first frame from the buffer. `None` if it is incomplete.
+fn take_frame(incoming: &mut BytesMut) -> io::Result<Option<Bytes>> {
+    let Some(length) = incoming.first_chunk::<LENGTH_BYTES>() else {
+        return Ok(None);
+    };
+    let length = u32::from_be_bytes(*length) as usize;
+    if length > MESSAGE_BYTES_MAX {
+        let limit = format!("a frame of {length} bytes, the limit is {MESSAGE_BYTES_MAX}");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, limit));
+    }
+    if incoming.len() < LENGTH_BYTES + length {
+        return Ok(None);
+    }
+    incoming.advance(LENGTH_BYTES);
+    Ok(Some(incoming.split_to(length).freeze()))
+}
+
+/// Estimates how many operations or replies of `part_bytes` bytes each a frame contains, so that their vector is
+/// allocated only once. Returns at most [`EXPECTED_MAX`].
+pub(crate) fn expected(frame: &[u8], part_bytes: usize) -> usize {
+    (frame.len() / part_bytes + 1).min(EXPECTED_MAX)
+}
+
+/// Connects to a peer and exchanges preambles. Has no timeout: drop the future to cancel it.
+pub(super) async fn connect(
+    address: SocketAddr,
+    security: &PeerSecurity,
+    clock: Arc<dyn Clock>,
+) -> io::Result<LinkConnection> {
+    let mut socket = security.connect(address).await?;
+    socket.write_all(&PREAMBLE).await?;
+    socket.flush().await?;
+    let mut answer = [0; PREAMBLE.len()];
+    socket.read_exact(&mut answer).await?;
+    if answer != PREAMBLE {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    Ok(Box::new(move |outgoing| {
+        Box::pin(FramedReplies {
+            frames: Frames::new(socket),
+            outgoing,
+            watch: Keepalive::new(clock),
+        })
+    }))
+}
+
+/// The coordinator's side of a link: sends the batches of `outgoing`, and yields the replies. Dropping it closes the
+/// connection.
+struct FramedReplies<S> {
+    frames: Frames<S>,
+    outgoing: Outgoing,
+    watch: Keepalive,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> FramedReplies<S> {
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        loop {
+            while !self.frames.is_full() {
+                match self.outgoing.poll_batch(context) {
+                    Poll::Ready(Some(batch)) => self.frames.send_frame(|out| batch.put(out)),
+                    Poll::Ready(None) => {
+                        return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
+                    }
+                    Poll::Pending => {
+                        // The queue wakes this task when there is another batch.
+                        ready!(self.frames.poll_write(context))?;
+                        return Poll::Pending;
+                    }
+                }
+            }
+            ready!(self.frames.poll_write(context))?;
+        }
+    }
+
+    fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<io::Result<peer::ReplyBatch>> {
+        if let Poll::Ready(Err(error)) = self.poll_send(context) {
+            return Poll::Ready(Err(error));
+        }
+        loop {
+            if let Poll::Ready(frame) = self.frames.poll_read(context) {
+                let frame = frame.ok_or(io::ErrorKind::UnexpectedEof)??;
+                if frame.is_empty() {
+                    continue;
+                }
+                let mut batch = peer::ReplyBatch {
+                    replies: Vec::with_capacity(expected(&frame, REPLY_BYTES)),
+                    ..Default::default()
+                };
+                batch.merge(frame)?;
+                return Poll::Ready(Ok(batch));
+            }
+            ready!(self.watch.poll_interval(context, &mut self.frames))?;
+            if let Poll::Ready(Err(error)) = self.frames.poll_write(context) {
+                return Poll::Ready(Err(error));
+            }
+        }
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for FramedReplies<S> {
+    type Item = peer::ReplyBatch;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll_reply(context).map(Result::ok)
+    }
+}
+
+/// Keepalive of a connection: sends empty frames, and detects that the other side is silent.
+pub struct Keepalive {
+    clock: Arc<dyn Clock>,
+    next: BoxFuture<()>,
+    /// Consecutive intervals without data from the other side.
+    silent_intervals: u32,
+}
+
+impl Keepalive {
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            next: clock.sleep(KEEPALIVE_INTERVAL),
+            clock,
+            silent_intervals: 0,
+        }
+    }
+
+    /// Completes at the end of each keepalive interval. Returns an error if the connection must be closed. This may
+    /// append a keepalive to the write buffer, so call `Frames::poll_write` afterwards.
+    pub fn poll_interval<S>(
+        &mut self,
+        context: &mut Context<'_>,
+        frames: &mut Frames<S>,
+    ) -> Poll<io::Result<()>> {
+        ready!(self.next.as_mut().poll(context));
+        self.next = self.clock.sleep(KEEPALIVE_INTERVAL);
+        let (has_received, has_sent) = (frames.has_received, frames.has_sent);
+        (frames.has_received, frames.has_sent) = (false, false);
+        if !has_sent {
+            frames.outgoing.put_u32(0);
+        }
+        self.silent_intervals = if has_received {
+            0
+        } else {
+            self.silent_intervals + 1
+        };
+        if self.silent_intervals >= SILENT_INTERVALS_MAX {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::clock::Monotonic;
+
+    proptest! {
+        #[test]
+        fn messages_arrive_in_any_fragmentation(
+            lengths in prop::collection::vec(0usize..300, 1..8),
+            cuts in prop::collection::vec(1usize..100, 1..40),
+        ) {
+            let sent: Vec<Vec<u8>> = lengths
+                .iter()
+                .enumerate()
+                .map(|(number, length)| vec![number as u8; *length])
+                .collect();
+            let mut bytes = BytesMut::new();
+            for message in &sent {
+                bytes.put_u32(message.len() as u32);
+                bytes.put_slice(message);
+            }
+            let (mut incoming, mut received, mut cuts) = (BytesMut::new(), Vec::new(), cuts.iter().cycle());
+            while !bytes.is_empty() {
+                let cut = cuts.next().copied().unwrap_or(1).min(bytes.len());
+                incoming.extend_from_slice(&bytes.split_to(cut));
+                while let Some(frame) = take_frame(&mut incoming).unwrap() {
+                    received.push(frame.to_vec());
+                }
+            }
+            prop_assert_eq!(received, sent);
+            prop_assert!(incoming.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_frame_above_the_limit_is_rejected_before_it_is_received() {
+        let mut incoming = BytesMut::new();
+        incoming.put_u32(MESSAGE_BYTES_MAX as u32);
+        assert!(matches!(take_frame(&mut incoming), Ok(None)));
+        incoming.clear();
+        incoming.put_u32(MESSAGE_BYTES_MAX as u32 + 1);
+        assert!(take_frame(&mut incoming).is_err());
+    }
+
+    /// A clock whose timers fire immediately.
+    struct ImmediateClock;
+
+    impl Clock for ImmediateClock {
+        fn monotonic(&self) -> Monotonic {
+            Monotonic::ZERO
+        }
+
+        fn wall_millis(&self) -> u64 {
+            0
+        }
+
+        fn sleep(&self, _duration: Duration) -> BoxFuture<()> {
+            Box::pin(std::future::ready(()))
+        }
+    }
+
+    #[test]
+    fn an_idle_side_sends_keepalives_and_a_silent_connection_is_closed() {
+        let mut context = Context::from_waker(Waker::noop());
+        let (mut frames, mut watch) = (Frames::new(()), Keepalive::new(Arc::new(ImmediateClock)));
+        let mut look = |frames: &mut Frames<()>| match watch.poll_interval(&mut context, frames) {
+            Poll::Ready(looked) => looked.map_err(|error| error.kind()),
+            Poll::Pending => unreachable!("timers fire immediately"),
+        };
+        frames.has_received = true;
+        assert_eq!(look(&mut frames), Ok(()));
+        assert_eq!(&frames.outgoing[..], [0; LENGTH_BYTES], "an empty frame");
+        frames.outgoing.clear();
+        frames.has_sent = true;
+        assert_eq!(look(&mut frames), Ok(()), "one silent interval");
+        assert!(frames.outgoing.is_empty(), "no keepalive is needed");
+        assert_eq!(look(&mut frames), Err(io::ErrorKind::TimedOut));
+    }
+}

@@ -1,0 +1,663 @@
+//! The state of the link (the long-lived connection) to one peer: queue, in-flight operations and circuit breaker.
+//!
+//! This module does no I/O and reads no clock. The connection's writer drains the queue, its reader passes in the
+//! answers, and a monitor calls [`Link::tick`]. Each operation has a *token*, a number that matches it to its answer.
+//!
+//! **Batching.** Whenever the writer is ready, it sends everything that is queued as one batch. Batches therefore grow
+//! with load, and a single operation is sent without delay. An operation is deferrable if no request is likely to need
+//! its answer. On a busy link, deferrable operations wait up to two milliseconds to share a batch with later
+//! operations. The peer answers in the order of the operations.
+//!
+//! **Circuit breaker.** While the link is disconnected, operations fail immediately. If the oldest operation stays
+//! unanswered for longer than `server.peer.stall_timeout`, the link counts as stalled. Waiting requests are notified,
+//! so that reads can ask other owners. Coordinators prefer other owners to this peer until it answers again, even if
+//! the link reconnects meanwhile: a peer whose disk hangs accepts connections, but answers nothing. An unanswered clock
+//! probe also stalls the link.
+//!
+//! **Patches.** A patch contains only the bytes in which a new value differs from the previous value, its *base*. After
+//! sending a write as a patch, the link keeps the write until the peer answers. If the peer lacks the base, the link
+//! queues the write again with the whole value. The coordinator only sees the second answer.
+//!
+//! **Clock probes.** If a peer has answered nothing for two seconds, the link sends an empty batch, whose answer has
+//! the time of the peer's clock. The node uses it to measure the clock skew.
+
+use std::{collections::VecDeque, sync::Arc, task::Waker, time::Duration};
+
+use crate::{
+    clock::Monotonic,
+    operation::{Failure, Kind, Operation, OperationReply, ReadReply, WriteReply},
+    sync::{
+        Mutex,
+        atomic::{AtomicU8, Ordering},
+        lock,
+    },
+    telemetry::{PeerRequests, ReplicaOp, ReplicaOutcome},
+    transport::{LinkState, NotSent, PeerHealth, wire::Malformed},
+};
+
+/// Maximum size of a batch, in bytes. A larger operation is sent as a batch of its own.
+const BATCH_BYTES_MAX: usize = 256 * 1024;
+/// Maximum number of operations in a batch.
+const BATCH_OPERATIONS_MAX: usize = 1024;
+/// If this many bytes wait to be sent, operations are no longer deferred. Batching saves little for large operations.
+const DEFERRED_BYTES_MAX: usize = 32 * 1024;
+/// Estimated size of an operation without its key and value, in bytes.
+const OPERATION_OVERHEAD_BYTES: usize = 96;
+/// A new sample enters the smoothed round-trip time with the weight `1 / SMOOTHING`. RFC 6298 also uses 1/8.
+const SMOOTHING: u32 = 8;
+
+/// The percentile of round-trip times that is used as the hedging delay: how long a read waits for this peer before it
+/// also asks another owner.
+const HEDGE_PERCENTILE: u64 = 95;
+/// Number of round trips that must be measured before the link reports a hedging delay.
+const LATE_SAMPLES_MIN: u32 = 32;
+/// One sample changes the hedging delay by at most `delay / LATE_STEP_SHARE + LATE_STEP_NANOS`.
+const LATE_STEP_SHARE: u64 = 32;
+const LATE_STEP_NANOS: u64 = 2_000;
+
+/// Minimum interval between the round trips that are used to compare clocks.
+const SAMPLE_PAUSE: Duration = Duration::from_millis(100);
+/// If a peer has answered nothing for this long, the link sends a clock probe.
+const QUIET_MAX: Duration = Duration::from_secs(2);
+
+/// After the peer has lacked the base of a patch, the link sends whole values instead of patches for this long.
+///
+/// For a key with frequent updates, resending only the failed write is not enough. By the time it arrives, the next
+/// update of the key has begun, and the peer has promised to store no version below that update's ballot. The peer
+/// therefore rejects the resent write. It then lacks the base of the next patch as well, and catches up only if a write
+/// has the whole value on its first attempt.
+const PATCH_PAUSE: Duration = Duration::from_millis(20);
+
+/// Limits of a link.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LinkLimits {
+    /// Maximum size of the queue, in bytes.
+    pub(super) queue_bytes_max: usize,
+    /// If the oldest operation is unanswered for longer than this, the link counts as stalled.
+    pub(super) stall_timeout: Duration,
+}
+
+/// One link to a peer.
+pub(super) struct Link {
+    limits: LinkLimits,
+    /// Metrics of the operations on this link.
+    requests: Arc<PeerRequests>,
+    state: Mutex<State>,
+    /// A copy of [`State::reach`] that requests read without the lock.
+    reach: AtomicU8,
+}
+
+#[derive(Default)]
+struct State {
+    /// The session number, which identifies the current connection. The writer of an old connection has a lower number,
+    /// so `Link::drain` gives it no operations.
+    session: u64,
+    connected: bool,
+    stalled: bool,
+    queue: VecDeque<Queued>,
+    /// Size of the queue in bytes. Includes writes that are in flight as patches, because the link keeps their values.
+    queued_bytes: usize,
+    /// Size of the operations that were queued since the last call of `State::flush`, in bytes. For a write with a
+    /// patch, the size of the patch counts instead of the key and value.
+    deferred_bytes: usize,
+    /// Until this time, writes are sent without patches.
+    patches_paused_until: Monotonic,
+    /// Whether the queue is to be sent now. Otherwise its operations are deferred.
+    is_flushing: bool,
+    /// Whether sending is paused until a new connection replaces the current one.
+    is_paused: bool,
+    /// When a batch was last sent on this connection.
+    last_sent: Option<Monotonic>,
+    in_flight: VecDeque<InFlight>,
+    writer: Option<Waker>,
+    round_trip: Duration,
+    hedge_delay: HedgeDelay,
+    /// When the peer last answered on this connection.
+    last_reply: Option<Monotonic>,
+    /// When `Link::record_replies` last returned a round-trip time for comparing clocks.
+    last_sample: Option<Monotonic>,
+    probe: Probe,
+}
+
+/// The state of a clock probe.
+#[derive(Clone, Copy, Default)]
+enum Probe {
+    #[default]
+    None,
+    Wanted,
+    Sent(Monotonic),
+}
+
+/// An operation in the queue.
+pub(super) struct Queued {
+    pub(super) operation: Operation,
+    bytes: usize,
+    at: Monotonic,
+    reported: bool,
+}
+
+struct InFlight {
+    token: u64,
+    kind: ReplicaOp,
+    at: Monotonic,
+    reported: bool,
+    /// For a write that was sent as a patch, a copy with the whole value. It is sent if the peer lacks the base.
+    unpatched: Option<Box<Queued>>,
+}
+
+impl Queued {
+    /// Returns a copy of the operation without its patch. `None` if the operation has no patch.
+    fn unpatched(&self) -> Option<Box<Self>> {
+        let Kind::Write { patch: Some(_), .. } = self.operation.kind else {
+            return None;
+        };
+        let mut operation = self.operation.clone();
+        remove_patch(&mut operation);
+        Some(Box::new(Self { operation, ..*self }))
+    }
+}
+
+fn remove_patch(operation: &mut Operation) {
+    if let Kind::Write { patch, .. } = &mut operation.kind {
+        *patch = None;
+    }
+}
+
+/// The result of [`Link::submit`].
+pub(super) struct Submitted {
+    /// Tokens of the operations that were not queued.
+    pub(super) refused: Vec<(u64, NotSent)>,
+    /// Whether the caller has to schedule a call of [`Link::flush`]. True if the operations were deferred and the queue
+    /// was empty before, so that no flush is scheduled yet.
+    pub(super) needs_flush: bool,
+}
+
+/// What the writer has to do next.
+pub(super) enum Drained {
+    /// Send this batch. An empty one is a clock probe.
+    Batch(VecDeque<Queued>),
+    /// Wait until the registered waker is called.
+    Empty,
+    /// Stop: the connection was closed or replaced.
+    Closed,
+}
+
+impl Link {
+    pub(super) fn new(limits: LinkLimits, requests: Arc<PeerRequests>) -> Self {
+        Self {
+            limits,
+            requests,
+            state: Mutex::new(State::default()),
+            reach: AtomicU8::new(LinkState::Down as u8),
+        }
+    }
+
+    /// Queues operations. `busy` is `Some(interval)` for deferrable operations. They are deferred if the link has sent
+    /// a batch within that interval. On a less busy link, deferring would only add latency, because no other operations
+    /// follow.
+    pub(super) fn submit(
+        &self,
+        operations: impl IntoIterator<Item = Operation>,
+        now: Monotonic,
+        busy: Option<Duration>,
+    ) -> Submitted {
+        let mut state = lock(&self.state);
+        let was_empty = state.queue.is_empty();
+        let mut refused = Vec::new();
+        for operation in operations {
+            let token = operation.token;
+            if let Err(refusal) = self.queue(&mut state, operation, now) {
+                refused.push((token, refusal));
+            }
+        }
+        let is_deferred = busy.is_some_and(|busy| state.may_defer(now, busy));
+        let needs_flush = is_deferred && was_empty && !state.queue.is_empty();
+        let writer = if is_deferred { None } else { state.flush() };
+        drop(state);
+        writer.into_iter().for_each(Waker::wake);
+        Submitted {
+            refused,
+            needs_flush,
+        }
+    }
+
+    /// Sends deferred operations.
+    pub(super) fn flush(&self) {
+        let writer = lock(&self.state).flush();
+        writer.into_iter().for_each(Waker::wake);
+    }
+
+    fn queue(
+        &self,
+        state: &mut State,
+        mut operation: Operation,
+        now: Monotonic,
+    ) -> Result<(), NotSent> {
+        if now < state.patches_paused_until {
+            remove_patch(&mut operation);
+        }
+        let bytes = operation.kind.payload_bytes() + OPERATION_OVERHEAD_BYTES;
+        let kind = kind_of(&operation);
+        if !state.connected {
+            self.count(kind, ReplicaOutcome::Unreachable);
+            return Err(NotSent::Disconnected);
+        }
+        if state.queued_bytes + bytes > self.limits.queue_bytes_max {
+            self.count(kind, ReplicaOutcome::Unreachable);
+            return Err(NotSent::QueueFull {
+                queued_bytes: state.queued_bytes,
+                queue_bytes_max: self.limits.queue_bytes_max,
+            });
+        }
+        state.queued_bytes += bytes;
+        state.deferred_bytes += match &operation.kind {
+            Kind::Write {
+                patch: Some(patch), ..
+            } => patch.instructions.len() + OPERATION_OVERHEAD_BYTES,
+            _ => bytes,
+        };
+        state.queue.push_back(Queued {
+            operation,
+            bytes,
+            at: now,
+            reported: false,
+        });
+        Ok(())
+    }
+
+    /// Returns the session number for the next connection. Call it after the previous connection was closed. The link
+    /// accepts operations only after [`Link::accept`].
+    pub(super) fn open(&self) -> u64 {
+        lock(&self.state).session
+    }
+
+    /// Marks the link as connected, so that it accepts operations.
+    pub(super) fn accept(&self, session: u64) {
+        let mut state = lock(&self.state);
+        if state.session == session {
+            state.connected = true;
+            self.publish(&state);
+        }
+    }
+
+    /// Pauses sending, so that a new connection can replace the current one. The queue still accepts operations.
+    pub(super) fn pause(&self, session: u64) {
+        let mut state = lock(&self.state);
+        if state.session == session {
+            state.is_paused = true;
+        }
+    }
+
+    /// Replaces a paused connection by a new one, and returns the new session number. Returns `None` while the old
+    /// connection has unanswered operations.
+    pub(super) fn replace(&self, session: u64) -> Option<u64> {
+        let mut state = lock(&self.state);
+        let is_probing = matches!(state.probe, Probe::Sent(_));
+        if state.session != session || !state.is_paused || is_probing || !state.in_flight.is_empty()
+        {
+            return None;
+        }
+        state.is_paused = false;
+        state.session += 1;
+        Some(state.session)
+    }
+
+    /// Ends a connection. The caller has to report the returned operations as failed: [`Failure::NotSent`] for queued
+    /// operations, and [`Failure::Broken`] for those in flight, whose outcome is unknown.
+    pub(super) fn close(&self, session: u64) -> Vec<(u64, Failure)> {
+        let mut state = lock(&self.state);
+        if state.session != session {
+            return Vec::new();
+        }
+        state.session += 1;
+        let severed = state.sever(&self.requests);
+        self.publish(&state);
+        severed
+    }
+
+    /// Returns the next batch for the writer of `session`. If no batch is ready, registers `waker`.
+    pub(super) fn drain(&self, session: u64, waker: &Waker, now: Monotonic) -> Drained {
+        let mut state = lock(&self.state);
+        if state.session != session {
+            return Drained::Closed;
+        }
+        if state.is_paused || !state.is_flushing {
+            if let Probe::Wanted = state.probe
+                && !state.is_paused
+            {
+                state.probe = Probe::Sent(now);
+                return Drained::Batch(VecDeque::new());
+            }
+            match &mut state.writer {
+                Some(writer) => writer.clone_from(waker),
+                None => state.writer = Some(waker.clone()),
+            }
+            return Drained::Empty;
+        }
+        let State {
+            queue,
+            queued_bytes,
+            is_flushing,
+            last_sent,
+            in_flight,
+            ..
+        } = &mut *state;
+        let (mut operations, mut batch_bytes) = (0, 0);
+        for queued in queue.iter() {
+            let is_full =
+                batch_bytes + queued.bytes > BATCH_BYTES_MAX || operations >= BATCH_OPERATIONS_MAX;
+            if is_full && operations > 0 {
+                break;
+            }
+            operations += 1;
+            batch_bytes += queued.bytes;
+            let unpatched = queued.unpatched();
+            if unpatched.is_none() {
+                *queued_bytes -= queued.bytes;
+            }
+            in_flight.push_back(InFlight {
+                token: queued.operation.token,
+                kind: kind_of(&queued.operation),
+                at: now,
+                reported: queued.reported,
+                unpatched,
+            });
+        }
+        *is_flushing = operations < queue.len();
+        *last_sent = Some(now);
+        // Usually the whole queue fits into the batch. Moving it avoids a copy, and the next queue probably needs the
+        // same capacity.
+        Drained::Batch(if operations == queue.len() {
+            std::mem::replace(queue, VecDeque::with_capacity(operations))
+        } else {
+            queue.drain(..operations).collect()
+        })
+    }
+
+    /// Matches the peer's answers to the operations in flight, and passes them to `complete`.
+    ///
+    /// An empty list answers a clock probe. Returns the shortest round trip among these answers, which the caller uses
+    /// to compare the peer's clock with its own. Returns at most one round trip per [`SAMPLE_PAUSE`], because comparing
+    /// clocks costs more than handling an answer.
+    pub(super) fn record_replies(
+        &self,
+        replies: impl IntoIterator<Item = (u64, OperationReply)>,
+        now: Monotonic,
+        complete: impl FnOnce(Vec<(u64, OperationReply)>),
+    ) -> Result<Option<Duration>, Malformed> {
+        let replies = replies.into_iter();
+        let mut taken = Vec::with_capacity(replies.size_hint().1.unwrap_or_default());
+        let mut quickest: Option<Duration> = None;
+        let (mut broken, mut writer) = (None, None);
+        let mut state = lock(&self.state);
+        for (token, reply) in replies {
+            let next = state.in_flight.front();
+            let Some(answered) = next.filter(|next| next.token == token) else {
+                let expected = next.map(|next| next.token);
+                broken = Some(Malformed::OutOfOrder {
+                    answered: token,
+                    expected,
+                });
+                break;
+            };
+            let round_trip = now.saturating_sub(answered.at);
+            self.requests.duration.observe(round_trip);
+            self.count(answered.kind, outcome_of(&reply));
+            let unpatched = state.in_flight.pop_front().and_then(|it| it.unpatched);
+            state.measure(round_trip);
+            quickest = Some(quickest.map_or(round_trip, |quickest| quickest.min(round_trip)));
+            match unpatched {
+                Some(write) if matches!(reply, OperationReply::Failed(Failure::NoBase)) => {
+                    state.patches_paused_until = now + PATCH_PAUSE;
+                    state.queue.push_back(*write);
+                    writer = writer.or(state.flush());
+                    continue;
+                }
+                Some(write) => state.queued_bytes -= write.bytes,
+                None => {}
+            }
+            taken.push((token, reply));
+        }
+        let sample = match quickest {
+            Some(quickest) => {
+                state.last_reply = Some(now);
+                state.is_sample_due(now).then_some(quickest)
+            }
+            None if broken.is_none() => state.probed(now),
+            None => None,
+        };
+        self.publish(&state);
+        drop(state);
+        writer.into_iter().for_each(Waker::wake);
+        complete(taken);
+        broken.map_or(Ok(sample), Err)
+    }
+
+    fn count(&self, kind: ReplicaOp, outcome: ReplicaOutcome) {
+        self.requests.ended.get((kind, outcome)).inc();
+    }
+
+    /// Requests a clock probe if the peer has answered nothing for [`QUIET_MAX`] and no operation is queued or in
+    /// flight.
+    pub(super) fn probe_if_quiet(&self, now: Monotonic) {
+        let mut state = lock(&self.state);
+        let is_quiet = state
+            .last_reply
+            .is_none_or(|last| now.saturating_sub(last) >= QUIET_MAX);
+        let is_idle = state.queue.is_empty() && state.in_flight.is_empty();
+        if !(state.connected && is_quiet && is_idle && matches!(state.probe, Probe::None)) {
+            return;
+        }
+        state.probe = Probe::Wanted;
+        let writer = state.writer.take();
+        drop(state);
+        writer.into_iter().for_each(Waker::wake);
+    }
+
+    /// Updates whether the link is stalled. If it is, returns the tokens of all queued and in-flight operations that no
+    /// earlier call has returned.
+    pub(super) fn tick(&self, now: Monotonic) -> Vec<u64> {
+        let mut state = lock(&self.state);
+        let oldest = match (state.probe, state.in_flight.front(), state.queue.front()) {
+            (Probe::Sent(at), ..) => at,
+            (_, Some(in_flight), _) => in_flight.at,
+            (_, None, Some(queued)) => queued.at,
+            (_, None, None) => return Vec::new(),
+        };
+        state.stalled |= now.saturating_sub(oldest) > self.limits.stall_timeout;
+        self.publish(&state);
+        if !state.stalled {
+            return Vec::new();
+        }
+        let State {
+            in_flight, queue, ..
+        } = &mut *state;
+        let mut tokens = Vec::new();
+        for sent in in_flight.iter_mut().filter(|sent| !sent.reported) {
+            sent.reported = true;
+            tokens.push(sent.token);
+        }
+        // Queued operations are late too, because the peer would answer them after the stalled one.
+        for queued in queue.iter_mut().filter(|queued| !queued.reported) {
+            queued.reported = true;
+            tokens.push(queued.operation.token);
+        }
+        tokens
+    }
+
+    pub(super) fn reach(&self) -> LinkState {
+        match self.reach.load(Ordering::Acquire) {
+            up if up == LinkState::Up as u8 => LinkState::Up,
+            stalled if stalled == LinkState::Stalled as u8 => LinkState::Stalled,
+            _ => LinkState::Down,
+        }
+    }
+
+    fn publish(&self, state: &State) {
+        self.reach.store(state.reach() as u8, Ordering::Release);
+    }
+
+    pub(super) fn peer_health(&self, now: Monotonic) -> PeerHealth {
+        let state = lock(&self.state);
+        let unanswered = state.in_flight.front();
+        let unanswered = unanswered.map_or(Duration::ZERO, |it| now.saturating_sub(it.at));
+        PeerHealth {
+            reach: state.reach(),
+            round_trip: state.round_trip.max(unanswered),
+            late_after: state.hedge_delay.after(),
+        }
+    }
+}
+
+/// Estimates the 95th percentile of the round-trip times, which is used as the hedging delay. Each sample moves the
+/// estimate one step towards the sample. An upward step is 19 times as large as a downward step, so the steps balance
+/// when 5 % of the samples are above the estimate. See Ma, Muthukrishnan and Sandler, "Frugal streaming for estimating
+/// quantiles" (2013), section 3.
+#[derive(Clone, Copy, Default)]
+struct HedgeDelay {
+    nanos: u64,
+    samples: u32,
+}
+
+impl HedgeDelay {
+    fn measure(&mut self, sample: Duration) {
+        let sample = u64::try_from(sample.as_nanos()).unwrap_or(u64::MAX);
+        if self.samples == 0 {
+            self.nanos = sample.saturating_mul(2);
+        }
+        self.samples = self.samples.saturating_add(1);
+        let step = self.nanos / LATE_STEP_SHARE + LATE_STEP_NANOS;
+        self.nanos = if sample > self.nanos {
+            // At most up to the sample, so that the estimate does not overshoot.
+            self.nanos.saturating_add(step).min(sample)
+        } else {
+            self.nanos
+                .saturating_sub(step * (100 - HEDGE_PERCENTILE) / HEDGE_PERCENTILE)
+        };
+    }
+
+    fn after(self) -> Option<Duration> {
+        (self.samples >= LATE_SAMPLES_MIN).then(|| Duration::from_nanos(self.nanos))
+    }
+}
+
+impl State {
+    const fn reach(&self) -> LinkState {
+        match (self.connected, self.stalled) {
+            (false, _) => LinkState::Down,
+            (true, true) => LinkState::Stalled,
+            (true, false) => LinkState::Up,
+        }
+    }
+
+    /// Whether the queued operations may be deferred. True if the link has sent a batch within the interval `busy`, and
+    /// the queue is below `DEFERRED_BYTES_MAX` and `BATCH_BYTES_MAX`.
+    fn may_defer(&self, now: Monotonic, busy: Duration) -> bool {
+        let is_busy = self
+            .last_sent
+            .is_some_and(|last| now.saturating_sub(last) < busy);
+        is_busy && self.deferred_bytes < DEFERRED_BYTES_MAX && self.queued_bytes < BATCH_BYTES_MAX
+    }
+
+    /// Marks the queue to be sent now. Returns the writer's waker if it is waiting.
+    fn flush(&mut self) -> Option<Waker> {
+        self.deferred_bytes = 0;
+        if self.queue.is_empty() {
+            return None;
+        }
+        self.is_flushing = true;
+        self.writer.take()
+    }
+
+    fn is_sample_due(&mut self, now: Monotonic) -> bool {
+        let is_due = self
+            .last_sample
+            .is_none_or(|last| now.saturating_sub(last) >= SAMPLE_PAUSE);
+        if is_due {
+            self.last_sample = Some(now);
+        }
+        is_due
+    }
+
+    /// Handles the answer to a clock probe. Returns its round trip, or `None` if no probe was sent.
+    fn probed(&mut self, now: Monotonic) -> Option<Duration> {
+        let Probe::Sent(at) = self.probe else {
+            return None;
+        };
+        (self.probe, self.stalled) = (Probe::None, false);
+        self.last_reply = Some(now);
+        Some(now.saturating_sub(at))
+    }
+
+    fn measure(&mut self, sample: Duration) {
+        self.stalled = false;
+        self.hedge_delay.measure(sample);
+        self.round_trip = if self.round_trip.is_zero() {
+            sample
+        } else {
+            self.round_trip - self.round_trip / SMOOTHING + sample / SMOOTHING
+        };
+    }
+
+    fn sever(&mut self, requests: &PeerRequests) -> Vec<(u64, Failure)> {
+        let unconnected = Self {
+            session: self.session,
+            stalled: self.stalled,
+            round_trip: self.round_trip,
+            hedge_delay: self.hedge_delay,
+            ..Self::default()
+        };
+        let lost_state = std::mem::replace(self, unconnected);
+        let lost = |kind| {
+            let ended = (kind, ReplicaOutcome::Unreachable);
+            requests.ended.get(ended).inc();
+        };
+        let sent = lost_state.in_flight.into_iter().map(|in_flight| {
+            lost(in_flight.kind);
+            (in_flight.token, Failure::Broken)
+        });
+        let mut tokens: Vec<_> = sent.collect();
+        tokens.extend(lost_state.queue.into_iter().map(|queued| {
+            lost(kind_of(&queued.operation));
+            (queued.operation.token, Failure::NotSent)
+        }));
+        lost_state.writer.into_iter().for_each(Waker::wake);
+        tokens
+    }
+}
+
+/// The label `op` of an operation in metrics.
+pub(super) const fn kind_of(operation: &Operation) -> ReplicaOp {
+    match operation.kind {
+        Kind::Read { .. } => ReplicaOp::Read,
+        Kind::Write { .. } => ReplicaOp::Write,
+        Kind::Updates(_) | Kind::UpdateResults(_) => ReplicaOp::Updates,
+    }
+}
+
+/// The label `outcome` of an answer in metrics.
+pub(super) const fn outcome_of(reply: &OperationReply) -> ReplicaOutcome {
+    match reply {
+        OperationReply::Write(WriteReply::Stored { .. })
+        | OperationReply::Read(ReadReply::Miss { .. } | ReadReply::Holds { .. })
+        | OperationReply::Accepted
+        | OperationReply::UpdateResults(_) => ReplicaOutcome::Ok,
+        OperationReply::Write(WriteReply::Newer { .. } | WriteReply::Promised { .. })
+        | OperationReply::Read(ReadReply::Newer(_)) => ReplicaOutcome::Newer,
+        OperationReply::Write(WriteReply::Failed(failure))
+        | OperationReply::Read(ReadReply::Failed(failure))
+        | OperationReply::Failed(failure) => match failure {
+            Failure::WrongConfig => ReplicaOutcome::WrongConfig,
+            Failure::Drift | Failure::Ahead => ReplicaOutcome::Drift,
+            Failure::Shed | Failure::OutOfMemory => ReplicaOutcome::Shed,
+            Failure::NoBase => ReplicaOutcome::NoBase,
+            Failure::Leased => ReplicaOutcome::Leased,
+            Failure::Expired => ReplicaOutcome::Expired,
+            Failure::NotFull | Failure::Unsettled => ReplicaOutcome::Unsettled,
+            Failure::NotSent | Failure::Broken => ReplicaOutcome::Unreachable,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,443 @@
+//! Encodes and decodes batches of operations.
+//!
+//! Converting reads and writes to and from the generated protobuf types would cost more than the encoding itself. This
+//! module therefore encodes and decodes their fields directly. The bytes are the same as those of the generated code.
+//! The direct decoder expects the fields in the order of their numbers. A message with another order is first decoded
+//! and re-encoded by the generated code, which sorts the fields.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use prost::{DecodeError, Message, encoding};
+use shard_cache_proto::peer;
+
+use super::{Malformed, budget_micros, decode_record, encode_record, updates};
+use crate::{
+    clock::Monotonic,
+    key::{Key, Slot},
+    operation::{Kind, Lease, Operation, Origin, Projection},
+    patch::Patch,
+    ring::SlotConfiguration,
+    trace::TraceParent,
+    transport::frames::expected,
+    version::{Stamp, Version},
+};
+
+/// Protobuf wire types. The first byte of a field has the wire type in its lowest three bits. Its higher bits hold the
+/// field number from `proto/shardcache/peer/v1/peer.proto`.
+const VARINT: u8 = 0;
+const FIXED: u8 = 1;
+const LENGTH: u8 = 2;
+/// Field number of `Batch.operations`.
+const BATCH_OPERATIONS: u8 = 4;
+/// Typical size of a small operation, in bytes.
+const OPERATION_BYTES: usize = 96;
+
+/// A received batch of operations.
+pub struct Batch {
+    /// The time of the sender's hybrid clock.
+    pub clock: u64,
+    /// The operations in the order of the batch. Each has a token, which the sender uses to match the answer to it.
+    pub operations: Vec<(u64, Result<Operation, Malformed>)>,
+}
+
+/// Decodes a batch from a frame, which is one length-prefixed message on the connection to a peer.
+pub fn read_batch(frame: &Bytes, now: Monotonic) -> Result<Batch, DecodeError> {
+    match read_fields(frame, now) {
+        Ok(batch) => Ok(batch),
+        // The direct decoder fails if another release has added or reordered fields, or if an operation is malformed.
+        // Fall back to the generated code.
+        Err(_) => Ok(decode_batch(peer::Batch::decode(frame.clone())?, now)),
+    }
+}
+
+fn read_fields(frame: &Bytes, now: Monotonic) -> Result<Batch, Malformed> {
+    let mut fields = Fields { frame, rest: frame };
+    let (_sender, _receiver) = (fields.fixed(1)?, fields.fixed(2)?);
+    let clock = fields.fixed(3)?;
+    let mut operations = Vec::with_capacity(expected(frame, OPERATION_BYTES));
+    while let Some(operation) = fields.message(BATCH_OPERATIONS)? {
+        let operation = read_operation(operation, now)?;
+        operations.push((operation.token, Ok(operation)));
+    }
+    fields.end()?;
+    Ok(Batch { clock, operations })
+}
+
+/// Converts a batch from its generated protobuf type.
+pub fn decode_batch(batch: peer::Batch, now: Monotonic) -> Batch {
+    let operations = batch.operations.into_iter().map(|operation| {
+        let frame = &Bytes::from(operation.encode_to_vec());
+        let fields = Fields { frame, rest: frame };
+        (operation.token, read_operation(fields, now))
+    });
+    Batch {
+        clock: batch.clock,
+        operations: operations.collect(),
+    }
+}
+
+/// Appends an operation to an encoded batch.
+pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
+    let mut configuration = Head::<24>::new();
+    configuration.fixed(1, operation.configuration.root);
+    configuration.varint(2, operation.configuration.number.into());
+    configuration.fixed(3, operation.configuration.owners);
+    let trace = operation
+        .trace
+        .map_or_else(Vec::new, |trace| trace.to_frame());
+    let mut head = Head::<56>::new();
+    head.fixed(1, operation.token);
+    head.varint(2, operation.slot.0.into());
+    head.length(3, configuration.bytes().len());
+    head.put(configuration.bytes());
+    head.varint(4, budget_micros(operation.deadline, now));
+    head.length_unless_empty(5, trace.len());
+    // Appends the fields that all operations share, then the tag and length of the field `kind` (read, write and so
+    // on).
+    let begin = |kind: u8, kind_bytes: usize, out: &mut BytesMut| {
+        let mut of_kind = Head::<8>::new();
+        of_kind.length(kind, kind_bytes);
+        let parts = [head.bytes(), &trace, of_kind.bytes()];
+        let bytes = parts.iter().map(|part| part.len()).sum::<usize>() + kind_bytes;
+        let mut of_operation = Head::<8>::new();
+        of_operation.length(BATCH_OPERATIONS, bytes);
+        out.reserve(of_operation.bytes().len() + bytes);
+        out.put_slice(of_operation.bytes());
+        parts.iter().for_each(|part| out.put_slice(part));
+    };
+    let put_parts = |kind: u8, key: &Key, rest: &[&[u8]], out: &mut BytesMut| {
+        let key = &key.bytes()[..];
+        let mut of_key = Head::<8>::new();
+        of_key.length_unless_empty(1, key.len());
+        let rest_bytes: usize = rest.iter().map(|part| part.len()).sum();
+        begin(kind, of_key.bytes().len() + key.len() + rest_bytes, out);
+        out.put_slice(of_key.bytes());
+        out.put_slice(key);
+        rest.iter().for_each(|part| out.put_slice(part));
+    };
+    match operation.kind {
+        Kind::Write {
+            key,
+            record,
+            origin,
+            patch,
+        } => {
+            let mut record = encode_record(record);
+            if let Some(patch) = &patch {
+                record.value = patch.instructions.clone();
+            }
+            let mut of_value = Head::<40>::new();
+            of_value.fixed(1, record.stamp);
+            of_value.fixed(2, record.writer);
+            of_value.varint(3, record.expires_at);
+            of_value.varint(4, record.kind as u64);
+            of_value.length_unless_empty(5, record.value.len());
+            let mut of_record = Head::<48>::new();
+            of_record.length(2, of_value.bytes().len() + record.value.len());
+            of_record.put(of_value.bytes());
+            let mut end = Head::<24>::new();
+            end.varint(3, u64::from(origin == Origin::Read));
+            end.varint(4, u64::from(origin == Origin::Update));
+            if let Some(patch) = &patch {
+                end.version(5, patch.base);
+            }
+            put_parts(
+                if patch.is_some() { 10 } else { 6 },
+                &key,
+                &[of_record.bytes(), &record.value, end.bytes()],
+                out,
+            );
+        }
+        Kind::Read {
+            key,
+            projection,
+            is_explained,
+            is_peek,
+            ballot,
+            function,
+            lease,
+        } => {
+            let mut end = Head::<64>::new();
+            end.varint(2, u64::from(projection == Projection::Version));
+            end.varint(3, u64::from(is_explained));
+            if let Projection::RecordUpTo(bytes) = projection {
+                end.varint(4, bytes.into());
+            }
+            if let Some(version) = ballot {
+                end.version(5, version);
+            }
+            if let Some(lease) = lease {
+                end.version(6, lease.holder);
+                end.varint(7, u64::from(lease.is_released));
+            }
+            let function = function.as_ref().map_or(&[][..], |function| function);
+            end.length_unless_empty(8, function.len());
+            let peek: &[u8] = if is_peek { &[9 << 3 | VARINT, 1] } else { &[] };
+            put_parts(7, &key, &[end.bytes(), function, peek], out);
+        }
+        Kind::Updates(updates) => {
+            let message = updates::encode(*updates, now);
+            begin(8, message.encoded_len(), out);
+            message.encode_raw(out);
+        }
+        Kind::UpdateResults(updated) => {
+            let message = updates::encode_results(*updated);
+            begin(9, message.encoded_len(), out);
+            message.encode_raw(out);
+        }
+    }
+}
+
+fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, Malformed> {
+    let token = fields.fixed(1)?;
+    let slot = fields.varint(2)? as u32;
+    let slot = u16::try_from(slot).map_err(|_out_of_range| Malformed::SlotRange { slot })?;
+    let mut configuration = fields.message(3)?.ok_or(Malformed::NoConfiguration)?;
+    let budget = fields.varint(4)?;
+    let trace = fields.message(5)?;
+    let kind = if let Some(write) = fields.message(6)? {
+        read_write(write, false)?
+    } else if let Some(read) = fields.message(7)? {
+        read_read(read)?
+    } else if let Some(updates) = fields.message(8)? {
+        Kind::Updates(Box::new(updates::decode(updates.decode()?, now)?))
+    } else if let Some(updated) = fields.message(9)? {
+        Kind::UpdateResults(Box::new(updates::decode_results(updated.decode()?)?))
+    } else if let Some(patch) = fields.message(10)? {
+        read_write(patch, true)?
+    } else {
+        return Err(Malformed::NoKind);
+    };
+    let operation = Operation {
+        token,
+        slot: Slot(slot),
+        configuration: SlotConfiguration {
+            root: configuration.fixed(1)?,
+            number: configuration.varint(2)? as u32,
+            owners: configuration.fixed(3)?,
+        },
+        deadline: now.saturating_add(Duration::from_micros(budget)),
+        // An invalid trace context is ignored.
+        trace: trace
+            .and_then(|trace| TraceParent::from_frame(trace.rest))
+            .map(Box::new),
+        kind,
+    };
+    configuration.end()?;
+    fields.end()?;
+    Ok(operation)
+}
+
+fn read_write(mut fields: Fields<'_>, is_patch: bool) -> Result<Kind, Malformed> {
+    let key = fields.bytes(1)?;
+    let mut record = fields.message(2)?.ok_or(Malformed::NoRecord)?;
+    let origin = match (fields.varint(3)? > 0, fields.varint(4)? > 0) {
+        (false, false) => Origin::Client,
+        (true, _) => Origin::Read,
+        (false, true) => Origin::Update,
+    };
+    let base = fields.version(5)?;
+    fields.end()?;
+    let mut message = peer::Record {
+        stamp: record.fixed(1)?,
+        writer: record.fixed(2)?,
+        expires_at: record.varint(3)?,
+        kind: record.varint(4)? as i32,
+        value: record.bytes(5)?,
+    };
+    record.end()?;
+    if base.is_some() != is_patch {
+        return Err(Malformed::Base);
+    }
+    let patch = base.map(|base| {
+        let instructions = std::mem::take(&mut message.value);
+        Arc::new(Patch { base, instructions })
+    });
+    Ok(Kind::Write {
+        key: Key::new(key),
+        record: decode_record(message)?,
+        origin,
+        patch,
+    })
+}
+
+fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
+    let key = fields.bytes(1)?;
+    let (version_only, explain) = (fields.varint(2)? > 0, fields.varint(3)? > 0);
+    let projection = match (version_only, fields.varint(4)? as u32) {
+        (true, _) => Projection::Version,
+        (false, 0) => Projection::Record,
+        (false, bytes) => Projection::RecordUpTo(bytes),
+    };
+    let ballot = fields.version(5)?;
+    let (holder, is_released) = (fields.version(6)?, fields.varint(7)? > 0);
+    let function = fields
+        .message(8)?
+        .map(|it| Box::new(it.frame.slice_ref(it.rest)));
+    let is_peek = fields.varint(9)? > 0;
+    fields.end()?;
+    Ok(Kind::Read {
+        key: Key::new(key),
+        projection,
+        is_explained: explain,
+        is_peek,
+        ballot,
+        function,
+        lease: holder.map(|holder| {
+            Box::new(Lease {
+                holder,
+                is_released,
+            })
+        }),
+    })
+}
+
+/// A buffer of at most `N` bytes for encoded fields. Fields with the value 0 are omitted, as in protobuf.
+struct Head<const N: usize> {
+    bytes: [u8; N],
+    length: usize,
+}
+
+impl<const N: usize> Head<N> {
+    const fn new() -> Self {
+        Self {
+            bytes: [0; N],
+            length: 0,
+        }
+    }
+
+    fn bytes(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
+
+    fn put(&mut self, bytes: &[u8]) {
+        self.bytes[self.length..][..bytes.len()].copy_from_slice(bytes);
+        self.length += bytes.len();
+    }
+
+    fn begin(&mut self, number: u8, encoding: u8) {
+        self.put(&[number << 3 | encoding]);
+    }
+
+    fn number(&mut self, mut number: u64) {
+        while number >= 0x80 {
+            self.put(&[(number & 0x7f) as u8 | 0x80]);
+            number >>= 7;
+        }
+        self.put(&[number as u8]);
+    }
+
+    fn fixed(&mut self, number: u8, value: u64) {
+        if value > 0 {
+            self.begin(number, FIXED);
+            self.put(&value.to_le_bytes());
+        }
+    }
+
+    fn varint(&mut self, number: u8, value: u64) {
+        if value > 0 {
+            self.begin(number, VARINT);
+            self.number(value);
+        }
+    }
+
+    fn length(&mut self, number: u8, bytes: usize) {
+        self.begin(number, LENGTH);
+        self.number(bytes as u64);
+    }
+
+    fn version(&mut self, number: u8, version: Version) {
+        let mut ballot = Head::<18>::new();
+        ballot.fixed(1, version.stamp.raw());
+        ballot.fixed(2, version.writer);
+        self.length(number, ballot.bytes().len());
+        self.put(ballot.bytes());
+    }
+
+    fn length_unless_empty(&mut self, number: u8, bytes: usize) {
+        if bytes > 0 {
+            self.length(number, bytes);
+        }
+    }
+}
+
+/// A reader of encoded fields, which are read in the order of their numbers. A missing field is 0 or empty.
+struct Fields<'a> {
+    frame: &'a Bytes,
+    /// The part of `frame` that has not been read yet.
+    rest: &'a [u8],
+}
+
+impl<'a> Fields<'a> {
+    /// Whether the next field has this number and wire type. Consumes its first byte if so.
+    fn is_next(&mut self, number: u8, encoding: u8) -> bool {
+        let rest = self.rest.strip_prefix(&[number << 3 | encoding]);
+        self.rest = rest.unwrap_or(self.rest);
+        rest.is_some()
+    }
+
+    fn fixed(&mut self, number: u8) -> Result<u64, Malformed> {
+        if !self.is_next(number, FIXED) {
+            return Ok(0);
+        }
+        let (value, rest) = self.rest.split_first_chunk().ok_or(Malformed::Fields)?;
+        self.rest = rest;
+        Ok(u64::from_le_bytes(*value))
+    }
+
+    fn varint(&mut self, number: u8) -> Result<u64, Malformed> {
+        if self.is_next(number, VARINT) {
+            self.number()
+        } else {
+            Ok(0)
+        }
+    }
+
+    fn number(&mut self) -> Result<u64, Malformed> {
+        encoding::decode_varint(&mut self.rest).map_err(|_invalid| Malformed::Fields)
+    }
+
+    fn message(&mut self, number: u8) -> Result<Option<Self>, Malformed> {
+        if !self.is_next(number, LENGTH) {
+            return Ok(None);
+        }
+        let length = usize::try_from(self.number()?).map_err(|_too_long| Malformed::Fields)?;
+        let parts = self.rest.split_at_checked(length);
+        let (message, rest) = parts.ok_or(Malformed::Fields)?;
+        self.rest = rest;
+        Ok(Some(Self {
+            frame: self.frame,
+            rest: message,
+        }))
+    }
+
+    fn bytes(&mut self, number: u8) -> Result<Bytes, Malformed> {
+        let bytes = self.message(number)?;
+        Ok(bytes.map_or_else(Bytes::new, |it| it.frame.slice_ref(it.rest)))
+    }
+
+    fn version(&mut self, number: u8) -> Result<Option<Version>, Malformed> {
+        let Some(mut ballot) = self.message(number)? else {
+            return Ok(None);
+        };
+        let stamp = Stamp::from_raw(ballot.fixed(1)?);
+        let version = Version::new(stamp, ballot.fixed(2)?);
+        ballot.end()?;
+        Ok(Some(version))
+    }
+
+    /// Decodes the fields with the generated code.
+    fn decode<M: Message + Default>(&self) -> Result<M, Malformed> {
+        M::decode(self.frame.slice_ref(self.rest)).map_err(|_invalid| Malformed::Fields)
+    }
+
+    /// Checks that no fields are left.
+    const fn end(&self) -> Result<(), Malformed> {
+        if self.rest.is_empty() {
+            Ok(())
+        } else {
+            Err(Malformed::Fields)
+        }
+    }
+}

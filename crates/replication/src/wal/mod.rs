@@ -1,0 +1,371 @@
+//! The write-ahead log (WAL) of a node with a data directory. `docs/internals/wal.md` has the rules and the format.
+//!
+//! Each change of the store and of the slots appends an *item* to a buffer. Before the node sends anything that depends on
+//! a change, it *writes* the buffer. Written items survive the end of the process. Once per second or before each
+//! reply, the node *syncs* the WAL. Synced items also survive a power loss. The node reads its WAL only when it starts.
+
+mod aside;
+mod buffer;
+mod directory;
+mod disk;
+mod fields;
+mod files;
+pub mod fuzzing;
+mod items;
+mod load;
+mod memory_disk;
+mod reader;
+mod resume;
+mod retire;
+mod schedule;
+mod segment;
+mod state;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+mod writer;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use shard_cache_membership::identity::BootId;
+
+pub use self::{
+    aside::{AsideLog, finish_moves},
+    directory::{Directory, DirectoryError},
+    disk::{Disk, File},
+    files::{check_access, discard, was_used},
+    load::{Ending, Loaded, inspect, load},
+    memory_disk::{Contents, DiskFault, MemoryDisk},
+    reader::{ReadError, Segments, Tail, last_header},
+    schedule::SizeLimit,
+    segment::{FORMAT_VERSION, Header, Identity},
+    state::{Marks, SavedPeer, SavedRing},
+    upkeep::CheckpointSlot,
+};
+use self::{
+    buffer::lock,
+    writer::{State, Writer},
+};
+use crate::{
+    clock::{BoxFuture, Clock, Monotonic},
+    config::SyncPolicy,
+    key::Slot,
+    ring::{operator_commands::OperatorCommands, table::SavedSlot},
+    store::{ItemSink, Store},
+    telemetry::Metrics,
+    workers::Workers,
+};
+
+/// If changes have waited this long for a sync, the disk counts as stalled.
+const STALL_TIME: Duration = Duration::from_secs(3);
+
+/// The WAL of a node. Clones share it. The default is a node without a data directory, whose methods do nothing.
+#[derive(Clone, Default)]
+pub struct Wal(Option<Arc<Shared>>);
+
+struct Shared {
+    writer: Arc<Writer>,
+    slots: u16,
+    /// Whether the node has not decided yet if it uses the data of its directory.
+    is_recovering: AtomicBool,
+    policy: SyncPolicy,
+    /// Whether the replies to writes must wait for a sync, because of the policy, or because syncs are late.
+    awaits_syncs: AtomicBool,
+    /// The appended bytes up to the end of the last slot state.
+    slots_end: AtomicU64,
+    /// All items from before this time are synced.
+    synced_at: Mutex<Monotonic>,
+    /// The body of the last roster, commands, marks and former boot ids, by the kind of their item.
+    state: Mutex<BTreeMap<u8, Vec<u8>>>,
+    marks: Mutex<Marks>,
+}
+
+impl Wal {
+    /// A WAL that writes nothing until [`resume`](Self::resume) or [`clear`](Self::clear).
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        (identity, limit, policy): (Identity, SizeLimit, SyncPolicy),
+        clock: Arc<dyn Clock>,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        Self(Some(Arc::new(Shared {
+            slots: identity.slots,
+            is_recovering: AtomicBool::new(true),
+            policy,
+            awaits_syncs: AtomicBool::new(policy == SyncPolicy::Batch),
+            slots_end: AtomicU64::new(0),
+            synced_at: Mutex::new(clock.monotonic()),
+            state: Mutex::default(),
+            marks: Mutex::default(),
+            writer: Arc::new(Writer::new(disk, (identity, limit), clock, metrics)),
+        })))
+    }
+
+    pub const fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// The receiver of the store's changes.
+    pub fn sink(&self) -> Option<Arc<dyn ItemSink>> {
+        Some(Arc::clone(&self.0.as_ref()?.writer) as Arc<dyn ItemSink>)
+    }
+
+    /// Starts the background tasks.
+    pub fn run(&self, workers: &dyn Workers, store: &Arc<Store>, slot: CheckpointSlot) {
+        let Some(shared) = &self.0 else { return };
+        let checkpoints = Arc::clone(shared).write_checkpoints(Arc::clone(store), slot);
+        workers.spawn("log checkpoints", Box::pin(checkpoints));
+        workers.spawn("log syncs", Box::pin(Arc::clone(shared).sync_regularly()));
+        workers.spawn("log watch", Box::pin(Arc::clone(shared).watch_syncs()));
+    }
+
+    /// Writes all items so far. Call this before you send anything that depends on the store or the slots. Blocks the
+    /// thread during the system call.
+    #[inline]
+    pub fn write(&self) {
+        if let Some(shared) = &self.0 {
+            shared.writer.write();
+        }
+    }
+
+    /// The total size of all items since the process started, in bytes.
+    #[inline]
+    pub fn appended(&self) -> u64 {
+        (self.0.as_ref()).map_or(0, |it| it.writer.buffer.appended())
+    }
+
+    /// Whether the items up to an earlier result of [`appended`](Self::appended) are written.
+    #[inline]
+    pub fn is_written(&self, appended: u64) -> bool {
+        (self.0.as_ref()).is_none_or(|it| it.writer.written.load(SeqCst) >= appended)
+    }
+
+    #[inline]
+    pub fn has_unwritten(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.writer.has_unwritten())
+    }
+
+    /// Whether the replies to writes must wait for the disk: the policy is `batch`, syncs are late, or the WAL is near
+    /// its limit.
+    #[inline]
+    pub fn is_behind(&self) -> bool {
+        let is_behind =
+            |it: &Arc<Shared>| it.awaits_syncs.load(SeqCst) || it.writer.is_crowded.load(SeqCst);
+        self.0.as_ref().is_some_and(is_behind)
+    }
+
+    /// Whether the replies to reads must wait for the disk too, so that clients see only synced values.
+    #[inline]
+    pub fn syncs_before_reads(&self) -> bool {
+        (self.0.as_ref()).is_some_and(|it| it.policy == SyncPolicy::Batch)
+    }
+
+    /// Like [`write`](Self::write). If the disk [is behind](Self::is_behind), the reply must also wait for the future.
+    #[inline]
+    pub fn commit(&self) -> Option<BoxFuture<()>> {
+        self.write();
+        self.is_behind().then(|| self.sync())
+    }
+
+    /// Completes when all items so far are synced, and the WAL has room.
+    pub fn sync(&self) -> BoxFuture<()> {
+        let (wal, appended) = (self.clone(), self.appended());
+        Box::pin(async move { wal.sync_to(appended).await })
+    }
+
+    /// Like [`sync`](Self::sync), for the items up to an earlier result of [`appended`](Self::appended).
+    pub async fn sync_to(&self, appended: u64) {
+        let Some(shared) = &self.0 else { return };
+        shared.writer.await_sync(appended).await;
+        loop {
+            let progress = shared.writer.progress.notified();
+            if !shared.writer.is_crowded.load(SeqCst) {
+                return;
+            }
+            progress.await;
+        }
+    }
+
+    /// Completes when the slot states are synced, with all items before them. Await this before you send a slot state,
+    /// because peers rely on it even after a power loss.
+    pub async fn sync_slots(&self) {
+        if let Some(shared) = &self.0 {
+            shared
+                .writer
+                .await_sync(shared.slots_end.load(SeqCst))
+                .await;
+        }
+    }
+
+    /// Whether the node has not decided yet if it uses the data of its directory. Meanwhile, it must not show that data to
+    /// other nodes, and must not remove anything from it.
+    #[inline]
+    pub fn is_recovering(&self) -> bool {
+        (self.0.as_ref()).is_some_and(|it| it.is_recovering.load(SeqCst))
+    }
+
+    pub fn end_recovery(&self) {
+        let Some(shared) = &self.0 else { return };
+        let mut output = shared.writer.output();
+        if std::mem::take(&mut output.is_resuming) {
+            let now_millis = shared.writer.clock.wall_millis();
+            (shared.writer.buffer).append(|out| items::put_clock(out, now_millis));
+            shared.writer.write_buffer(&mut output);
+        }
+        shared.is_recovering.store(false, SeqCst);
+    }
+
+    /// Whether a restart would find all data of the node.
+    pub fn is_complete(&self) -> bool {
+        (self.0.as_ref()).is_some_and(|it| it.writer.output().is_complete())
+    }
+
+    /// Why the WAL was given up. `None` again when a new one is complete. Does not wait for the disk.
+    pub fn failure(&self) -> Option<String> {
+        lock(&self.0.as_ref()?.writer.failure).clone()
+    }
+
+    /// How long changes have waited for a sync, if the disk counts as stalled. Does not wait for the disk.
+    pub fn stall(&self) -> Option<Duration> {
+        let seconds = self.0.as_ref()?.writer.metrics.persistence_unsynced.get();
+        Some(Duration::from_secs_f64(seconds)).filter(|it| *it >= STALL_TIME)
+    }
+
+    /// Begins a new WAL for a node without data. Sets the present one aside under `aside_reason`, a word of lower-case
+    /// letters and underscores. Without a reason, deletes it.
+    pub fn clear(&self, boot_id: BootId, aside_reason: Option<&'static str>) {
+        let Some(shared) = &self.0 else { return };
+        lock(&shared.state).retain(|kind, _| ![items::ROSTER, items::FORMER_BOOTS].contains(kind));
+        let mut output = shared.writer.output();
+        output.identity.boot_id = boot_id;
+        if let Some(reason) = aside_reason {
+            output.retirement.keep(reason);
+        }
+        shared.writer.begin(&mut output, true);
+        output.retirement.note_data_discarded();
+        drop(output);
+        shared.repeat_state();
+    }
+
+    /// Records that the node stops gracefully, so that its next start can continue even after a reboot.
+    pub async fn stop(&self) {
+        let Some(shared) = &self.0 else { return };
+        shared.sync_now().await;
+        let writer = Arc::clone(&shared.writer);
+        let end = move || {
+            writer.output().has_stopped = true;
+            writer.buffer.append(items::put_end);
+            writer.sync();
+        };
+        disk::run(&*shared.writer.disk, end).await;
+    }
+
+    /// Ends the WAL for good, because the node leaves the cluster. If it `has_data`, sets it aside until
+    /// [`note_handed_over`](Self::note_handed_over).
+    pub async fn close(&self, has_data: bool) {
+        let Some(shared) = &self.0 else { return };
+        let writer = Arc::clone(&shared.writer);
+        let close = move || {
+            let mut output = writer.output();
+            writer.write_buffer(&mut output);
+            if has_data && output.is_complete() {
+                output.retirement.keep(aside::LEFT);
+            }
+            writer.end(&mut output, State::Closed);
+            let retired = writer.retire(&mut output);
+            if let Err(error) = retired.and_then(|()| discard(&*writer.disk)) {
+                tracing::error!(%error, "cannot remove the log");
+            }
+        };
+        disk::run(&*shared.writer.disk, close).await;
+    }
+
+    /// Deletes the log that [`close`](Self::close) has set aside, because other nodes have all of its data.
+    pub async fn note_handed_over(&self) {
+        let Some(shared) = &self.0 else { return };
+        let writer = Arc::clone(&shared.writer);
+        let delete = move || writer.output().retirement.delete_redundant(&*writer.disk);
+        disk::run(&*shared.writer.disk, delete).await;
+    }
+
+    pub fn append_slot(&self, slot: Slot, saved: &SavedSlot) {
+        if let Some(shared) = &self.0 {
+            let put = |out: &mut Vec<u8>| state::put_slot(out, slot, saved);
+            shared
+                .writer
+                .put(|out| items::put(out, items::SLOT_STATE, put));
+            shared
+                .slots_end
+                .fetch_max(shared.writer.buffer.appended(), SeqCst);
+        }
+    }
+
+    /// Appends the ring if it has changed. Forgets the marks of boot ids that it does not list.
+    pub fn save_ring(&self, ring: &SavedRing) {
+        let Some(shared) = &self.0 else { return };
+        let mut marks = lock(&shared.marks);
+        let lives = ring.roster.state.lives().map(|it| it.boot_id);
+        *marks = Marks::from_iter(lives.map(|it| (it, marks.get(&it).copied().unwrap_or(0))));
+        drop(marks);
+        shared.save(items::ROSTER, |out| state::put_ring(out, ring));
+    }
+
+    /// Appends the operator commands if they have changed.
+    pub fn save_commands(&self, commands: &OperatorCommands) {
+        (self.0.iter())
+            .for_each(|it| it.save(items::COMMANDS, |out| out.extend(commands.encode())));
+    }
+
+    /// The position up to which this node has synced its WAL. A copy of the WAL that ends before it is stale.
+    #[inline]
+    pub fn durable_mark(&self) -> u64 {
+        (self.0.as_ref()).map_or(0, |it| it.writer.durable_mark.load(SeqCst))
+    }
+
+    /// Notes the durable mark of a member of the roster.
+    #[inline]
+    pub fn note_mark(&self, boot_id: BootId, position: u64) {
+        if let Some(shared) = self.0.as_ref().filter(|_| position > 0)
+            && let Some(mark) = lock(&shared.marks).get_mut(&boot_id)
+        {
+            *mark = position.max(*mark);
+        }
+    }
+
+    pub fn marks(&self) -> Marks {
+        (self.0.as_ref()).map_or_else(Marks::new, |it| lock(&it.marks).clone())
+    }
+}
+
+impl Shared {
+    /// Appends an item unless it equals the last one of its kind.
+    fn save(&self, kind: u8, put_body: impl FnOnce(&mut Vec<u8>)) {
+        let mut body = Vec::new();
+        put_body(&mut body);
+        let mut state = lock(&self.state);
+        if state.get(&kind) != Some(&body) {
+            (self.writer.buffer).append(|out| items::put(out, kind, |out| out.extend(&body)));
+            state.insert(kind, body);
+        }
+    }
+
+    fn save_marks(&self) {
+        self.save(items::MARKS, |out| {
+            state::put_marks(out, &lock(&self.marks))
+        });
+    }
+
+    /// Appends the items of [`Self::save`] again.
+    fn repeat_state(&self) {
+        for (kind, body) in &*lock(&self.state) {
+            (self.writer.buffer).append(|out| items::put(out, *kind, |out| out.extend(body)));
+        }
+    }
+}
