@@ -23,9 +23,10 @@ use shard_cache_membership::{
 use shard_cache_proto::{cache as pb, peer};
 
 use crate::{
-    api::{Limits, cache::KeyMessage, convert::Window},
     config,
     coordinator::Degrade,
+    frontend::{Limits, convert::Window},
+    grpc::cache::KeyMessage,
     transport::{Frames, records, slots, surveys, wire},
 };
 pub use crate::{

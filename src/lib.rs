@@ -2,7 +2,7 @@
 //! layers below it: [`shard_cache_replication`], [`shard_cache_runtime`] and [`shard_cache_core`].
 //!
 //! ```text
-//! requests    client ─► api, http, resp ─► coordinator ─► transport ─► replica ─► store
+//! requests    client ─► grpc, http, resp ─► frontend ─► coordinator ─► transport ─► peer ─► replica ─► store
 //! ownership   UDP ─► membership ─► View ─► ring::roster ─► Ring ─► ring::table ─► configurations of the slots
 //! ```
 //!
@@ -13,14 +13,16 @@
     reason = "only this repository uses the library, and comments do not repeat names"
 )]
 
-pub mod api;
 pub mod cli;
 mod documents;
+pub mod frontend;
 #[cfg(any(feature = "fuzzing", test))]
 pub mod fuzzing;
+pub mod grpc;
 pub mod history;
 pub mod http;
 pub mod node;
+pub mod peer;
 pub mod resp;
 
 #[cfg(feature = "planted-bugs")]
@@ -38,3 +40,13 @@ pub use shard_cache_runtime::{
     background, clock, clock_skew, config, overload, security, telemetry, workers,
 };
 use shard_cache_runtime::{pacer, profiles};
+
+/// The released paths of [`frontend`], [`grpc`] and [`peer`].
+#[doc(hidden)]
+pub mod api {
+    pub use crate::{frontend::*, grpc::*, peer};
+
+    pub mod serve {
+        pub use crate::{frontend::OtherProtocol, grpc::serve::*};
+    }
+}

@@ -61,14 +61,15 @@ pub use status::reload::{ConfigSource, ReloadError};
 use traces::Traces;
 
 use crate::{
-    api::{
-        self, ClusterQueries, Limits, OpenConnections, Reflection, RequestGuard, Transit,
-        peer::PeerParts, request_guard::Refusals,
-    },
     clock::{Clock, Entropy, SystemClock},
     config::{self, Config, SecurityMode},
     context::NodeContext,
     coordinator::{Coordinator, Degrade, InFlightRequests},
+    frontend::{
+        AdminActions, ClusterQueries, Limits, OpenConnections, RequestGuard, Transit,
+        request_guard::Refusals,
+    },
+    grpc::{self, Reflection},
     hints::TargetHints,
     http,
     keyspace::Keyspace,
@@ -77,6 +78,7 @@ use crate::{
         system::{CpuSource, MemorySource, NodeThreads, SystemMemory},
         watch::CpuWatch,
     },
+    peer::{self, PeerParts},
     protocol, resp,
     ring::{Ring, slot_snapshot::SlotSnapshot, table::SlotCounts},
     security::{Security, SecurityError},
@@ -452,7 +454,7 @@ impl Node {
             coordinator: Arc::clone(&self.status.coordinator),
             notifications: Arc::clone(&self.notifications),
             slots: Arc::clone(&self.status.slots),
-            queries: Arc::clone(&self.status) as Arc<dyn api::peer::PeerQueries>,
+            queries: Arc::clone(&self.status) as Arc<dyn peer::PeerQueries>,
             clock: Arc::clone(&self.context.clock),
             hybrid: Arc::clone(&self.context.hybrid),
             security: Arc::clone(&self.status.security.peers),
@@ -507,14 +509,14 @@ impl Node {
         } else {
             Reflection::Off
         };
-        let admin = Arc::clone(&self.status) as Arc<dyn api::AdminActions>;
-        let (router, readiness) = api::router(Arc::clone(&guard), Arc::clone(&admin), reflection);
+        let admin = Arc::clone(&self.status) as Arc<dyn AdminActions>;
+        let (router, readiness) = grpc::router(Arc::clone(&guard), Arc::clone(&admin), reflection);
         let commands = resp::Port::new(Arc::clone(&guard), self.addresses.grpc.port());
         self.serve_redis(resp, (&guard, &commands), advertised, &io_threads);
         for listener in grpc {
             let stop = self.stop_clients.clone().cancelled_owned();
             let other = Arc::new(Arc::clone(&commands));
-            let served = api::serve::serve(
+            let served = grpc::serve::serve(
                 listener,
                 Arc::clone(&router),
                 other,
@@ -554,7 +556,7 @@ impl Node {
         workers.spawn("idle connections", Box::pin(connections.watch()));
         let parts = self.peer_parts();
         let stop = self.stop_peers.clone().cancelled_owned();
-        let served = api::peer::serve(peer, parts, io_threads, stop);
+        let served = peer::serve(peer, parts, io_threads, stop);
         workers.spawn("peer port", Box::pin(served));
         let following = readiness.follow(Arc::clone(clock));
         workers.spawn("readiness", Box::pin(following));

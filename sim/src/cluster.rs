@@ -12,7 +12,8 @@ use std::{
 
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use shard_cache::{
-    api::{Condition, cache::CacheApi},
+    frontend::Condition,
+    grpc::cache::CacheApi,
     node::{Drained, Node},
     resp,
     ring::{Ring, RingMember},

@@ -21,8 +21,8 @@ use futures_core::Stream;
 use futures_util::StreamExt as _;
 use prost::Message;
 use shard_cache::{
-    api::peer::{PeerApi, PeerParts},
     clock::BoxFuture,
+    peer::{PeerApi, PeerParts},
     transport::{
         CallError,
         dial::{Connection, Dialer, LinkConnection},

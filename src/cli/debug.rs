@@ -19,13 +19,13 @@ use super::{
     output,
 };
 use crate::{
-    api::hide_keys,
     clock::{Clock as _, SystemClock},
     config::parse_timeout,
     documents::{
         history::{HistoryDocument, event_document},
         status_document,
     },
+    frontend::hide_keys,
 };
 
 const CPU_PROFILE_SECONDS_MAX: u32 = 60;

@@ -36,7 +36,7 @@ use super::{
     unread::BodyTracker,
 };
 use crate::{
-    api::{
+    frontend::{
         AcceptedConnection, ApiError, OpenConnection, RequestGuard, accept, is_local,
         transit::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
     },

@@ -22,9 +22,9 @@ use super::{
     responses, unknown_path,
 };
 use crate::{
-    api::{AdminActions, AdminError, ApiError, Invalid, RequestGuard, hide_keys},
     config,
     documents::history::HistoryDocument,
+    frontend::{AdminActions, AdminError, ApiError, Invalid, RequestGuard, hide_keys},
     security::{Access, Denied},
 };
 

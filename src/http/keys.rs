@@ -19,9 +19,9 @@ use super::{
     responses, upload,
 };
 use crate::{
-    api::{ApiError, Invalid, RequestGuard, Reservation, convert},
     clock::Monotonic,
     coordinator::{Command, CommandResult, Request, Ttl},
+    frontend::{ApiError, Invalid, RequestGuard, Reservation, convert},
     key::Key,
     security::Access,
     store::{Form, Value},

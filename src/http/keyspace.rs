@@ -17,8 +17,8 @@ use super::{
     responses,
 };
 use crate::{
-    api::{Invalid, RequestGuard, ScanParameters},
     config::parse_timeout,
+    frontend::{Invalid, RequestGuard, ScanParameters},
     key::Database,
     telemetry::{Api, Op},
 };

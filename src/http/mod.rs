@@ -33,7 +33,7 @@ use axum::{
 use http::{Method, StatusCode, Uri};
 use serde_json::json;
 
-use crate::api::RequestGuard;
+use crate::frontend::RequestGuard;
 
 use connection::Caller;
 pub use connection::{Port, serve};

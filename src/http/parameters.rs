@@ -10,10 +10,10 @@ use http::{Method, Uri};
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
-    api::{ApiError, Invalid, RequestGuard, convert},
     clock::Monotonic,
     config::{parse_boolean, parse_duration, parse_timeout},
     coordinator::{Command, Consistency, Degrade, Detail, RequestOptions},
+    frontend::{ApiError, Invalid, RequestGuard, convert},
 };
 
 /// The parameters of the URL, before parsing.

@@ -19,9 +19,9 @@ use serde_json::{Value, json};
 
 use super::Caller;
 use crate::{
-    api::{NodeHealth, RequestGuard, hide_keys},
     config::parse_boolean,
     documents::status_document,
+    frontend::{NodeHealth, RequestGuard, hide_keys},
     telemetry::Format,
 };
 

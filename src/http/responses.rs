@@ -12,9 +12,9 @@ use serde_json::json;
 
 use super::conditions;
 use crate::{
-    api::{ApiError, RequestGuard, convert::readable, http_status},
     collections::kind_of,
     coordinator::CommandResult,
+    frontend::{ApiError, RequestGuard, convert::readable, http_status},
     store::Form,
     telemetry::{Api, Op, labels::Label as _},
     update::UnchangedReason,

@@ -17,8 +17,8 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::{
-    api::{OpenConnection, Transit},
     clock::{BoxFuture, Clock},
+    frontend::{OpenConnection, Transit},
     security::Stream,
 };
 
@@ -203,7 +203,7 @@ pub(super) mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::{api::OpenConnections, clock::SystemClock, telemetry::Metrics};
+    use crate::{clock::SystemClock, frontend::OpenConnections, telemetry::Metrics};
 
     /// Opens a connection. Returns both of its ends.
     pub(in crate::http) async fn connect(clock: &Arc<dyn Clock>) -> (TcpStream, Socket) {

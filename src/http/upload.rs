@@ -1,5 +1,5 @@
 //! Receives the body of a `PUT` or `POST`, within the limits on size and time. Before it reads the body, it reserves
-//! room in the transit budget, which limits the memory for large requests and responses ([`crate::api::transit`]).
+//! room in the transit budget, which limits the memory for large requests and responses ([`crate::frontend::transit`]).
 
 use std::{
     future::poll_fn,
@@ -18,11 +18,11 @@ use http_body::Body as _;
 
 use super::socket::READ_BYTES_MAX;
 use crate::{
-    api::{
+    clock::{BoxFuture, Monotonic},
+    frontend::{
         ApiError, Invalid, RequestGuard, Reservation,
         transit::{SMALL_BYTES, STREAM_WINDOW_BYTES},
     },
-    clock::{BoxFuture, Monotonic},
 };
 
 /// Time between checks of a body that makes no progress. If nothing has arrived since the last check and other requests

@@ -16,9 +16,10 @@ use super::{
     status::{NodeStatus, is_present},
 };
 use crate::{
-    api::{AdminActions, AdminError, ClusterQueries as _, HintTarget, peer::PeerQueries as _},
     clock::BoxFuture,
+    frontend::{AdminActions, AdminError, ClusterQueries as _, HintTarget},
     hints::TargetHints,
+    peer::PeerQueries as _,
     protocol::Feature,
     ring::RingMember,
     transport::CallError,

@@ -33,7 +33,6 @@ use super::{
     traces::Traces,
 };
 use crate::{
-    api::{OpenConnections, Transit},
     background::Budget,
     clock::{BoxFuture, Clock, node_clock::NodeClock},
     clock_skew::PeerClocks,
@@ -41,6 +40,7 @@ use crate::{
     config::{self, Config},
     context::NodeContext,
     coordinator::{Coordinator, InFlightRequests, Policy, UpdateLimits},
+    frontend::{OpenConnections, Transit},
     hints::{HintLimits, PendingHints, delivery::HintDelivery},
     notifications::{self, Notifications},
     overload::Admission,

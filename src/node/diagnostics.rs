@@ -6,8 +6,8 @@ use shard_cache_proto::cluster::{DiagnosticFile, DiagnosticsResponse};
 
 use super::status::NodeStatus;
 use crate::{
-    api::ClusterQueries as _,
     clock::BoxFuture,
+    frontend::ClusterQueries as _,
     telemetry::{Format, recent_logs},
 };
 

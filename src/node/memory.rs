@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    api::Transit,
     clock::Clock,
+    frontend::Transit,
     overload::{
         memory::{INTERVAL, MemoryGuard},
         purge::PurgePolicy,

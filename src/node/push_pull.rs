@@ -15,8 +15,8 @@ use shard_cache_proto::peer::{self, recovery::Mark};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
-    api::AdminError,
     context::NodeContext,
+    frontend::AdminError,
     ring::{
         RingMember,
         operator_commands::OperatorCommands,

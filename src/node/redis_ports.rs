@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Advertised, Node, addresses::RedisListeners, redis_directory::RedisDirectory};
 use crate::{
-    api::RequestGuard,
+    frontend::RequestGuard,
     resp::{self, PortKind, discovery::Sentinel},
     workers::IoThreads,
 };

@@ -31,9 +31,9 @@ use super::{
     },
 };
 use crate::{
-    api::AdminError,
     clock::{Clock as _, Monotonic, node_clock::difference},
     context::NodeContext,
+    frontend::AdminError,
     hints::PendingHints,
     protocol::Feature,
     repair::Agreements,

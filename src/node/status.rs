@@ -29,11 +29,11 @@ use history::Histories;
 use reload::Reloader;
 
 use crate::{
-    api::{AdminError, ClusterQueries, NodeHealth, peer::PeerQueries},
     clock::{BoxFuture, Monotonic},
     config::{Config, Console},
     context::NodeContext,
     coordinator::{Coordinator, HotKey},
+    frontend::{AdminError, ClusterQueries, NodeHealth},
     hints::PendingHints,
     http::Debugging,
     key::{Key, Slot},
@@ -42,6 +42,7 @@ use crate::{
         seed_failures::SeedFailures,
     },
     overload::Admission,
+    peer::PeerQueries,
     repair::Agreements,
     resp::discovery::RedisNode,
     ring::{Ring, RingMember},

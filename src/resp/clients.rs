@@ -19,7 +19,7 @@ use super::{
     reply::{Protocol, Reply},
 };
 use crate::{
-    api::{RequestGuard, idle::OpenConnection},
+    frontend::{RequestGuard, idle::OpenConnection},
     notifications::Topic,
     sync::{Mutex, lock},
     telemetry::ConnectionEnd,

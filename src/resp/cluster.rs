@@ -15,9 +15,9 @@ use super::{
     scanning::ScanOptions,
 };
 use crate::{
-    api::ApiError,
     clock::Monotonic,
     coordinator::{Command, CommandResult},
+    frontend::ApiError,
     key::{Database, Key},
     keyspace::{Keyspace, ScanPage, ScanRequest, Scope},
     telemetry::{Api, Op},

@@ -4,7 +4,7 @@
 //! sends commands without reading the replies. The node first executes such commands and buffers the replies. When the
 //! replies reach their memory limit, it buffers the commands instead, and executes them when the client reads.
 //!
-//! A large argument or reply needs a *reservation* in the node's memory budget for data in transit (`api::transit`). If
+//! A large argument or reply needs a *reservation* in the node's memory budget for data in transit (`frontend::transit`). If
 //! a read gets no reservation for its value, it drops the value. The connection reads the key again when the reply to
 //! that read is the next one to send.
 
@@ -42,9 +42,9 @@ use super::{
     window::Window,
 };
 use crate::{
-    api::{Reservation, idle::Entry, transit::SMALL_BYTES},
     clock::Monotonic,
     coordinator::{BATCH_SETS_MAX, Set},
+    frontend::{Reservation, idle::Entry, transit::SMALL_BYTES},
     key::Key,
     security::Stream,
     telemetry::traces::Span,

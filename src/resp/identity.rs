@@ -7,7 +7,7 @@ use super::{
     tracking::options::INVALIDATIONS,
 };
 use crate::{
-    api::RequestGuard,
+    frontend::RequestGuard,
     key::Database,
     notifications::{Topic, TopicKind},
     security::{Access, Accounts, Denied},

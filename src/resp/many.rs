@@ -14,8 +14,8 @@ use super::{
     requests::{Form, Requests, Route, key_of, refused},
 };
 use crate::{
-    api::ApiError,
     coordinator::{Command, CommandResult, Ttl},
+    frontend::ApiError,
     key::Database,
 };
 

@@ -94,8 +94,8 @@ use self::{
 };
 pub use self::{clients::PortKind, in_process::InProcessClient, remote::decode_function};
 use crate::{
-    api::{AcceptedConnection, OtherProtocol, RequestGuard, accept, idle::Entry},
     clock::BoxFuture,
+    frontend::{AcceptedConnection, OtherProtocol, RequestGuard, accept, idle::Entry},
     pattern,
     security::Stream,
     telemetry::Api,

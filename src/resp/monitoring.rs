@@ -36,7 +36,7 @@ use self::{
     slowlog::SlowLog,
     statistics::{CommandStatistics, ErrorStatistics},
 };
-use crate::{api::RequestGuard, sync::Mutex};
+use crate::{frontend::RequestGuard, sync::Mutex};
 
 /// The monitoring state of a node.
 pub(super) struct Monitoring {

@@ -17,7 +17,7 @@ use super::{
     reply::{Protocol, Reply},
     unread::ConnectionBudget,
 };
-use crate::{api::transit::SMALL_BYTES, security::Stream};
+use crate::{frontend::transit::SMALL_BYTES, security::Stream};
 
 /// Size in bytes at which a chunk must be written or queued before more replies are added.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -38,7 +38,7 @@ pub(super) struct Outbox {
 struct Chunk {
     bytes: BytesMut,
     /// Replies with large values. Until the chunk is written or queued, they keep the size of these values reserved in
-    /// `api::transit`, the node's memory budget for large requests and responses.
+    /// `frontend::transit`, the node's memory budget for large requests and responses.
     large: Vec<Reply>,
     /// Bytes reserved for this chunk in the connection's budget for unread replies. 0 unless the chunk is queued.
     reserved: usize,
@@ -67,7 +67,7 @@ impl Outbox {
         self.is_blocked
     }
 
-    /// Whether unwritten replies keep memory for large values reserved in the budget of `api::transit`.
+    /// Whether unwritten replies keep memory for large values reserved in the budget of `frontend::transit`.
     pub(super) fn holds_reservation(&self) -> bool {
         let mut chunks = self.queue.iter().chain([&self.current]);
         chunks.any(|chunk| !chunk.large.is_empty())
@@ -124,7 +124,7 @@ impl Outbox {
         }
         self.queued_bytes += bytes;
         self.current.reserved = bytes;
-        // These bytes are now reserved in `budget`, so the reservations in `api::transit` are released.
+        // These bytes are now reserved in `budget`, so the reservations in `frontend::transit` are released.
         self.current.large.clear();
         self.queue.push_back(std::mem::take(&mut self.current));
         true

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 
 use super::{command::ChannelCommand, fault::Fault, reply::Reply};
 use crate::{
-    api::RequestGuard,
+    frontend::RequestGuard,
     notifications::{Topic, TopicKind},
 };
 

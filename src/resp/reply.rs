@@ -93,7 +93,7 @@ impl Reply {
         Self::Array(items.map(Self::Bytes).collect())
     }
 
-    /// Total size of the strings in the reply, in bytes. Large replies must reserve this much memory in `api::transit`,
+    /// Total size of the strings in the reply, in bytes. Large replies must reserve this much memory in `frontend::transit`,
     /// the node's budget for large requests and responses.
     pub(super) fn value_bytes(&self) -> usize {
         match self {

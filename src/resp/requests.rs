@@ -15,13 +15,13 @@ use super::{
     tracking::Tracked,
 };
 use crate::{
-    api::{ApiError, Invalid, Limits, RequestGuard, Transit, convert, transit::SMALL_BYTES},
     clock::{BoxFuture, Monotonic},
     collections::kind_of,
     coordinator::{
         Command, CommandResult, Consistency, Degrade, Detail, Hit, Request, RequestError,
         RequestOptions, Set, Ttl, Unavailable,
     },
+    frontend::{ApiError, Invalid, Limits, RequestGuard, Transit, convert, transit::SMALL_BYTES},
     key::{Database, Key},
     telemetry::{Api, Op, traces::Span},
     update::{Change, Condition, NotUpdated, UnchangedReason},

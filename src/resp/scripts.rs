@@ -33,8 +33,8 @@ use super::{
     requests::{Requests, key_of, refused},
 };
 use crate::{
-    api::ApiError,
     coordinator::{Command, Ttl},
+    frontend::ApiError,
     key::{Database, Key},
     security::Access,
     telemetry::Op,

@@ -32,7 +32,7 @@ use super::{
     transactions::{Item, Transaction, Watched},
 };
 use crate::{
-    api::ApiError,
+    frontend::ApiError,
     key::{Database, Key},
     security::Denied,
     telemetry::Op,

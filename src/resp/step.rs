@@ -16,9 +16,9 @@ use super::{
     window::AccessSet,
 };
 use crate::{
-    api::ApiError,
     clock::BoxFuture,
     coordinator::{Command, Set},
+    frontend::ApiError,
     key::{Database, Key},
     telemetry::traces::Span,
 };

@@ -26,8 +26,8 @@ use super::{
     scripts::ScriptStep,
 };
 use crate::{
-    api::ApiError,
     coordinator::Command,
+    frontend::ApiError,
     key::{Database, Key},
 };
 

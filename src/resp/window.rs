@@ -11,7 +11,7 @@ use std::{
 use tokio_util::sync::ReusableBoxFuture;
 
 use super::reply::{Protocol, Reply};
-use crate::api::{Reservation, transit::SMALL_BYTES};
+use crate::frontend::{Reservation, transit::SMALL_BYTES};
 
 /// Maximum number of commands in flight per connection. At the limit, the node stops reading from the socket, and TCP
 /// applies backpressure to the client.
@@ -67,7 +67,7 @@ struct Command {
     access: AccessSet,
     protocol: Protocol,
     state: State,
-    /// Memory that large arguments have reserved in the node's budget for data in transit (`api::transit`).
+    /// Memory that large arguments have reserved in the node's budget for data in transit (`frontend::transit`).
     reservation: Reservation,
 }
 
@@ -89,7 +89,7 @@ impl Window {
         self.commands.len()
     }
 
-    /// Whether a command or its reply holds memory of the `api::transit` budget, which values above `SMALL_BYTES` must
+    /// Whether a command or its reply holds memory of the `frontend::transit` budget, which values above `SMALL_BYTES` must
     /// reserve.
     pub(super) fn holds_reservation(&self) -> bool {
         self.commands.iter().any(|command| {

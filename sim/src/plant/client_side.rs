@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use shard_cache::{
-    api::cache::CacheApi,
+    grpc::cache::CacheApi,
     key::Key,
     resp::InProcessClient,
     store::{Body, Lookup},

@@ -2,7 +2,7 @@
 //! defines *mark* and *seal*.
 
 use shard_cache::{
-    api::peer::PeerParts,
+    peer::PeerParts,
     store::{Remnants, SlotSet},
     version::{Stamp, Version},
 };

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use shard_cache::{
-    api::peer::PeerParts,
     key::{Key, Slot},
+    peer::PeerParts,
     ring::roster::GIVEN_UP_MARK_MULTIPLE,
     store::{Body, Form, Inventory, Record, Remnants, SlotSet},
     transport::records,

@@ -16,11 +16,11 @@ use serde_json::{Value as Document, json};
 
 use super::{Console, ConsoleError};
 use crate::{
-    api::{ApiError, Invalid, RequestGuard, ScanParameters, convert},
     collections::{self, Kind},
     config::parse_duration,
     coordinator::{Command, CommandResult, Hit, Request, RequestOptions, Ttl},
     documents::explanation::{explanation_document, version_document},
+    frontend::{ApiError, Invalid, RequestGuard, ScanParameters, convert},
     http::{
         Caller,
         keys::receive_value,

@@ -8,7 +8,7 @@ use shard_cache_membership::view::{Liveness, Member};
 use shard_cache_proto::{cluster as pb, peer::ReportRequest};
 
 use super::NodeStatus;
-use crate::{api::ClusterQueries as _, clock::BoxFuture, node::owners, protocol::Feature};
+use crate::{clock::BoxFuture, frontend::ClusterQueries as _, node::owners, protocol::Feature};
 
 /// Timeout for the reports of all members, so that the client gets the response within a second.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(700);

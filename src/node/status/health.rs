@@ -7,8 +7,9 @@ use shard_cache_membership::{identity::BootId, record::Phase, view::View};
 
 use super::{NodeStatus, is_present};
 use crate::{
-    api::{Condition, peer::PeerQueries as _},
+    frontend::Condition,
     history::Problem,
+    peer::PeerQueries as _,
     ring::{RingMember, table::Availability},
     transport::LinkState,
 };

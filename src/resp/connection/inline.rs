@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::{Connection, Event, changes_of_one_key};
 use crate::{
-    api::InlineRequests,
     coordinator::Command,
+    frontend::InlineRequests,
     key::Key,
     resp::{
         call::{Call, ReplyLimit},

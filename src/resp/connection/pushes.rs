@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Connection, Event, PendingCommand};
 use crate::{
-    api::Reservation,
     coordinator::Unavailable,
+    frontend::Reservation,
     resp::{
         blocking::Blocked,
         reply::{Protocol, Reply},

@@ -23,8 +23,8 @@ use tokio::{net::TcpListener, sync::watch};
 
 use super::{Directory, Nodes, RedisNode};
 use crate::{
-    api::{RequestGuard, accept},
     clock::Clock,
+    frontend::{RequestGuard, accept},
     sync::{Mutex, lock},
     workers::IoThreads,
 };

@@ -2,7 +2,7 @@
 
 use super::slowlog;
 use crate::{
-    api::idle::{IDLE_TIMEOUT, connections_max},
+    frontend::idle::{IDLE_TIMEOUT, connections_max},
     key::DATABASES,
     pattern::Pattern,
     resp::{

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    api::RequestGuard,
+    frontend::RequestGuard,
     notifications::{Delivery, Subscriber, Topic, TopicKind},
     resp::{
         clients::Client,

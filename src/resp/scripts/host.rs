@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::work::ScriptWork;
 use crate::{
-    api::ApiError,
+    frontend::ApiError,
     key::{Database, Key},
     notifications::Topic,
     overload::scratch::Reservation,

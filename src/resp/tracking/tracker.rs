@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::options::INVALIDATIONS;
 use crate::{
-    api::RequestGuard,
     coordinator::{Command, CommandResult},
+    frontend::RequestGuard,
     key::{Database, Key},
     notifications::{Change, Listener},
     resp::{

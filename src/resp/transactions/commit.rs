@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 
 use super::{CONCURRENT_REQUESTS, Transaction, Unfinished};
 use crate::{
-    api::ApiError,
     coordinator::{CommandResult, Leases, RequestOptions},
+    frontend::ApiError,
     key::Key,
     resp::{
         call::WatchedState,

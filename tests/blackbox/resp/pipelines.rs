@@ -44,7 +44,7 @@ async fn a_long_pipeline_may_be_sent_before_any_response_is_read() {
     let mut connection = Connection::to(&cluster[0]).await;
     // Neither the commands nor the responses fit into the socket buffers. The test uses two value sizes, because the
     // node handles them differently: only a response above 4 KiB must first reserve memory in the budget for large
-    // transfers (`src/api/transit.rs`).
+    // transfers (`src/frontend/transit.rs`).
     let key = "k".repeat(900);
     for (value_bytes, times) in [(2_000, 20_000), (5_000, 13_000)] {
         let value = "v".repeat(value_bytes);

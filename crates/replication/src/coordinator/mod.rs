@@ -107,7 +107,7 @@ const LINK_PAUSE: Duration = Duration::from_millis(5);
 /// Largest value in bytes that an owner includes in its first reply to a read. For a larger value, the owner returns
 /// only the version, and the coordinator fetches the record with a second request.
 ///
-/// At most `LARGE_READS_MAX` of these fetches run at a time. The memory limit for large responses (`api::transit`)
+/// At most `LARGE_READS_MAX` of these fetches run at a time. The memory limit for large responses (`frontend::transit`)
 /// counts a value only after its response has been built, so it does not bound the memory of values that are still
 /// being fetched.
 const PROMPT_VALUE_BYTES_MAX: u32 = 64 * 1024;

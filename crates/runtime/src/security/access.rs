@@ -1,4 +1,4 @@
-//! The access rules for clients: identifies the user of a token, and checks the user's permissions. `api::access`
+//! The access rules for clients: identifies the user of a token, and checks the user's permissions. `frontend::access`
 //! applies these rules to connections and requests, and adds metrics and log lines.
 //!
 //! Without a users file, clients may use all keys. With a users file, a client has to send the token of a user.

@@ -10,7 +10,11 @@ const CRATES: [&str; 4] = [
     "shard_cache_replication",
 ];
 /// Modules of earlier releases, each with the modules that have its code now. The first match applies.
-const FORMER: &[(&str, &[&str])] = &[("handoff", &["hints", "slot_copy"])];
+const FORMER: &[(&str, &[&str])] = &[
+    ("api::peer", &["peer"]),
+    ("api", &["frontend", "grpc", "peer"]),
+    ("handoff", &["hints", "slot_copy"]),
+];
 
 /// Replaces the module names in a list of directives by the targets that log events have.
 pub(super) fn with_present_names(filter: &str) -> String {
@@ -84,6 +88,25 @@ mod tests {
             "hints::delivery",
             "shard_cache_replication::hints::delivery",
         ),
+        ("api", "shard_cache::frontend"),
+        ("api", "shard_cache::grpc"),
+        ("api", "shard_cache::peer"),
+        ("api::peer", "shard_cache::peer"),
+        ("api::peer::frames", "shard_cache::peer::frames"),
+        ("api::access", "shard_cache::frontend::access"),
+        ("api::connections", "shard_cache::frontend::connections"),
+        (
+            "api::request_guard::traced",
+            "shard_cache::frontend::request_guard::traced",
+        ),
+        ("api::large_responses", "shard_cache::grpc::large_responses"),
+        ("node", "shard_cache::node"),
+        ("resp::clients", "shard_cache::resp::clients"),
+        (
+            "resp::connection::transfer",
+            "shard_cache::resp::connection::transfer",
+        ),
+        ("resp::discovery", "shard_cache::resp::discovery"),
     ];
 
     fn shows_debug(filter: &str, target: &str) -> bool {
@@ -113,5 +136,12 @@ mod tests {
             let other = "info,shard_cache::history=debug";
             assert!(!shows_debug(other, target), "{target}");
         }
+    }
+
+    #[test]
+    fn the_more_specific_directive_applies_in_any_order() {
+        let filter = "shard_cache::api::peer=off,shard_cache::api=debug";
+        assert!(shows_debug(filter, "shard_cache::grpc"));
+        assert!(!shows_debug(filter, "shard_cache::peer"));
     }
 }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Sentinel, session::Session};
 use crate::{
-    api::{AcceptedConnection, RequestGuard, idle::OpenConnection},
+    frontend::{AcceptedConnection, RequestGuard, idle::OpenConnection},
     resp::{
         parser::{Arguments, Bounds, Parsed, Parser, ProtocolError},
         reply::Reply,

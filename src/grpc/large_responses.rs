@@ -1,5 +1,5 @@
 //! Large gRPC responses, which reserve room in the transit budget (the memory limit for large requests and responses)
-//! until the client has received them. See [`super::transit`].
+//! until the client has received them. See [`crate::frontend::transit`].
 //!
 //! The size of a response is known only after the request was executed. If there is no room, the response is dropped,
 //! because keeping it while waiting would use memory outside the budget. The request is executed again when there is
@@ -19,12 +19,11 @@ use hyper_util::rt::TokioExecutor;
 use prost::Message;
 use tonic::Status;
 
-use super::{
-    receive::{Caller, Received, decode},
-    status::ApiError,
-    transit::Reservation,
+use super::receive::{Caller, Received, decode};
+use crate::{
+    clock::{BoxFuture, Clock},
+    frontend::{status::ApiError, transit::Reservation},
 };
-use crate::clock::{BoxFuture, Clock};
 
 /// Time between checks of a large response. If the client has read nothing since the last check and other requests wait
 /// for room, the call is aborted.

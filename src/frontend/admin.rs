@@ -141,7 +141,7 @@ impl From<AdminError> for Status {
 }
 
 /// The progress reports of a drain. The stream ends after the report with `done`.
-pub(super) fn progress_reports(
+pub(crate) fn progress_reports(
     mut receiver: watch::Receiver<DrainProgress>,
 ) -> impl Stream<Item = Result<DrainProgress, Status>> {
     receiver.mark_changed();
@@ -156,7 +156,7 @@ pub(super) fn progress_reports(
 
 /// Checks that the client may run operator commands. A user needs the `admin` permission. A client that is served
 /// without a token, for example because no users are configured, needs a loopback address.
-pub(super) fn expect_operator(access: &Access, from: Option<SocketAddr>) -> Result<(), Status> {
+pub(crate) fn expect_operator(access: &Access, from: Option<SocketAddr>) -> Result<(), Status> {
     if access.is_operator(from.is_some_and(is_local)) {
         return Ok(());
     }

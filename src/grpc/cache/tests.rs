@@ -5,7 +5,6 @@ use shard_cache_membership::{identity::NodeId, view::Liveness};
 
 use super::*;
 use crate::{
-    api::convert::{TTL_SECONDS_MAX, wire_explain},
     clock::{Clock as _, LeapClock},
     coordinator::{
         Consistency, Degrade, Detail, Explanation, Hit, Ttl,
@@ -13,6 +12,7 @@ use crate::{
             Choice, ExplainedOwner, Hint, OwnerAnswer, OwnerReply, Purpose, ReplicaRequest, Stage,
         },
     },
+    frontend::convert::{TTL_SECONDS_MAX, wire_explain},
     key::Slot,
     ring::SlotConfiguration,
     store::Value,

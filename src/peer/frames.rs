@@ -16,8 +16,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::PeerParts;
 use crate::{
-    api::idle::Entry,
     clock::BoxFuture,
+    frontend::idle::Entry,
     security::Stream,
     transport::{Frames, Keepalive, PREAMBLE},
 };

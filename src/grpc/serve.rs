@@ -6,25 +6,29 @@ use bytes::BytesMut;
 use hyper::{server::conn::http2, service::service_fn};
 
 use tokio::{io::AsyncReadExt as _, net::TcpListener};
-use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected as _;
 
 use super::{
-    admin::AdminActions,
     cache::CacheApi,
-    connections::{self, AcceptedConnection, accept, serve_http2},
     health::{Health, Readiness},
-    idle::Entry,
     large_responses::CallExecutor,
     receive::Caller,
     reflection::Reflected,
-    request_guard::RequestGuard,
     router::Router,
     services::{OTHER_SERVICES, WITHOUT_REFLECTION},
-    socket::Socket,
-    transit::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
 };
-use crate::{clock::BoxFuture, security::Stream, workers::IoThreads};
+use crate::{
+    frontend::{
+        admin::AdminActions,
+        connections::{self, AcceptedConnection, OtherProtocol, accept, serve_http2},
+        idle::Entry,
+        request_guard::RequestGuard,
+        socket::Socket,
+        transit::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
+    },
+    security::Stream,
+    workers::IoThreads,
+};
 
 /// Buffer size for the first bytes of a connection, which identify its protocol.
 const FIRST_BYTES: usize = 4 * 1024;
@@ -47,19 +51,6 @@ const MESSAGE_READ_GRACE: Duration = Duration::from_secs(1);
 
 /// Start of the HTTP/2 connection preface. No Redis command starts like this.
 const HTTP2: &[u8] = b"PRI * HTTP/2.0";
-
-/// Serves connections of the client port that do not use HTTP/2.
-pub trait OtherProtocol: Send + Sync + 'static {
-    /// Serves a connection until it ends. `first` holds the bytes that were already read. After `closing` is cancelled,
-    /// requests in progress are still finished.
-    fn serve(
-        &self,
-        stream: Stream,
-        entry: Entry,
-        first: BytesMut,
-        closing: CancellationToken,
-    ) -> BoxFuture<()>;
-}
 
 /// Whether the client port offers gRPC reflection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

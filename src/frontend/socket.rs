@@ -5,7 +5,7 @@
 //! larger frame still needs a separate write, and flushes the buffer first.
 //!
 //! Client connections therefore disable vectored writes, and also split responses into small frames
-//! ([`super::respond`]). Both measures are needed: either one alone would make responses of about 1 KiB slower.
+//! (`grpc::respond`). Both measures are needed: either one alone would make responses of about 1 KiB slower.
 
 use std::{
     io,
@@ -20,13 +20,13 @@ use super::idle::Entry;
 use crate::security::Stream;
 
 /// A connection that records its activity for the idle timeout.
-pub(super) struct Socket {
-    pub(super) stream: Stream,
-    pub(super) entry: Entry,
+pub(crate) struct Socket {
+    pub(crate) stream: Stream,
+    pub(crate) entry: Entry,
     /// The first bytes of the connection, which were read to detect its protocol. Reads return them first.
-    pub(super) first: BytesMut,
+    pub(crate) first: BytesMut,
     /// Whether the socket tells `h2` that it supports vectored writes: `false` for clients and `true` for peers.
-    pub(super) is_write_vectored: bool,
+    pub(crate) is_write_vectored: bool,
 }
 
 impl AsyncRead for Socket {

@@ -16,14 +16,14 @@ use prost::Message;
 use tonic::Status;
 
 use super::{
-    convert::Invalid,
     encoding::{ACCEPTED, Encoding, GRPC_ACCEPT_ENCODING},
-    limits::MessageLimit,
     receive::{Caller, Messages},
     respond::{GrpcResponse, encoded, refuse},
-    status::ApiError,
 };
-use crate::security::Access;
+use crate::{
+    frontend::{convert::Invalid, limits::MessageLimit, status::ApiError},
+    security::Access,
+};
 
 /// Maximum size of a call's metadata in bytes: 64 KiB for applications, and 2 KiB for what client libraries add.
 const METADATA_BYTES_MAX: usize = 66 * 1024;

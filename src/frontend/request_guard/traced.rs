@@ -7,8 +7,8 @@ use http::{HeaderMap, HeaderName};
 
 use super::RequestGuard;
 use crate::{
-    api::status::{ApiError, http_status},
     coordinator::CommandResult,
+    frontend::status::{ApiError, http_status},
     telemetry::{
         Api, Code, Op,
         labels::Label as _,

@@ -12,17 +12,22 @@ use shard_cache_proto::cluster::{
 use tonic::Status;
 
 use super::{
-    admin::{expect_operator, progress_reports},
     call::Call,
-    cluster::hide_keys,
-    convert,
     health::is_probe,
-    limits::MessageLimit,
     respond::{GrpcResponse, refuse, respond_encoded, respond_stream, unknown_method},
     router::Router,
-    status::ApiError,
 };
-use crate::{coordinator::Unavailable, telemetry::Api};
+use crate::{
+    coordinator::Unavailable,
+    frontend::{
+        admin::{expect_operator, progress_reports},
+        cluster::hide_keys,
+        convert,
+        limits::MessageLimit,
+        status::ApiError,
+    },
+    telemetry::Api,
+};
 
 /// Names of all services except `cache.CacheService`.
 pub(super) const OTHER_SERVICES: &[&str] = &[
@@ -173,7 +178,7 @@ impl Router {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::reflection::Reflected;
+    use crate::grpc::reflection::Reflected;
 
     #[test]
     fn every_method_of_every_service_is_answered() {

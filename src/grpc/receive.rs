@@ -5,7 +5,7 @@
 //!
 //! Most calls have a single message that arrives in one piece. It is neither copied nor buffered. Other messages
 //! reserve room in the transit budget before they are buffered, and keep the room until the call ends. This budget
-//! limits the memory for large requests and responses. See [`super::transit`].
+//! limits the memory for large requests and responses. See [`crate::frontend::transit`].
 
 use std::{future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
@@ -14,14 +14,16 @@ use http_body::Body;
 use prost::Message;
 use tonic::{Status, transport::server::TcpConnectInfo};
 
-use super::{
-    convert::Invalid,
-    encoding::{Encoding, INFLATION_MAX},
-    limits::MessageLimit,
-    status::ApiError,
-    transit::{Reservation, SMALL_BYTES, STREAM_WINDOW_BYTES, Transit},
+use super::encoding::{Encoding, INFLATION_MAX};
+use crate::{
+    clock::Clock,
+    frontend::{
+        convert::Invalid,
+        limits::MessageLimit,
+        status::ApiError,
+        transit::{Reservation, SMALL_BYTES, STREAM_WINDOW_BYTES, Transit},
+    },
 };
-use crate::clock::Clock;
 
 /// Time between checks of a stalled message: one that is incomplete and receives no more data.
 ///
@@ -260,7 +262,7 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::{api::Limits, clock::SystemClock, telemetry::Metrics};
+    use crate::{clock::SystemClock, frontend::Limits, telemetry::Metrics};
 
     struct Frames(VecDeque<Bytes>);
 

@@ -31,7 +31,7 @@ thread_local! {
 }
 
 /// The status of a shed request. Calls `build` if the status is not cached yet.
-pub(super) fn status(overloaded: Overloaded, build: impl FnOnce() -> Status) -> Status {
+pub(crate) fn status(overloaded: Overloaded, build: impl FnOnce() -> Status) -> Status {
     RESPONSES.with_borrow_mut(|responses| {
         if responses.len() >= RESPONSES_MAX {
             responses.clear();
@@ -47,7 +47,7 @@ pub(super) fn status(overloaded: Overloaded, build: impl FnOnce() -> Status) -> 
 }
 
 /// The headers of a response with this error.
-pub(super) fn headers(status: Status) -> HeaderMap {
+pub(crate) fn headers(status: Status) -> HeaderMap {
     let encoded = (status.code() == Code::ResourceExhausted)
         .then(|| status.source()?.downcast_ref::<EncodedRejection>())
         .flatten();

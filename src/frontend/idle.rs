@@ -26,7 +26,7 @@ use crate::{
 
 /// Longest time without traffic before a connection's first request. The answers of HTTP/2 clients to the node's pings
 /// count as traffic, so their connections never time out.
-pub(super) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest time without traffic on a connection that has sent a request.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long a connection may take to finish its requests when the node closes it because of a limit or an idle timeout.
@@ -142,7 +142,7 @@ impl OpenConnections {
     }
 
     /// Closes the connections that have been idle longest.
-    pub(super) fn make_room(&self) {
+    pub(crate) fn make_room(&self) {
         self.end_idlest(ConnectionEnd::Room, |_| true);
     }
 
@@ -164,7 +164,7 @@ impl OpenConnections {
         }
     }
 
-    pub(super) fn clock(&self) -> &Arc<dyn Clock> {
+    pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
         &self.0.clock
     }
 }
@@ -238,7 +238,7 @@ impl OpenConnection {
     ///
     /// If the node closes the connection because of a limit or an idle timeout, the connection has [`EVICTION_GRACE`]
     /// to finish its requests. If it has never sent a request, this function completes without that wait.
-    pub(super) async fn overdue(&self) {
+    pub(crate) async fn overdue(&self) {
         self.end.cancelled().await;
         if !self.has_traffic.load(Relaxed) {
             return;

@@ -2,6 +2,7 @@
 
 use std::{error::Error, io, net::IpAddr, os::fd::AsFd as _, pin::pin, sync::Arc, time::Duration};
 
+use bytes::BytesMut;
 use http_body::Body;
 use hyper::{
     body::Incoming as Message, rt::bounds::Http2ServerConnExec, server::conn::http2,
@@ -16,12 +17,27 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::idle::{Entry, OpenConnections};
 use crate::{
+    clock::BoxFuture,
+    security::Stream,
     telemetry::LogLimiter,
     workers::{IoThreads, PollOnWake},
 };
 
 /// Pause after a failed `accept`. The usual cause is a lack of file descriptors. Closing idle connections frees some.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+
+/// Serves connections of the client port that do not use HTTP/2.
+pub trait OtherProtocol: Send + Sync + 'static {
+    /// Serves a connection until it ends. `first` holds the bytes that were already read. After `closing` is cancelled,
+    /// requests in progress are still finished.
+    fn serve(
+        &self,
+        stream: Stream,
+        entry: Entry,
+        first: BytesMut,
+        closing: CancellationToken,
+    ) -> BoxFuture<()>;
+}
 
 /// Accepts connections until `stop` completes, and serves each with `serve` on an I/O thread.
 ///
@@ -120,7 +136,7 @@ impl AcceptedConnection {
 }
 
 /// Serves HTTP/2 on a connection. After `closing` is cancelled, requests in progress are still finished.
-pub(super) async fn serve_http2<S, B, E>(
+pub(crate) async fn serve_http2<S, B, E>(
     http2: http2::Builder<E>,
     socket: impl AsyncRead + AsyncWrite + Unpin,
     service: S,
@@ -149,7 +165,7 @@ pub(super) async fn serve_http2<S, B, E>(
 }
 
 /// The HTTP/2 settings that the client port and the peer port share. `calls` is the executor for the requests.
-pub(super) fn http2<E: Clone>(calls: E) -> http2::Builder<E> {
+pub(crate) fn http2<E: Clone>(calls: E) -> http2::Builder<E> {
     let mut http2 = http2::Builder::new(calls);
     http2
         .timer(TokioTimer::new())

@@ -14,7 +14,7 @@ use shard_cache_proto::cache as pb;
 use tonic::metadata::MetadataMap;
 
 use super::{CacheApi, KeyMessage};
-use crate::api::{ApiError, Invalid, Limits};
+use crate::frontend::{ApiError, Invalid, Limits};
 
 /// Maximum number of items of a batch that are executed concurrently.
 const CONCURRENT_ITEMS: usize = 64;

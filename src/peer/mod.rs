@@ -22,16 +22,16 @@ use shard_cache_proto::peer::{self, peer_server};
 use tokio::{io::AsyncReadExt as _, net::TcpListener};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{
-    admin::AdminError,
-    connections::{self, AcceptedConnection, accept, serve_http2},
-    idle::OpenConnections,
-    socket::Socket,
-};
 use crate::{
     clock::{BoxFuture, Clock, Now},
     clock_skew::Sample,
     coordinator::Coordinator,
+    frontend::{
+        admin::AdminError,
+        connections::{self, AcceptedConnection, accept, serve_http2},
+        idle::OpenConnections,
+        socket::Socket,
+    },
     key::Slot,
     notifications::Notifications,
     operation::{Failure, Kind, Operation, OperationReply},
@@ -41,8 +41,7 @@ use crate::{
     store::{Inventory, SlotSet, ValuesDigest},
     survey::SurveyKind,
     telemetry::{Direction, LogLimiter, Metrics, PeerRefusal},
-    transport::records,
-    transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, slots, surveys, wire},
+    transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, records, slots, surveys, wire},
     version::{HybridClock, Stamp},
     wal::Wal,
     workers::{IoThreads, PollOnWake},
@@ -618,5 +617,4 @@ fn http2() -> http2::Builder<TokioExecutor> {
 }
 
 #[cfg(test)]
-#[path = "peer_tests.rs"]
 mod tests;

@@ -205,7 +205,7 @@ pub struct Window {
 }
 
 /// Validates a request. The tuple holds the fields `consistency`, `degrade` and `explain` of the message.
-pub(super) fn request(
+pub(crate) fn request(
     name: String,
     command: Command,
     (consistency, degrade, explain): (i32, bool, bool),
@@ -254,7 +254,7 @@ pub fn update_options(options: RequestOptions) -> Result<RequestOptions, Invalid
     }
 }
 
-pub(super) fn wire_ttl(received: Option<pb::Ttl>) -> Result<Ttl, Invalid> {
+pub(crate) fn wire_ttl(received: Option<pb::Ttl>) -> Result<Ttl, Invalid> {
     let Some(pb::Ttl { seconds, nanos }) = received else {
         return Ok(Ttl::Default);
     };
@@ -268,7 +268,7 @@ pub(super) fn wire_ttl(received: Option<pb::Ttl>) -> Result<Ttl, Invalid> {
 }
 
 /// Converts the remaining time to live of a value.
-pub(super) fn wire_left(left: Duration) -> pb::Ttl {
+pub(crate) fn wire_left(left: Duration) -> pb::Ttl {
     pb::Ttl {
         seconds: i64::try_from(left.as_secs()).unwrap_or(i64::MAX),
         nanos: left.subsec_nanos().cast_signed(),
@@ -276,7 +276,7 @@ pub(super) fn wire_left(left: Duration) -> pb::Ttl {
 }
 
 /// Converts a version that a client has sent.
-pub(super) fn version(wire: pb::Version) -> Result<Version, Invalid> {
+pub(crate) fn version(wire: pb::Version) -> Result<Version, Invalid> {
     let counter = u16::try_from(wire.counter).map_err(|_too_large| Invalid::NoVersion)?;
     let version = Version::new(Stamp::new(wire.millis, counter), wire.writer);
     if wire_version(version) == wire {

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use super::{Recorder, RequestGuard, Requests};
 use crate::{
-    api::{ApiError, convert},
     clock::Monotonic,
     coordinator::{Command, CommandResult, Set, SingleOwner},
+    frontend::{ApiError, convert},
     key::Key,
     overload::Permit,
     store::Value,

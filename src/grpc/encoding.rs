@@ -7,7 +7,7 @@ use bytes::Bytes;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::{convert::Invalid, limits::MessageLimit};
+use crate::frontend::{convert::Invalid, limits::MessageLimit};
 
 const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 pub(super) const GRPC_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
@@ -71,7 +71,7 @@ mod tests {
     use flate2::{Compression, write::GzEncoder};
 
     use super::*;
-    use crate::api::Limits;
+    use crate::frontend::Limits;
 
     #[test]
     fn the_decompressed_size_is_limited() {

@@ -15,22 +15,24 @@ use shard_cache_proto::cache as pb;
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
-    ApiError, Invalid, Limits,
     call::Call,
-    convert::{self, Window, request, value, wire_left, wire_ttl, wire_version},
-    deadline::grpc_timeout,
-    keyspace::{RequestContext, ScanParameters},
     large_responses::with_room,
-    limits::MessageLimit,
-    request_guard::RequestGuard,
     respond::{
         EncodedGetResponse, GrpcResponse, respond_encoded, respond_reserved, unknown_method,
     },
-    status::ExplainedError,
 };
 use crate::{
     clock::Monotonic,
     coordinator::{Command, CommandResult, Request},
+    frontend::{
+        ApiError, Invalid, Limits,
+        convert::{self, Window, request, value, wire_left, wire_ttl, wire_version},
+        deadline::grpc_timeout,
+        keyspace::{RequestContext, ScanParameters},
+        limits::MessageLimit,
+        request_guard::RequestGuard,
+        status::ExplainedError,
+    },
     security::Access,
     store::Form,
     telemetry::{Api, Op},
@@ -127,7 +129,7 @@ impl CacheApi {
     }
 
     /// Executes a request on one key. If the node is overloaded and rejects the request, the rejection may be delayed,
-    /// to slow down retries: see [`super::request_guard::Refusals`].
+    /// to slow down retries: see [`crate::frontend::request_guard::Refusals`].
     pub fn execute<M: KeyMessage>(
         &self,
         metadata: &MetadataMap,

@@ -18,14 +18,15 @@ use prost::{
 use shard_cache_proto::cache::{GetResponse, get_response::Data};
 use tonic::Status;
 
-use super::{large_responses::hold_room, rejections, transit::Reservation};
+use super::large_responses::hold_room;
 use crate::{
+    frontend::{rejections, transit::Reservation},
     store::{Form, Value},
     telemetry::striped::Count,
 };
 
 /// Maximum size of the data in an HTTP/2 frame, in bytes. `h2` copies frames of up to 1024 bytes, including their
-/// header, into one buffer, and sends the buffer with a single write. See [`super::socket`].
+/// header, into one buffer, and sends the buffer with a single write. See [`crate::frontend::socket`].
 const FRAME_BYTES_MAX: usize = 1000;
 
 /// Length of a message's prefix: one byte for the compression flag, and four for the length.

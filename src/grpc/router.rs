@@ -20,21 +20,23 @@ use shard_cache_proto::cache as pb;
 use tonic::{Code, Status, metadata::MetadataMap};
 
 use super::{
-    admin::AdminActions,
     cache::{CacheApi, KeyMessage},
     call::{self, Call, advertise_encodings},
     encoding::Encoding,
     health::{Health, is_probe},
     large_responses::with_room,
-    limits::{Limits, MessageLimit},
     receive::{Caller, Messages, Received},
     reflection::Reflected,
     respond::{EncodedGetResponse, GrpcResponse, refuse, respond, respond_get, respond_reserved},
-    status::ApiError,
-    transit::SMALL_BYTES,
 };
 use crate::{
     clock::BoxFuture,
+    frontend::{
+        admin::AdminActions,
+        limits::{Limits, MessageLimit},
+        status::ApiError,
+        transit::SMALL_BYTES,
+    },
     security::{Access, Denied},
     telemetry::{self, Api, Metrics, Op, striped::Count},
 };

@@ -207,9 +207,9 @@ impl ApiError {
 }
 
 /// An error, with the report of how the request was executed if the client has set `explain`.
-pub(super) struct ExplainedError {
-    pub(super) error: ApiError,
-    pub(super) explain: Option<Box<pb::Explain>>,
+pub(crate) struct ExplainedError {
+    pub(crate) error: ApiError,
+    pub(crate) explain: Option<Box<pb::Explain>>,
 }
 
 impl From<ExplainedError> for Status {

@@ -9,7 +9,7 @@ use std::{fmt, time::Duration};
 use crate::coordinator::Degrade;
 
 /// Allowance for all fields of a request message except key and value, in bytes.
-pub(super) const MESSAGE_SLACK: usize = 64 * 1024;
+pub(crate) const MESSAGE_SLACK: usize = 64 * 1024;
 
 /// Limits for client requests, from the configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,10 +61,10 @@ impl Limits {
     }
 }
 
-pub(super) const MAX_KEY_SIZE: &str = "server.cache.max_key_size";
-pub(super) const MAX_VALUE_SIZE: &str = "server.cache.max_value_size";
-pub(super) const MAX_BATCH_ITEMS: &str = "server.limits.max_batch_items";
-pub(super) const MAX_BATCH_BYTES: &str = "server.limits.max_batch_bytes";
+pub(crate) const MAX_KEY_SIZE: &str = "server.cache.max_key_size";
+pub(crate) const MAX_VALUE_SIZE: &str = "server.cache.max_value_size";
+pub(crate) const MAX_BATCH_ITEMS: &str = "server.limits.max_batch_items";
+pub(crate) const MAX_BATCH_BYTES: &str = "server.limits.max_batch_bytes";
 
 /// The size limit for the request messages of a gRPC method.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,29 +88,29 @@ enum MainField {
 
 impl MessageLimit {
     /// For a message with a key.
-    pub(super) const fn of_key(limits: &Limits) -> Self {
+    pub(crate) const fn of_key(limits: &Limits) -> Self {
         Self::new(MainField::Key, limits.max_key_size, MESSAGE_SLACK)
     }
 
     /// For a message with a key and a value.
-    pub(super) const fn of_value(limits: &Limits) -> Self {
+    pub(crate) const fn of_value(limits: &Limits) -> Self {
         let rest = limits.max_key_size.saturating_add(MESSAGE_SLACK);
         Self::new(MainField::Value, limits.max_value_size, rest)
     }
 
     /// For a message with a key, a new value and an expected value.
-    pub(super) const fn of_update(limits: &Limits) -> Self {
+    pub(crate) const fn of_update(limits: &Limits) -> Self {
         let one = Self::of_value(limits);
         Self::new(MainField::Value, limits.max_value_size, one.bytes_max())
     }
 
     /// For a message with many keys or values.
-    pub(super) const fn of_batch(limits: &Limits) -> Self {
+    pub(crate) const fn of_batch(limits: &Limits) -> Self {
         Self::new(MainField::Batch, limits.max_batch_bytes, MESSAGE_SLACK)
     }
 
     /// For a message with only names and numbers.
-    pub(super) const fn of_small() -> Self {
+    pub(crate) const fn of_small() -> Self {
         Self::new(MainField::Message, MESSAGE_SLACK, 0)
     }
 
@@ -119,12 +119,12 @@ impl MessageLimit {
     }
 
     /// Largest size of the message, in bytes.
-    pub(super) const fn bytes_max(&self) -> usize {
+    pub(crate) const fn bytes_max(&self) -> usize {
         self.max.saturating_add(self.rest)
     }
 
     /// The field that errors name if the message is too long.
-    pub(super) const fn field(&self) -> &'static str {
+    pub(crate) const fn field(&self) -> &'static str {
         match self.largest {
             MainField::Key => "key",
             MainField::Value => "value",

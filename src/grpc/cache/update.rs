@@ -10,17 +10,19 @@ use tonic::{Status, metadata::MetadataMap};
 
 use super::{CacheApi, KeyMessage};
 use crate::{
-    api::{
+    coordinator::{Command, CommandResult, Request},
+    frontend::{
         ApiError, Invalid, Limits,
         convert::{
             self, Window, request, update_options, value, wire_left, wire_ttl, wire_version,
         },
+        transit::Reservation,
+    },
+    grpc::{
         large_responses::with_room,
         receive::{Caller, Received},
         respond::text_or_bytes,
-        transit::Reservation,
     },
-    coordinator::{Command, CommandResult, Request},
     store::Form,
     telemetry::Op,
     update::{Change, Condition, UnchangedReason},
@@ -111,12 +113,12 @@ fn require_true<T>(field: &'static str, flag: bool, result: T) -> Result<T, Inva
 
 impl CacheApi {
     /// Executes an update, and reserves room for its response in the memory budget for large messages
-    /// ([`crate::api::transit`]). The response can be large, because it can contain the previous value.
+    /// ([`crate::frontend::transit`]). The response can be large, because it can contain the previous value.
     ///
     /// If there is no room for the response, the next step depends on the result. If the update was not applied, the
     /// response is dropped, and the update is executed again when there is room. If the update was applied, it must not
     /// run twice, so its response is kept while it waits for room.
-    pub(in crate::api) async fn update_reserved(
+    pub(in crate::grpc) async fn update_reserved(
         &self,
         caller: &Caller,
         metadata: &MetadataMap,
