@@ -30,7 +30,7 @@ use crate::{
     transport::{Frames, records, slots, surveys, wire},
 };
 pub use crate::{
-    resp::fuzzing::{lua_arguments, redis_commands},
+    resp::{lua_arguments, redis_commands},
     wal::fuzzing::log,
 };
 

@@ -1,83 +1,26 @@
 //! The Redis protocol, RESP2 and RESP3. Any Redis client can use any node for any key.
 //!
-//! - `parser`, `words`: reads commands. `reply`: writes replies. `short_bytes`: copies short commands and values.
-//! - `table`, `row`: the commands. Each family has a file with their parsers, functions and replies: `strings`, `bits`,
-//!   `keys`, `expiry_commands`, `objects`, `hashes`, `lists`, `sets`, `sorted_sets`, `sort`, `server`, and `commands`
-//!   in `transactions` and `scripts`.
-//! - `call`, `entry`: commands as functions that compute a reply and new values from the current values of their keys.
-//!   `remote`: decodes such functions when another node forwards them. `command`: all other commands.
-//! - `numbers`, `expiry`, `scanning`, `subcommand`: parse arguments that several commands share. `fault`:
-//!   errors of commands.
-//! - `members`: what hashes, lists and sets have in common.
-//! - `connection`: receives commands and sends replies. `window`: the commands in flight. `outbox`: replies that are
-//!   not sent yet. `unread`: memory for clients that do not read them.
-//! - `session`: the state of a connection. `identity`: its user.
-//! - `step`: a command that is ready to be executed. `requests`, `many`, `cluster`: execute it. `about`: describes the
-//!   node.
-//! - `transactions`: commands that are executed together. `workspace`: the values that they use.
-//! - `scripts`: finds and executes scripts. `lua`: the interpreter. `pending_keys`: the keys that a script has created
-//!   or deleted.
-//! - `clients`: the connected clients. `mailbox`: pushes that wait for a client. `pubsub`: published messages.
-//!   `tracking`: invalidations for client-side caches. `blocking`: BLPOP and its relatives.
-//! - `discovery`: tells Sentinel and cluster clients which node to use.
+//! Each folder uses only the folders before it in this list, and the shared state in [`Port`].
+//!
+//! - `wire`: the format of commands and replies.
+//! - `commands`: the table of commands, and what each command means.
+//! - `clients`: the connected clients, their users, and the pushes that wait for them.
+//! - `scripts`: the Lua interpreter, and the cache of scripts.
+//! - `push`: published messages and invalidations.
 //! - `monitoring`: statistics, the list of clients, the slow log and MONITOR.
-//! - `in_process`: a client without a network connection, for the simulator.
+//! - `discovery`: tells Sentinel and cluster clients which node to use.
+//! - `execute`: executes commands, transactions and scripts on the cluster.
+//! - `connection`: receives commands, keeps the state of the session, and sends replies.
 
-mod about;
-mod bits;
-mod blocking;
-mod call;
 mod clients;
-mod cluster;
-mod command;
+mod commands;
 mod connection;
 pub mod discovery;
-mod entry;
-mod expiry;
-mod expiry_commands;
-mod fault;
-#[cfg(any(feature = "fuzzing", test))]
-pub(crate) mod fuzzing;
-mod hashes;
-mod identity;
-mod in_process;
-mod keys;
-mod lists;
-mod lua;
-mod mailbox;
-mod many;
-mod members;
+mod execute;
 mod monitoring;
-mod numbers;
-mod objects;
-mod outbox;
-mod parser;
-mod pending_keys;
-mod pubsub;
-#[cfg(test)]
-mod reference;
-mod remote;
-mod reply;
-mod requests;
-mod row;
-mod scanning;
+mod push;
 mod scripts;
-mod server;
-mod session;
-mod sets;
-mod short_bytes;
-mod sort;
-mod sorted_sets;
-mod step;
-mod strings;
-mod subcommand;
-mod table;
-mod tracking;
-mod transactions;
-mod unread;
-mod window;
-mod words;
-mod workspace;
+mod wire;
 
 use std::sync::{
     Arc,
@@ -90,13 +33,19 @@ use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::{
-    clients::Clients, connection::Connection, scripts::cache::Scripts, unread::UnreadBudget,
+    clients::Clients,
+    connection::{Connection, unread::UnreadBudget},
+    execute::blocking::Waiters,
+    scripts::cache::Scripts,
 };
-pub use self::{clients::PortKind, in_process::InProcessClient, remote::decode_function};
+pub use self::{
+    clients::PortKind, connection::in_process::InProcessClient, execute::remote::decode_function,
+};
+#[cfg(any(feature = "fuzzing", test))]
+pub use self::{scripts::lua::fuzzing::lua_arguments, wire::fuzzing::redis_commands};
 use crate::{
     clock::BoxFuture,
     frontend::{AcceptedConnection, OtherProtocol, RequestGuard, accept, idle::Entry},
-    pattern,
     security::Stream,
     telemetry::Api,
     workers::IoThreads,
@@ -116,7 +65,7 @@ pub struct Port {
     pub(crate) discovery: discovery::Discovery,
     scripts: Arc<Scripts>,
     /// The clients that wait in blocking commands.
-    waiters: blocking::Waiters,
+    waiters: Waiters,
     monitoring: monitoring::Monitoring,
     /// `server.resp.script_timeout`, in milliseconds.
     script_timeout_millis: u32,
@@ -142,7 +91,7 @@ impl Port {
             guard,
             number,
             discovery: discovery::Discovery::default(),
-            waiters: blocking::Waiters::default(),
+            waiters: Waiters::default(),
             seed: AtomicU64::new(seed),
         })
     }

@@ -8,12 +8,12 @@ use crate::{
     frontend::InlineRequests,
     key::Key,
     resp::{
-        call::{Call, ReplyLimit},
-        entry::{Caller, Entry},
-        fault::Fault,
-        reply::Reply,
-        requests::Route,
-        step::Step,
+        commands::{
+            call::{Call, ReplyLimit},
+            entry::{Caller, Entry},
+        },
+        execute::{requests::Route, step::Step},
+        wire::{fault::Fault, reply::Reply},
     },
     telemetry::{Api, traces::Span},
 };

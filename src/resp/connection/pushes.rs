@@ -14,10 +14,8 @@ use crate::{
     coordinator::Unavailable,
     frontend::Reservation,
     resp::{
-        blocking::Blocked,
-        reply::{Protocol, Reply},
-        requests::refused,
-        step::Step,
+        execute::{blocking::Blocked, requests::refused, step::Step},
+        wire::reply::{Protocol, Reply},
     },
 };
 

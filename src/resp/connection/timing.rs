@@ -1,7 +1,7 @@
 //! Tells the timer of a connection (`monitoring::timer`) when commands start and finish.
 
 use super::Connection;
-use crate::resp::{step::Step, window::AccessSet};
+use crate::resp::execute::{access_set::AccessSet, step::Step};
 
 impl Connection {
     /// Call this when pending commands are about to start, and `arrived` is up to date.

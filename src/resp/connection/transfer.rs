@@ -17,15 +17,12 @@ use std::{
 use bytes::BytesMut;
 use tokio_util::io::poll_read_buf;
 
-use super::Connection;
-use crate::{
-    clock::BoxFuture,
-    resp::{
-        outbox::Outbox,
-        unread::{ConnectionBudget, LimitReached},
-    },
-    telemetry::ConnectionEnd,
+use super::{
+    Connection,
+    outbox::Outbox,
+    unread::{ConnectionBudget, LimitReached},
 };
+use crate::{clock::BoxFuture, telemetry::ConnectionEnd};
 
 /// Minimum free space in the buffer before each read, in bytes. It is larger while a large argument arrives.
 const READ_BYTES: usize = 8 * 1024;

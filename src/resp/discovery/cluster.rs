@@ -2,11 +2,13 @@
 //! clients would send SCAN to each of them, and get every key several times.
 
 use super::{
-    key_slot::SLOTS,
     map,
     nodes::{ListedNode, Listing},
 };
-use crate::resp::{fault::Fault, reply::Reply};
+use crate::resp::{
+    commands::key_slot::SLOTS,
+    wire::{fault::Fault, reply::Reply},
+};
 
 const LAST_SLOT: u16 = SLOTS - 1;
 
@@ -119,7 +121,7 @@ mod tests {
     use bytes::BytesMut;
 
     use super::*;
-    use crate::resp::{PortKind, discovery::Nodes, reply::Protocol};
+    use crate::resp::{clients::PortKind, discovery::Nodes, wire::reply::Protocol};
 
     /// The reply of node 1, with spaces for line ends and without the padding of ids.
     fn reply(usable: &[u64], describe: fn(&Layout) -> Reply) -> String {

@@ -7,7 +7,7 @@ use std::{cmp::Reverse, net::IpAddr};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::resp::PortKind;
+use crate::resp::clients::PortKind;
 
 /// Knows which nodes can serve clients.
 pub trait Directory: Send + Sync + 'static {

@@ -1,6 +1,6 @@
 //! Selects, describes and disconnects clients, for CLIENT LIST, CLIENT INFO and CLIENT KILL.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use crate::{
     clock::Monotonic,
@@ -8,34 +8,12 @@ use crate::{
     resp::{
         Port,
         clients::Client,
-        reply::{Protocol, Reply},
+        commands::command::{ClientKind, Filter, LABEL_BYTES_MAX},
+        wire::reply::{Protocol, Reply},
     },
     sync::lock,
     telemetry::ConnectionEnd,
 };
-
-/// Maximum length of the name and the version of a library, in bytes. CLIENT LIST also cuts a client's name to it.
-pub(super) const LABEL_BYTES_MAX: usize = 256;
-
-/// Selects the clients that meet all conditions that are set.
-#[derive(Clone, PartialEq, Default, Debug)]
-pub(in crate::resp) struct Filter {
-    pub(super) ids: Option<BTreeSet<i64>>,
-    pub(super) kind: Option<ClientKind>,
-    pub(super) address: Option<String>,
-    pub(super) local_address: Option<String>,
-    pub(super) user: Option<String>,
-    pub(super) age_min: Duration,
-    pub(super) skips_caller: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) enum ClientKind {
-    Normal,
-    Subscriber,
-    /// A master or a replica. No client of a node has this kind.
-    Replication,
-}
 
 impl Filter {
     pub(in crate::resp) fn select(

@@ -3,7 +3,7 @@
 use super::{fields::Fields, memory, samples::Totals, settings::clients_max};
 use crate::{
     notifications::{Topic, TopicKind},
-    resp::{Port, PortKind, reply::Reply, table::REDIS_VERSION},
+    resp::{Port, clients::PortKind, commands::table::REDIS_VERSION, wire::reply::Reply},
     sync::lock,
     telemetry::{ConnectionEnd, Lookup, Snapshot},
 };

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use super::statistics::CommandTotals;
 use crate::{
-    resp::{Port, reply::Reply},
+    resp::{Port, commands::command::LatencyCommand, wire::reply::Reply},
     sync::lock,
 };
 
@@ -12,16 +12,6 @@ use crate::{
 const EVENT: &str = "command";
 /// Maximum number of spikes, as in Redis. A further spike replaces the oldest one.
 const SPIKES_MAX: usize = 160;
-
-/// A subcommand of LATENCY. Names are in lower case, and an empty list of names means all.
-#[derive(Clone, PartialEq, Debug)]
-pub(in crate::resp) enum LatencyCommand {
-    Latest,
-    History(String),
-    Reset(Vec<String>),
-    Histogram(Vec<String>),
-    Doctor,
-}
 
 /// The seconds in which a slow command has finished.
 #[derive(Default)]

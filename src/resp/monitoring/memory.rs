@@ -2,7 +2,7 @@
 
 use super::fields::Fields;
 use crate::{
-    resp::{Port, reply::Reply},
+    resp::{Port, wire::reply::Reply},
     sync::lock,
     telemetry::Snapshot,
 };

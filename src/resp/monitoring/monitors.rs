@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::{client_list::address_of, redaction::redacted};
 use crate::{
     key::Database,
-    resp::{clients::Client, parser::Arguments},
+    resp::{clients::Client, wire::parser::Arguments},
     sync::{Mutex, lock},
 };
 

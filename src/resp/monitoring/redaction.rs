@@ -1,6 +1,6 @@
 //! Hides credentials in the commands that SLOWLOG and MONITOR show.
 
-use crate::resp::parser::Arguments;
+use crate::resp::wire::parser::Arguments;
 
 /// The name and the arguments of a command, with `(redacted)` in place of each argument that can be a credential. The
 /// command need not be valid.

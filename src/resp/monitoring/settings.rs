@@ -6,9 +6,12 @@ use crate::{
     key::DATABASES,
     pattern::Pattern,
     resp::{
-        Port, PortKind,
-        mailbox::{HARD_LIMIT_BYTES, SOFT_LIMIT_BYTES, SOFT_LIMIT_TIME},
-        reply::Reply,
+        Port,
+        clients::{
+            PortKind,
+            mailbox::{HARD_LIMIT_BYTES, SOFT_LIMIT_BYTES, SOFT_LIMIT_TIME},
+        },
+        wire::reply::Reply,
     },
 };
 

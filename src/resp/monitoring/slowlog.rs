@@ -5,7 +5,10 @@ use std::{collections::VecDeque, time::Duration};
 use bytes::Bytes;
 
 use super::{client_list::address_of, redaction::redacted};
-use crate::resp::{clients::Client, parser::Arguments, reply::Reply};
+use crate::resp::{
+    clients::Client,
+    wire::{parser::Arguments, reply::Reply},
+};
 
 /// Maximum number of entries. A further entry replaces the oldest one.
 pub(super) const ENTRIES_MAX: usize = 128;

@@ -3,7 +3,7 @@
 use std::sync::{OnceLock, atomic::AtomicU64, atomic::Ordering::Relaxed};
 
 use crate::{
-    resp::{reply::Reply, table::CommandId},
+    resp::{commands::table::CommandId, wire::reply::Reply},
     telemetry::striped::{Count, Striped},
 };
 

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use super::{slowlog::SlowCommand, statistics::Tally};
 use crate::{
     clock::Monotonic,
-    resp::{Port, clients::Client, parser::Arguments, table::CommandId},
+    resp::{Port, clients::Client, commands::table::CommandId, wire::parser::Arguments},
     sync::lock,
 };
 

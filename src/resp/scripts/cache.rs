@@ -13,8 +13,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use sha1::{Digest as _, Sha1};
 
 use crate::resp::{
-    fault::Fault,
-    lua::{self, Script},
+    scripts::lua::{self, Script},
+    wire::fault::Fault,
 };
 
 /// Maximum number of scripts that a node caches. If there are more, it forgets the one that was least recently loaded
@@ -81,7 +81,7 @@ impl Scripts {
     }
 
     /// Remembers a script.
-    pub(super) fn load(&self, text: &[u8]) -> Result<Arc<Script>, Fault> {
+    pub(in crate::resp) fn load(&self, text: &[u8]) -> Result<Arc<Script>, Fault> {
         let (size, max) = (text.len(), SCRIPT_BYTES_MAX);
         if size > max {
             return Err(Fault::LongScript { size, max });
@@ -101,12 +101,12 @@ impl Scripts {
         Ok(script)
     }
 
-    pub(super) fn find(&self, digest: &str) -> Option<Arc<Script>> {
+    pub(in crate::resp) fn find(&self, digest: &str) -> Option<Arc<Script>> {
         self.lock().by_digest.get(digest).cloned()
     }
 
     /// Forgets all scripts, and returns their digests.
-    pub(super) fn flush(&self) -> Vec<String> {
+    pub(in crate::resp) fn flush(&self) -> Vec<String> {
         let mut loaded = self.lock();
         self.count.set(0);
         std::mem::take(&mut *loaded)

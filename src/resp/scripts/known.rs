@@ -11,7 +11,7 @@ struct KnownScript {
 }
 
 /// Returns the text of a script that is equivalent to the one with this digest if it is called with one key.
-pub(super) fn find(digest: &str) -> Option<&'static str> {
+pub(in crate::resp) fn find(digest: &str) -> Option<&'static str> {
     let known = KNOWN.iter().find(|known| known.digests.contains(&digest));
     known.map(|known| known.text)
 }

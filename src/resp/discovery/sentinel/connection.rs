@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Sentinel, session::Session};
 use crate::{
     frontend::{AcceptedConnection, RequestGuard, idle::OpenConnection},
-    resp::{
+    resp::wire::{
         parser::{Arguments, Bounds, Parsed, Parser, ProtocolError},
         reply::Reply,
     },

@@ -1,15 +1,17 @@
 //! Replies of the Sentinel port that describe the master: SENTINEL, INFO and ROLE.
 
 use crate::resp::{
+    commands::table::REDIS_VERSION,
     discovery::{
         map,
         nodes::{ListedNode, Listing},
     },
-    fault::Fault,
-    parser::Arguments,
-    reply::Reply,
-    subcommand::{Subcommand, lower},
-    table::REDIS_VERSION,
+    wire::{
+        fault::Fault,
+        parser::Arguments,
+        reply::Reply,
+        subcommand::{Subcommand, lower},
+    },
 };
 
 const NO_SUCH_MASTER: Fault = Fault::Other("ERR No such master with that name");

@@ -14,14 +14,16 @@ use super::{
     subscriptions::{Kind, Subscriptions, write_push},
 };
 use crate::resp::{
-    PortKind,
+    clients::PortKind,
+    commands::table::REDIS_VERSION,
     discovery::map,
-    fault::{Fault, lossy_text},
-    numbers::integer,
-    parser::Arguments,
-    reply::{OK, Protocol, Reply},
-    subcommand::{Subcommand, has_count, lower},
-    table::REDIS_VERSION,
+    wire::{
+        fault::{Fault, lossy_text},
+        numbers::integer,
+        parser::Arguments,
+        reply::{OK, Protocol, Reply},
+        subcommand::{Subcommand, has_count, lower},
+    },
 };
 
 const SWITCH_MASTER: &str = "+switch-master";

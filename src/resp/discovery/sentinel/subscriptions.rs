@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use crate::resp::{
-    fault::Fault,
+use crate::{
     pattern::Pattern,
-    reply::{Protocol, Reply},
+    resp::wire::{
+        fault::Fault,
+        reply::{Protocol, Reply},
+    },
 };
 
 /// Maximum number of subscriptions of a connection. A Redis Sentinel has fewer channels.

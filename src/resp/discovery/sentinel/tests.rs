@@ -5,7 +5,7 @@ use futures_util::FutureExt as _;
 use super::{Sentinel, session::Session};
 use crate::resp::{
     discovery::{Directory, Nodes},
-    parser::Arguments,
+    wire::parser::Arguments,
 };
 
 /// The usable nodes, as node 1 sees them.

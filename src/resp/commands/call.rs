@@ -1,0 +1,409 @@
+//! Commands whose only effect is to read or change the values of their keys.
+//!
+//! Parsing such a command yields a closure that takes these values and returns the reply. The same closure runs whether
+//! the command is sent alone, in a transaction or by a script.
+
+use std::{fmt, iter, sync::Arc};
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use prost::Message as _;
+use shard_cache_proto::peer::{self, function::Replies as WireReplies};
+use smallvec::SmallVec;
+
+use super::entry::{Caller, Entries, Entry};
+use crate::{
+    key::Database,
+    resp::wire::{
+        fault::Fault,
+        parser::Arguments,
+        reply::{Protocol, Reply},
+    },
+    update::{Effect, Function, Input},
+    version::Version,
+};
+
+/// Size in bytes of the length prefix of an encoded reply.
+const LENGTH_BYTES: usize = size_of::<u32>();
+
+type Apply = dyn Fn(&mut Entries<'_>) -> Result<Reply, Fault> + Send + Sync;
+
+/// A command on one or several keys.
+#[derive(Clone)]
+pub(in crate::resp) struct Call {
+    pub(in crate::resp) is_write: bool,
+    parsed: Arc<ParsedCall<Apply>>,
+}
+
+/// The parts of a [`Call`] that its clones share.
+struct ParsedCall<F: ?Sized> {
+    keys: CallKeys,
+    /// The command as the client sent it.
+    command: Arguments,
+    apply: F,
+}
+
+enum CallKeys {
+    One(Bytes),
+    Several(Vec<Bytes>),
+    /// A destination in this database, and a source in the selected database.
+    Across(Database, [Bytes; 2]),
+}
+
+impl Call {
+    /// A command on the key that is its first argument.
+    pub(in crate::resp) fn on_key(
+        command: &Arguments,
+        apply: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
+    ) -> Self {
+        Self::on_key_at(command, 1, apply)
+    }
+
+    /// A command on the key that is its argument number `place`.
+    pub(in crate::resp) fn on_key_at(
+        command: &Arguments,
+        place: usize,
+        apply: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
+    ) -> Self {
+        let key = CallKeys::One(command.bytes(place));
+        Self::new(command, key, move |entries| apply(&mut entries[0]))
+    }
+
+    /// A command on several keys. The function gets their entries in the same order.
+    pub(in crate::resp) fn on_keys(
+        command: &Arguments,
+        keys: Vec<Bytes>,
+        apply: impl Fn(&mut Entries<'_>) -> Result<Reply, Fault> + Send + Sync + 'static,
+    ) -> Self {
+        Self::new(command, CallKeys::Several(keys), apply)
+    }
+
+    /// A command on a destination key and a source key. The function gets their entries in this order. The destination
+    /// is in `database`, or in the selected database if that is `None`.
+    pub(in crate::resp) fn to_database(
+        command: &Arguments,
+        database: Option<Database>,
+        keys: [Bytes; 2],
+        apply: impl Fn(&mut Entries<'_>) -> Result<Reply, Fault> + Send + Sync + 'static,
+    ) -> Self {
+        let keys = match database {
+            Some(database) => CallKeys::Across(database, keys),
+            None => CallKeys::Several(keys.into()),
+        };
+        Self::new(command, keys, apply)
+    }
+
+    fn new(
+        command: &Arguments,
+        keys: CallKeys,
+        apply: impl Fn(&mut Entries<'_>) -> Result<Reply, Fault> + Send + Sync + 'static,
+    ) -> Self {
+        let command = command.clone();
+        Self {
+            is_write: false,
+            parsed: Arc::new(ParsedCall {
+                keys,
+                command,
+                apply,
+            }),
+        }
+    }
+
+    /// The names of the keys, in the order of the entries that the function gets. A name can appear twice.
+    pub(in crate::resp) fn keys(&self) -> &[Bytes] {
+        match &self.parsed.keys {
+            CallKeys::One(key) => std::slice::from_ref(key),
+            CallKeys::Several(keys) => keys,
+            CallKeys::Across(_, keys) => keys,
+        }
+    }
+
+    /// The database and the name of each key, for a client that has selected the database `selected`.
+    pub(in crate::resp) fn keys_in(
+        &self,
+        selected: Database,
+    ) -> impl Iterator<Item = (Database, &Bytes)> {
+        let first = match self.parsed.keys {
+            CallKeys::Across(database, _) => database,
+            CallKeys::One(_) | CallKeys::Several(_) => selected,
+        };
+        iter::once(first)
+            .chain(iter::repeat(selected))
+            .zip(self.keys())
+    }
+
+    /// Whether the command uses no key but `name` in the selected database.
+    pub(in crate::resp) fn uses_only(&self, name: &Bytes) -> bool {
+        !matches!(self.parsed.keys, CallKeys::Across(..))
+            && self.keys().iter().all(|key| key == name)
+    }
+
+    /// The name of the key, if the syntax of the command allows only one.
+    pub(in crate::resp) fn single_key(&self) -> Option<&Bytes> {
+        match &self.parsed.keys {
+            CallKeys::One(key) => Some(key),
+            CallKeys::Several(_) | CallKeys::Across(..) => None,
+        }
+    }
+
+    /// Executes the command. If it fails, nothing has changed.
+    pub(in crate::resp) fn apply(&self, entries: &mut Entries<'_>) -> Reply {
+        let apply = &self.parsed.apply;
+        if self.is_write {
+            entries.attempt(apply)
+        } else {
+            apply(entries).unwrap_or_else(Into::into)
+        }
+    }
+
+    /// Executes the command on one entry. Call this only if all key arguments of the command name the same key.
+    pub(in crate::resp) fn apply_to_one(&self, entry: &mut Entry) -> Reply {
+        if self.single_key().is_some() {
+            return self.apply(&mut Entries::one(entry));
+        }
+        let places = vec![0; self.keys().len()];
+        self.apply(&mut Entries::new(std::slice::from_mut(entry), &places))
+    }
+
+    /// Size of the command in bytes.
+    pub(in crate::resp) fn size(&self) -> usize {
+        self.parsed.command.size()
+    }
+}
+
+impl fmt::Debug for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Shows only the size, because the arguments may be personal data and must not appear in logs.
+        write!(f, "Call({} bytes)", self.size())
+    }
+}
+
+/// The state of a key at the time of a client's WATCH.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::resp) struct WatchedState {
+    /// The newest version of the key that WATCH found, if any.
+    pub(in crate::resp) newest: Option<Version>,
+    pub(in crate::resp) has_value: bool,
+}
+
+impl WatchedState {
+    /// Whether the key has neither changed nor expired since WATCH. The arguments are its present state.
+    pub(in crate::resp) fn holds(&self, newest: Option<Version>, has_value: bool) -> bool {
+        newest <= self.newest && has_value == self.has_value
+    }
+}
+
+/// Why the commands of a `KeyFunction` are executed together. Determines what happens if their replies exceed the
+/// `ReplyLimit`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::resp) enum Replies {
+    /// There is only one command.
+    Single,
+    /// A transaction. If the replies are too large, all its commands fail and change nothing.
+    Transaction,
+    /// Consecutive commands of a pipeline. If the replies are too large, the last commands are not executed.
+    Pipeline,
+}
+
+/// Limits the total size of the replies of commands that are executed together, because all of them are in memory at
+/// once.
+#[derive(Default)]
+pub(in crate::resp) struct ReplyLimit {
+    bytes: usize,
+}
+
+impl ReplyLimit {
+    const BYTES_MAX: usize = 8 << 20;
+
+    /// Executes a command, unless earlier replies have exceeded the limit.
+    pub(in crate::resp) fn execute(&mut self, command: impl FnOnce() -> Reply) -> Reply {
+        if self.is_exceeded() {
+            return Fault::LargeReplies.into();
+        }
+        let reply = command();
+        self.count(&reply);
+        reply
+    }
+
+    /// Counts a reply.
+    pub(in crate::resp) fn count(&mut self, reply: &Reply) {
+        self.bytes += reply.encoded_bytes();
+    }
+
+    pub(in crate::resp) const fn is_exceeded(&self) -> bool {
+        self.bytes > Self::BYTES_MAX
+    }
+}
+
+/// Splits the encoded replies of several commands. Each reply has a length prefix.
+pub(in crate::resp) fn split_replies(mut encoded: Bytes) -> Vec<Reply> {
+    let mut replies = Vec::new();
+    while let Ok(length) = encoded.try_get_u32() {
+        let length = usize::try_from(length).unwrap_or(usize::MAX);
+        replies.push(Reply::Encoded(encoded.split_to(length.min(encoded.len()))));
+    }
+    replies
+}
+
+/// Commands on one key that are executed in order, as one read or one atomic update of the key.
+#[derive(Clone, Debug)]
+pub(in crate::resp) struct KeyFunction {
+    pub(in crate::resp) calls: SmallVec<[Call; 1]>,
+    pub(in crate::resp) replies: Replies,
+    /// The state of the key at WATCH, if the client watches it. If the key has changed since, no command is executed.
+    pub(in crate::resp) watched: Option<Box<WatchedState>>,
+    pub(in crate::resp) caller: Caller,
+}
+
+impl KeyFunction {
+    /// A function that consists of one command.
+    pub(in crate::resp) fn single(call: Call, caller: Caller) -> Self {
+        Self {
+            calls: SmallVec::from_buf([call]),
+            replies: Replies::Single,
+            watched: None,
+            caller,
+        }
+    }
+
+    /// A function that consists of several commands.
+    pub(in crate::resp) fn of(
+        calls: impl Iterator<Item = Call>,
+        replies: Replies,
+        caller: Caller,
+    ) -> Self {
+        Self {
+            calls: calls.collect(),
+            replies,
+            watched: None,
+            caller,
+        }
+    }
+
+    /// Whether it may change the key.
+    pub(in crate::resp) fn is_write(&self) -> bool {
+        self.calls.iter().any(|call| call.is_write)
+    }
+
+    /// Executes the commands on a value. Returns an array, except for [`Replies::Single`].
+    pub(in crate::resp) fn execute(&self, entry: &mut Entry) -> Reply {
+        if let ([call], Replies::Single) = (&self.calls[..], self.replies) {
+            return call.apply(&mut Entries::one(entry));
+        }
+        let (before, mut limit) = (entry.clone(), ReplyLimit::default());
+        let mut replies = Vec::with_capacity(self.calls.len());
+        for call in &self.calls {
+            replies.push(limit.execute(|| call.apply(&mut Entries::one(entry))));
+        }
+        if limit.is_exceeded() && self.replies == Replies::Transaction {
+            *entry = before;
+            replies.fill(Fault::LargeReplies.into());
+        }
+        Reply::Array(replies)
+    }
+
+    fn encode_reply(&self, reply: &Reply) -> Bytes {
+        let mut encoded = BytesMut::new();
+        match (reply, self.replies) {
+            // An empty encoding means that the watched key has changed.
+            (Reply::NullArray, Replies::Transaction) => {}
+            (Reply::Array(replies), Replies::Transaction | Replies::Pipeline) => {
+                for reply in replies {
+                    let place = encoded.len();
+                    encoded.put_u32(0);
+                    reply.write(self.caller.protocol, &mut encoded);
+                    let length = encoded.len() - place - LENGTH_BYTES;
+                    let length = u32::try_from(length).unwrap_or(u32::MAX);
+                    encoded[place..][..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+                }
+            }
+            _ => reply.write(self.caller.protocol, &mut encoded),
+        }
+        encoded.freeze()
+    }
+}
+
+impl Function for KeyFunction {
+    fn apply(&self, input: &Input<'_>) -> Effect {
+        let is_unchanged = |watched: &WatchedState| {
+            let has_value = input.value.is_some();
+            watched.holds(input.newest, has_value)
+        };
+        let mut entry = Entry::of_input(input, self.caller);
+        let reply = if self.watched.as_deref().is_none_or(is_unchanged) {
+            self.execute(&mut entry)
+        } else {
+            Reply::NullArray
+        };
+        Effect {
+            new: entry.into_change(),
+            reply: self.encode_reply(&reply),
+        }
+    }
+
+    fn encode(&self) -> Bytes {
+        let commands = self.calls.iter().map(|call| peer::function::Command {
+            arguments: call.parsed.command.bytes_from(0),
+        });
+        let watched = self
+            .watched
+            .as_ref()
+            .map(|watched| peer::function::Watched {
+                newest: watched.newest.map(|newest| peer::Ballot {
+                    stamp: newest.stamp.raw(),
+                    writer: newest.writer,
+                }),
+                has_value: watched.has_value,
+            });
+        let function = peer::Function {
+            commands: commands.collect(),
+            replies: match self.replies {
+                Replies::Single => WireReplies::Single,
+                Replies::Transaction => WireReplies::Transaction,
+                Replies::Pipeline => WireReplies::Pipeline,
+            }
+            .into(),
+            resp3: self.caller.protocol == Protocol::Resp3,
+            system_offset: self.caller.system_offset,
+            seed: self.caller.seed,
+            watched,
+            script_timeout_millis: self.caller.script_timeout_millis,
+        };
+        function.encode_to_vec().into()
+    }
+
+    fn payload_bytes(&self) -> usize {
+        self.calls.iter().map(Call::size).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::entry::value_of, *};
+    use crate::resp::execute::remote;
+
+    /// Changes a value of 1 MiB, reads it nine times, and changes it again. Returns how many replies are not errors,
+    /// and whether the value has changed.
+    fn execute_large(replies: Replies) -> (usize, bool) {
+        let (write, read) = ("SETRANGE k 0 x", "GETRANGE k 0 -1");
+        let commands = [&[write][..], &[read; 9], &[write]].concat();
+        let calls = commands.iter().map(|command| {
+            let parts: Vec<&str> = command.split(' ').collect();
+            remote::call(&Arguments::of_parts(&parts)).expect("the command is valid")
+        });
+        let function = KeyFunction::of(calls, replies, Caller::FOR_TESTS);
+        let mut entry = Entry::for_tests(Some(value_of(vec![0; 1 << 20].into())), None);
+        let Reply::Array(replies) = function.execute(&mut entry) else {
+            panic!("there are several replies");
+        };
+        let executed = replies
+            .iter()
+            .filter(|reply| !Fault::LargeReplies.is_in(reply));
+        (executed.count(), entry.into_change().is_some())
+    }
+
+    #[test]
+    fn large_replies_end_a_pipeline_and_abort_a_transaction() {
+        assert_eq!(execute_large(Replies::Pipeline), (9, true));
+        assert_eq!(execute_large(Replies::Transaction), (0, false));
+    }
+}

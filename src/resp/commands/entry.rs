@@ -1,0 +1,437 @@
+//! The value of a key while commands read and change it.
+
+use std::ops::{Index, IndexMut};
+
+use bytes::Bytes;
+
+use crate::{
+    collections::{Hash, Kind, List, Malformed, Set, SortedSet, kind_of},
+    resp::wire::{
+        fault::Fault,
+        reply::{Protocol, Reply},
+    },
+    store::{Form, Value},
+    update::{Input, NewValue},
+};
+
+/// Properties of a client and of the node that it is connected to. They are sent with a command, so that it sees the
+/// same values on whichever node it runs.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::resp) struct Caller {
+    pub(in crate::resp) protocol: Protocol,
+    /// System time minus hybrid time at the node of the client, in milliseconds. *Hybrid time* is the time of the
+    /// hybrid logical clock, in which expiries are stored.
+    pub(in crate::resp) system_offset: i64,
+    /// Whether all members of the cluster run a release that supports lists, sets and sorted sets.
+    pub(in crate::resp) has_collections: bool,
+    /// Seed for commands that choose random elements of a collection, such as HRANDFIELD.
+    pub(in crate::resp) seed: u64,
+    /// `server.resp.script_timeout` at the node of the client, in milliseconds.
+    pub(in crate::resp) script_timeout_millis: u32,
+}
+
+#[cfg(test)]
+impl Caller {
+    pub(in crate::resp) const FOR_TESTS: Self = Self {
+        protocol: Protocol::Resp2,
+        system_offset: 0,
+        has_collections: true,
+        seed: 1,
+        script_timeout_millis: 100,
+    };
+}
+
+/// What commands know besides the values of their keys.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::resp) struct Context {
+    /// The present hybrid time in milliseconds.
+    pub(in crate::resp) now_millis: u64,
+    /// Maximum size of a value in bytes (`server.cache.max_value_size`).
+    pub(in crate::resp) value_bytes_max: usize,
+    pub(in crate::resp) caller: Caller,
+}
+
+/// How long a value lives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::resp) enum Life {
+    Forever,
+    /// The new value keeps the expiry of the present value.
+    Kept,
+    /// For this many milliseconds from now on.
+    For(i64),
+    /// Until this system time, in milliseconds since the Unix epoch.
+    Until(i64),
+}
+
+/// A value with its expiry, for commands that move or copy it to another key.
+#[derive(Clone, PartialEq, Debug)]
+pub(in crate::resp) struct Content {
+    value: Value,
+    /// In milliseconds of hybrid time. `None` if the value never expires.
+    expires_at: Option<u64>,
+}
+
+/// A string as it is stored. Valid UTF-8 is stored as text, so that gRPC and HTTP clients read it as text.
+pub(in crate::resp) fn value_of(bytes: Bytes) -> Value {
+    let form = if std::str::from_utf8(&bytes).is_ok() {
+        Form::Text
+    } else {
+        Form::Bytes
+    };
+    Value { bytes, form }
+}
+
+/// The type of a value in the words of the command TYPE.
+pub(in crate::resp) fn type_name(value: Option<&Bytes>) -> &'static str {
+    match value.map(|value| kind_of(value)) {
+        None => "none",
+        Some(None) => "string",
+        Some(Some(Kind::Hash)) => "hash",
+        Some(Some(Kind::List)) => "list",
+        Some(Some(Kind::Set)) => "set",
+        Some(Some(Kind::SortedSet)) => "zset",
+    }
+}
+
+/// The value of one key. If a command fails, none of its changes is stored.
+#[derive(Clone, Debug)]
+pub(in crate::resp) struct Entry {
+    content: Option<Content>,
+    context: Context,
+    is_changed: bool,
+}
+
+impl Entry {
+    /// `expires_at` is in milliseconds of hybrid time.
+    pub(in crate::resp) fn new(
+        value: Option<Value>,
+        expires_at: Option<u64>,
+        context: Context,
+    ) -> Self {
+        Self {
+            content: value.map(|value| Content { value, expires_at }),
+            context,
+            is_changed: false,
+        }
+    }
+
+    /// Creates the entry from the stored value and expiry that an atomic update or a read passes in `input`.
+    pub(in crate::resp) fn of_input(input: &Input<'_>, caller: Caller) -> Self {
+        let context = Context {
+            now_millis: input.now_millis,
+            value_bytes_max: input.value_bytes_max,
+            caller,
+        };
+        Self::new(input.value.cloned(), input.expires_at, context)
+    }
+
+    /// An entry at the time 1000, with a limit of 1 MiB for its value.
+    #[cfg(test)]
+    pub(in crate::resp) fn for_tests(value: Option<Value>, expires_at: Option<u64>) -> Self {
+        let context = Context {
+            now_millis: 1000,
+            value_bytes_max: 1 << 20,
+            caller: Caller::FOR_TESTS,
+        };
+        Self::new(value, expires_at, context)
+    }
+
+    /// Sets the present time, so that all entries of a transaction use the same time.
+    pub(in crate::resp) const fn at(mut self, now_millis: u64) -> Self {
+        self.context.now_millis = now_millis;
+        self
+    }
+
+    pub(in crate::resp) const fn context(&self) -> &Context {
+        &self.context
+    }
+
+    pub(in crate::resp) const fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    pub(in crate::resp) const fn exists(&self) -> bool {
+        self.content.is_some()
+    }
+
+    /// The bytes of the value, whatever its type.
+    pub(in crate::resp) fn raw(&self) -> Option<&Bytes> {
+        self.content.as_ref().map(|content| &content.value.bytes)
+    }
+
+    /// The type in the words of the command TYPE.
+    pub(in crate::resp) fn type_name(&self) -> &'static str {
+        type_name(self.raw())
+    }
+
+    /// The string, or `None` if the key has no value.
+    ///
+    /// # Errors
+    /// [`Fault::WrongType`] if the value is a collection. Likewise, `hash`, `list`, `set` and `sorted_set` return it
+    /// for a value of another type.
+    pub(in crate::resp) fn string(&self) -> Result<Option<&Bytes>, Fault> {
+        match self.raw() {
+            Some(value) if kind_of(value).is_some() => Err(Fault::WrongType),
+            value => Ok(value),
+        }
+    }
+
+    /// The hash. If the key has no value, this method, `list`, `set` and `sorted_set` return an empty collection.
+    pub(in crate::resp) fn hash(&self) -> Result<Hash, Fault> {
+        self.collection(Hash::read)
+    }
+
+    pub(in crate::resp) fn list(&self) -> Result<List, Fault> {
+        self.collection(List::read)
+    }
+
+    pub(in crate::resp) fn set(&self) -> Result<Set, Fault> {
+        self.collection(Set::read)
+    }
+
+    pub(in crate::resp) fn sorted_set(&self) -> Result<SortedSet, Fault> {
+        self.collection(SortedSet::read)
+    }
+
+    fn collection<T: Default>(&self, read: fn(&Bytes) -> Result<T, Malformed>) -> Result<T, Fault> {
+        match self.raw() {
+            None => Ok(T::default()),
+            Some(value) => read(value).map_err(|Malformed| Fault::WrongType),
+        }
+    }
+
+    /// Replaces the value with a string. The expiry stays the same.
+    ///
+    /// # Errors
+    /// [`Fault::TooLarge`] if the value exceeds `server.cache.max_value_size`. The `put_` methods for collections
+    /// return [`Fault::LargeCollection`] in that case.
+    pub(in crate::resp) fn put_string(&mut self, value: Bytes) -> Result<(), Fault> {
+        self.put(value_of(value))
+    }
+
+    /// Replaces the value with a hash, or deletes the key if the hash is empty. The expiry stays the same.
+    pub(in crate::resp) fn put_hash(&mut self, hash: Hash) -> Result<(), Fault> {
+        self.put_collection(hash.is_empty(), || hash.into_value())
+    }
+
+    /// As [`Entry::put_hash`]. Fails while a member of the cluster runs a release without lists, sets and sorted sets.
+    /// So do `put_set` and `put_sorted_set`.
+    pub(in crate::resp) fn put_list(&mut self, list: List) -> Result<(), Fault> {
+        self.check_collections()?;
+        self.put_collection(list.is_empty(), || list.into_value())
+    }
+
+    pub(in crate::resp) fn put_set(&mut self, set: Set) -> Result<(), Fault> {
+        self.check_collections()?;
+        self.put_collection(set.is_empty(), || set.into_value())
+    }
+
+    pub(in crate::resp) fn put_sorted_set(&mut self, set: SortedSet) -> Result<(), Fault> {
+        self.check_collections()?;
+        self.put_collection(set.is_empty(), || set.into_value())
+    }
+
+    const fn check_collections(&self) -> Result<(), Fault> {
+        if self.context.caller.has_collections {
+            Ok(())
+        } else {
+            Err(Fault::OldMember)
+        }
+    }
+
+    fn put_collection(
+        &mut self,
+        is_empty: bool,
+        value: impl FnOnce() -> Bytes,
+    ) -> Result<(), Fault> {
+        if is_empty {
+            self.delete();
+            return Ok(());
+        }
+        let (bytes, form) = (value(), Form::Bytes);
+        let max = self.context.value_bytes_max;
+        self.put(Value { bytes, form })
+            .map_err(|_| Fault::LargeCollection { max })
+    }
+
+    fn put(&mut self, value: Value) -> Result<(), Fault> {
+        let (size, max) = (value.bytes.len(), self.context.value_bytes_max);
+        if size > max {
+            return Err(Fault::TooLarge { max });
+        }
+        let expires_at = self.content.as_ref().and_then(|it| it.expires_at);
+        self.replace(Some(Content { value, expires_at }));
+        Ok(())
+    }
+
+    /// Copies the value if it is a slice of less than seven eighths of `command`, because a slice keeps the whole command
+    /// in memory.
+    pub(in crate::resp) fn detach(&mut self, command: &[u8]) {
+        if let Some(Content { value, .. }) = &mut self.content
+            && command.as_ptr_range().contains(&value.bytes.as_ptr())
+            && value.bytes.len() < command.len() - command.len() / 8
+        {
+            value.bytes = Bytes::copy_from_slice(&value.bytes);
+        }
+    }
+
+    /// The value with its expiry, to move or copy it.
+    pub(in crate::resp) const fn content(&self) -> Option<&Content> {
+        self.content.as_ref()
+    }
+
+    /// Replaces the value and its expiry. `None` deletes the key.
+    pub(in crate::resp) fn replace(&mut self, content: Option<Content>) {
+        self.content = content;
+        self.is_changed = true;
+    }
+
+    /// Deletes the key. Returns whether it had a value.
+    pub(in crate::resp) fn delete(&mut self) -> bool {
+        let had_value = self.exists();
+        if had_value {
+            self.replace(None);
+        }
+        had_value
+    }
+
+    /// The present system time of the node that the client is connected to, in milliseconds since the Unix epoch.
+    pub(in crate::resp) const fn now_millis(&self) -> i64 {
+        self.context
+            .now_millis
+            .cast_signed()
+            .saturating_add(self.context.caller.system_offset)
+    }
+
+    /// When the value expires, in system time of the client's node in milliseconds since the Unix epoch.
+    pub(in crate::resp) fn expires_at(&self) -> Option<i64> {
+        let at = self.content.as_ref()?.expires_at?;
+        Some(
+            at.cast_signed()
+                .saturating_add(self.context.caller.system_offset),
+        )
+    }
+
+    /// Gives the value another time to live. Deletes the key if that time is over.
+    pub(in crate::resp) fn set_life(&mut self, life: Life) {
+        let now = self.context.now_millis.cast_signed();
+        let at = match life {
+            Life::Kept => return,
+            Life::Forever => None,
+            Life::For(millis) => Some(now.saturating_add(millis)),
+            Life::Until(at) => Some(at.saturating_sub(self.context.caller.system_offset)),
+        };
+        let Some(content) = &mut self.content else {
+            return;
+        };
+        if at.is_some_and(|at| at <= now) {
+            self.delete();
+            return;
+        }
+        content.expires_at = at.map(i64::cast_unsigned);
+        self.is_changed = true;
+    }
+
+    /// A random number below `bound`, which must not be 0. Each call advances the seed, so a command can draw several
+    /// numbers.
+    pub(in crate::resp) fn random(&mut self, bound: usize) -> usize {
+        // SplitMix64.
+        self.context.caller.seed = self.context.caller.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.context.caller.seed;
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^= mixed >> 31;
+        let scaled = (u128::from(mixed) * bound as u128) >> u64::BITS;
+        usize::try_from(scaled).unwrap_or_default()
+    }
+
+    /// The new value and its expiry in hybrid time, or `None` if nothing has changed.
+    pub(in crate::resp) fn into_change(self) -> Option<NewValue> {
+        self.is_changed.then(|| NewValue {
+            expires_at: self.content.as_ref().and_then(|it| it.expires_at),
+            value: self.content.map(|it| it.value),
+        })
+    }
+}
+
+/// The entries of a command's keys, by the place of the key in the command. A key that appears twice has one entry.
+#[derive(Debug)]
+pub(in crate::resp) struct Entries<'a> {
+    /// The entries of all keys of a transaction.
+    all: &'a mut [Entry],
+    /// For each key of the command, the index of its entry in `all`.
+    places: &'a [usize],
+}
+
+impl<'a> Entries<'a> {
+    /// `places` has an index into `all` for each key of the command. Every index must be in bounds.
+    pub(in crate::resp) const fn new(all: &'a mut [Entry], places: &'a [usize]) -> Self {
+        Self { all, places }
+    }
+
+    pub(in crate::resp) const fn one(entry: &'a mut Entry) -> Self {
+        Self::new(std::slice::from_mut(entry), &[0])
+    }
+
+    /// Number of keys.
+    pub(in crate::resp) const fn len(&self) -> usize {
+        self.places.len()
+    }
+
+    /// Whether two keys of the command are the same key.
+    pub(in crate::resp) fn is_same(&self, one: usize, other: usize) -> bool {
+        self.places[one] == self.places[other]
+    }
+
+    pub(in crate::resp) fn iter(&self) -> impl ExactSizeIterator<Item = &Entry> {
+        self.places.iter().map(|place| &self.all[*place])
+    }
+
+    /// Executes a command. If it fails, it changes nothing.
+    pub(in crate::resp) fn attempt(
+        &mut self,
+        apply: impl FnOnce(&mut Self) -> Result<Reply, Fault>,
+    ) -> Reply {
+        if let [place] = *self.places {
+            let before = self.all[place].clone();
+            return apply(self).unwrap_or_else(|fault| {
+                // The next command must not draw the same random numbers as the failed one.
+                let context = self.all[place].context;
+                self.all[place] = Entry { context, ..before };
+                fault.into()
+            });
+        }
+        let before: Vec<Entry> = self.iter().cloned().collect();
+        apply(self).unwrap_or_else(|fault| {
+            for (place, entry) in self.places.iter().zip(before) {
+                self.all[*place] = entry;
+            }
+            fault.into()
+        })
+    }
+}
+
+impl Index<usize> for Entries<'_> {
+    type Output = Entry;
+
+    fn index(&self, key: usize) -> &Entry {
+        &self.all[self.places[key]]
+    }
+}
+
+impl IndexMut<usize> for Entries<'_> {
+    fn index_mut(&mut self, key: usize) -> &mut Entry {
+        &mut self.all[self.places[key]]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_kept_as_text() {
+        assert_eq!(value_of(Bytes::from("é")).form, Form::Text);
+        assert_eq!(value_of(Bytes::from_static(&[0xff])).form, Form::Bytes);
+    }
+}

@@ -1,0 +1,272 @@
+//! Commands on hashes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::{
+    entry::Entry,
+    members::{FEW, on_key},
+    row::{Group, ParseResult, read, write},
+    scanning::{bounded, random_count, random_places, scan_options, single_page},
+};
+use crate::{
+    collections::Hash,
+    resp::wire::{
+        fault::Fault,
+        numbers::{added_float, float, integer},
+        parser::Arguments,
+        reply::{OK, Reply},
+    },
+};
+
+pub(in crate::resp) const HASHES: Group = Group {
+    commands: &[
+        write("hset", -4, |command| set(command, "hset", None)),
+        read("hget", 3, |command| {
+            let name = command.bytes(2);
+            on_hash(command, move |hash| Ok(optional(hash.get(&name))))
+        }),
+        write("hmset", -4, |command| set(command, "hmset", Some(OK))),
+        read("hmget", -3, |command| {
+            let names = command.bytes_from(2);
+            on_hash(command, move |hash| {
+                let values = names.iter().map(|name| optional(hash.get(name)));
+                bounded(Reply::Array(values.collect()))
+            })
+        }),
+        read("hgetall", 2, |command| {
+            on_hash(command, |hash| {
+                let pairs = hash.iter();
+                let pairs = pairs.map(|(name, value)| (Reply::Bytes(name), Reply::Bytes(value)));
+                Ok(Reply::Map(pairs.collect()))
+            })
+        }),
+        read("hkeys", 2, |command| {
+            on_hash(command, |hash| {
+                Ok(Reply::list(hash.iter().map(|(name, _)| name)))
+            })
+        }),
+        read("hvals", 2, |command| {
+            on_hash(command, |hash| {
+                Ok(Reply::list(hash.iter().map(|(_, value)| value)))
+            })
+        }),
+        read("hlen", 2, |command| {
+            on_hash(command, |hash| Ok(Reply::count(hash.len())))
+        }),
+        read("hexists", 3, |command| {
+            let name = command.bytes(2);
+            on_hash(command, move |hash| {
+                Ok(Reply::flag(hash.get(&name).is_some()))
+            })
+        }),
+        read("hstrlen", 3, |command| {
+            let name = command.bytes(2);
+            on_hash(command, move |hash| {
+                Ok(Reply::count(hash.get(&name).map_or(0, |value| value.len())))
+            })
+        }),
+        write("hdel", -3, delete),
+        write("hsetnx", 4, |command| {
+            let (name, value) = (command.bytes(2), command.bytes(3));
+            on_key(command, move |entry| {
+                let hash = entry.hash()?;
+                if hash.get(&name).is_some() {
+                    return Ok(Reply::flag(false));
+                }
+                put_field(entry, hash, &name, &value)?;
+                Ok(Reply::flag(true))
+            })
+        }),
+        write("hincrby", 4, increment),
+        write("hincrbyfloat", 4, increment_float),
+        read("hrandfield", -2, random).options("WITHVALUES"),
+        read("hscan", -3, |command| {
+            let options = scan_options(command)?;
+            on_hash(command, move |hash| {
+                if hash.is_empty() {
+                    return Ok(single_page(std::iter::empty()));
+                }
+                let options = options.clone()?;
+                let pairs = hash.iter().filter(|(name, _)| options.matches(name));
+                Ok(single_page(pairs.flat_map(|(name, value)| [name, value])))
+            })
+        })
+        .options("MATCH COUNT"),
+    ],
+    differences: "`HSCAN` returns all fields in one reply. Its pattern can have at most 256 bytes if it contains `*`. `HRANDFIELD` accepts negative counts down to -16,384. If an `HMGET` or `HRANDFIELD` returns a field more than once, its reply can have at most 8 MiB. `HINCRBYFLOAT` computes with 64-bit floats. Those of Redis are more precise.",
+};
+
+/// A command that only reads a hash.
+fn on_hash(
+    command: &Arguments,
+    look: impl Fn(Hash) -> Result<Reply, Fault> + Send + Sync + 'static,
+) -> ParseResult {
+    on_key(command, move |entry| look(entry.hash()?))
+}
+
+fn optional(value: Option<Bytes>) -> Reply {
+    value.map_or(Reply::Null, Reply::Bytes)
+}
+
+/// Sets a field. Does not write the hash if the field already has this value.
+fn put_field(entry: &mut Entry, mut hash: Hash, name: &[u8], value: &[u8]) -> Result<(), Fault> {
+    if hash.get(name).as_deref() == Some(value) {
+        return Ok(());
+    }
+    hash.insert(name, value);
+    entry.put_hash(hash)
+}
+
+/// `HSET key field value [field value...]`. `reply` replaces the number of new fields as the reply: HMSET passes OK.
+fn set(command: &Arguments, name: &'static str, reply: Option<Reply>) -> ParseResult {
+    if !command.len().is_multiple_of(2) {
+        return Err(Fault::LateCount(name));
+    }
+    let parts = command.bytes_from(2);
+    on_key(command, move |entry| {
+        let mut hash = entry.hash()?;
+        let (pairs, _) = parts.as_chunks::<2>();
+        let is_set = |[name, value]: &[Bytes; 2]| hash.get(name).as_ref() == Some(value);
+        let added = if pairs.iter().all(is_set) {
+            0
+        } else {
+            let added = insert_all(&mut hash, pairs);
+            entry.put_hash(hash)?;
+            added
+        };
+        Ok(reply.clone().unwrap_or(Reply::count(added)))
+    })
+}
+
+fn delete(command: &Arguments) -> ParseResult {
+    let names = command.bytes_from(2);
+    on_key(command, move |entry| {
+        let mut hash = entry.hash()?;
+        let removed = remove_all(&mut hash, &names);
+        if removed > 0 {
+            entry.put_hash(hash)?;
+        }
+        Ok(Reply::count(removed))
+    })
+}
+
+/// Sets fields. Returns how many are new.
+fn insert_all(hash: &mut Hash, pairs: &[[Bytes; 2]]) -> usize {
+    if pairs.len() <= FEW {
+        let pairs = pairs.iter();
+        let new = pairs.filter(|[name, value]| hash.insert(name, value));
+        return new.count();
+    }
+    let mut fields: Vec<(Bytes, Bytes)> = hash.iter().collect();
+    let before = fields.len();
+    let places = fields.iter().enumerate();
+    let mut places: BTreeMap<Bytes, usize> = places
+        .map(|(place, (name, _))| (name.clone(), place))
+        .collect();
+    for [name, value] in pairs {
+        let place = *places.entry(name.clone()).or_insert(fields.len());
+        match fields.get_mut(place) {
+            Some(field) => field.1 = value.clone(),
+            None => fields.push((name.clone(), value.clone())),
+        }
+    }
+    let added = fields.len() - before;
+    *hash = hash_of(fields);
+    added
+}
+
+/// Removes fields. Returns how many existed.
+fn remove_all(hash: &mut Hash, names: &[Bytes]) -> usize {
+    if names.len() <= FEW {
+        return names.iter().filter(|name| hash.remove(name)).count();
+    }
+    let before = hash.len();
+    let mut removed = names.to_vec();
+    removed.sort_unstable();
+    let kept = hash.iter();
+    let kept = kept.filter(|(name, _)| removed.binary_search(name).is_err());
+    let kept = hash_of(kept.collect());
+    *hash = kept;
+    before - hash.len()
+}
+
+/// A hash with these fields, in this order if there are at most `ORDERED_MAX`. Larger hashes have no defined order, as
+/// in Redis.
+fn hash_of(mut fields: Vec<(Bytes, Bytes)>) -> Hash {
+    /// Redis keeps the order up to this number of fields.
+    const ORDERED_MAX: usize = 512;
+    if fields.len() > ORDERED_MAX {
+        // Insertion in the order of the names is much faster.
+        fields.sort_unstable();
+    }
+    let mut hash = Hash::default();
+    for (name, value) in fields {
+        hash.insert(&name, &value);
+    }
+    hash
+}
+
+fn increment(command: &Arguments) -> ParseResult {
+    let (name, increment) = (command.bytes(2), integer(command.get(3))?);
+    on_key(command, move |entry| {
+        let hash = entry.hash()?;
+        let present = match hash.get(&name) {
+            None => 0,
+            Some(value) => integer(&value).map_err(|_| Fault::HashNoInteger)?,
+        };
+        let sum = present.checked_add(increment).ok_or(Fault::Overflow)?;
+        put_field(entry, hash, &name, sum.to_string().as_bytes())?;
+        Ok(Reply::Integer(sum))
+    })
+}
+
+fn increment_float(command: &Arguments) -> ParseResult {
+    let (name, increment) = (command.bytes(2), float(command.get(3))?);
+    if !increment.is_finite() {
+        return Err(Fault::Other("ERR value is NaN or Infinity"));
+    }
+    on_key(command, move |entry| {
+        let hash = entry.hash()?;
+        let present = match hash.get(&name) {
+            None => 0.0,
+            Some(value) => float(&value).map_err(|_| Fault::HashNoFloat)?,
+        };
+        let sum = added_float(present, increment)?;
+        put_field(entry, hash, &name, &sum)?;
+        Ok(Reply::Bytes(sum))
+    })
+}
+
+/// `HRANDFIELD key [count [WITHVALUES]]`. With a count, the reply is an array.
+fn random(command: &Arguments) -> ParseResult {
+    const PAIRS_MAX: u64 = i64::MAX.unsigned_abs() / 2;
+    let count = match command.len() {
+        2 => None,
+        _ => Some(random_count(command.get(2))?),
+    };
+    let has_values = command.len() > 3;
+    if has_values {
+        if command.len() > 4 || !command.get(3).eq_ignore_ascii_case(b"withvalues") {
+            return Err(Fault::Syntax);
+        }
+        if count.is_some_and(|count| count.unsigned_abs() > PAIRS_MAX) {
+            return Err(Fault::OutOfRange);
+        }
+    }
+    on_key(command, move |entry| {
+        let hash = entry.hash()?;
+        let places = random_places(entry, hash.len(), count.unwrap_or(-1))?;
+        let mut fields = places.into_iter().filter_map(|place| hash.nth(place));
+        match count {
+            None => Ok(optional(fields.next().map(|(name, _)| name))),
+            Some(_) if has_values => bounded(Reply::Pairs(
+                fields
+                    .map(|(name, value)| (Reply::Bytes(name), Reply::Bytes(value)))
+                    .collect(),
+            )),
+            Some(_) => bounded(Reply::list(fields.map(|(name, _)| name))),
+        }
+    })
+}

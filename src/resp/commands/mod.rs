@@ -1,0 +1,40 @@
+//! What each command means. No code here waits or sends requests.
+//!
+//! - `table`, `row`: the list of all commands. Each family of commands has a file with its parsers, such as `strings`,
+//!   `hashes` or `pubsub`.
+//! - `call`, `entry`: commands as functions that compute a reply and new values from the current values of their keys.
+//! - `command`: the parsed form of all other commands. `plain`: a faster parser for the most frequent ones.
+//! - `expiry`, `scanning`, `members`: what several families have in common. `key_slot`: the hash slots of Redis.
+
+mod bits;
+mod blocking;
+pub(super) mod call;
+mod client_list;
+pub(super) mod command;
+pub(super) mod command_info;
+mod discovery;
+pub(super) mod entry;
+mod expiry;
+mod expiry_commands;
+mod hashes;
+pub(super) mod key_slot;
+mod keys;
+mod lists;
+mod members;
+pub(super) mod monitoring;
+mod objects;
+pub(super) mod plain;
+mod pubsub;
+#[cfg(test)]
+mod reference;
+pub(super) mod row;
+pub(super) mod scanning;
+mod scripts;
+mod server;
+mod sets;
+mod sort;
+mod sorted_sets;
+mod strings;
+pub(super) mod table;
+pub(super) mod tracking;
+mod transactions;

@@ -1,0 +1,196 @@
+//! What SCAN, HSCAN, SSCAN and ZSCAN have in common, and random members of collections.
+
+use bytes::Bytes;
+
+use super::entry::Entry;
+use crate::{
+    pattern::Pattern,
+    resp::wire::{fault::Fault, numbers::integer, parser::Arguments, reply::Reply},
+};
+
+/// Accepts a pattern that will be matched against many names or large members. A pattern with `*` may have at most
+/// 256 bytes, because each match takes time proportional to the pattern length times the name length.
+pub(in crate::resp) fn bounded_pattern(given: Bytes) -> Result<Pattern, Fault> {
+    const WITH_STAR_BYTES_MAX: usize = 256;
+    if given.len() > WITH_STAR_BYTES_MAX && given.contains(&b'*') {
+        return Err(Fault::Other(
+            "ERR shard-cache: a pattern with * can have at most 256 bytes",
+        ));
+    }
+    Ok(Pattern(given))
+}
+
+/// Keys on one page of SCAN, unless COUNT is given.
+const COUNT: usize = 10;
+
+/// `cursor [MATCH pattern] [COUNT count] [TYPE type]`
+#[derive(Clone, Debug)]
+pub(in crate::resp) struct ScanOptions {
+    pub(in crate::resp) cursor: u64,
+    pub(in crate::resp) pattern: Option<Pattern>,
+    pub(in crate::resp) count: usize,
+    /// The name of a type, which only SCAN accepts.
+    pub(in crate::resp) kind: Option<Bytes>,
+}
+
+impl ScanOptions {
+    /// The first page, with as many keys as possible.
+    pub(in crate::resp) const FIRST: Self = Self {
+        cursor: 0,
+        pattern: None,
+        count: usize::MAX,
+        kind: None,
+    };
+
+    /// Parses the arguments from `first` on.
+    pub(in crate::resp) fn parse(command: &Arguments, first: usize) -> Result<Self, Fault> {
+        let mut options = Self {
+            cursor: cursor(command.get(first)).ok_or(Fault::Cursor)?,
+            pattern: None,
+            count: COUNT,
+            kind: None,
+        };
+        let mut place = first + 1;
+        while place < command.len() {
+            if place + 1 == command.len() {
+                return Err(Fault::Syntax);
+            }
+            let (option, given) = (command.get(place), command.bytes(place + 1));
+            if option.eq_ignore_ascii_case(b"match") {
+                options.pattern = Some(bounded_pattern(given)?);
+            } else if option.eq_ignore_ascii_case(b"count") {
+                let count = usize::try_from(integer(&given)?).ok();
+                options.count = count.filter(|count| *count > 0).ok_or(Fault::Syntax)?;
+            } else if option.eq_ignore_ascii_case(b"type") && first == 1 {
+                options.kind = Some(given);
+            } else {
+                return Err(Fault::Syntax);
+            }
+            place += 2;
+        }
+        Ok(options)
+    }
+
+    pub(in crate::resp) fn matches(&self, name: &[u8]) -> bool {
+        let pattern = self.pattern.as_ref();
+        pattern.is_none_or(|pattern| pattern.matches(name))
+    }
+}
+
+/// Parses a cursor. Like Redis, accepts an empty one as 0, and a sign.
+fn cursor(given: &[u8]) -> Option<u64> {
+    let (is_negative, digits) = match given {
+        [] => return Some(0),
+        [b'-', digits @ ..] => (true, digits),
+        [b'+', digits @ ..] => (false, digits),
+        digits => (false, digits),
+    };
+    let digits = digits.iter().all(u8::is_ascii_digit).then_some(digits)?;
+    let number: u64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
+    Some(if is_negative {
+        number.wrapping_neg()
+    } else {
+        number
+    })
+}
+
+/// A scan reply with all members and cursor 0. No paging is needed, because a collection is one value of limited size.
+pub(in crate::resp) fn single_page(members: impl Iterator<Item = Bytes>) -> Reply {
+    Reply::Array(vec![Reply::text("0"), Reply::list(members)])
+}
+
+/// Parses the options of HSCAN, SSCAN and ZSCAN. An invalid cursor is the outer error. Other errors are in the inner
+/// result, because Redis reports them only if the key exists.
+pub(in crate::resp) fn scan_options(
+    command: &Arguments,
+) -> Result<Result<ScanOptions, Fault>, Fault> {
+    match ScanOptions::parse(command, 2) {
+        Err(Fault::Cursor) => Err(Fault::Cursor),
+        options => Ok(options),
+    }
+}
+
+/// The number of random members to return. If it is negative, members may repeat.
+pub(in crate::resp) fn random_count(given: &[u8]) -> Result<i64, Fault> {
+    match integer(given)? {
+        i64::MIN => Err(Fault::Other(
+            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+        )),
+        count => Ok(count),
+    }
+}
+
+/// Random indexes below `len` for commands such as SRANDMEMBER. If `count` is positive, returns up to `count` distinct
+/// indexes. If it is negative, returns exactly `-count` indexes, which may repeat.
+pub(in crate::resp) fn random_places(
+    entry: &mut Entry,
+    len: usize,
+    count: i64,
+) -> Result<Vec<usize>, Fault> {
+    /// Maximum number of members for a negative count. Without it, a short command on a small value could request an
+    /// arbitrarily large reply.
+    const REPEATED_MAX: u64 = 1 << 14;
+    if len == 0 {
+        return Ok(Vec::new());
+    }
+    if count < 0 {
+        let count = count.unsigned_abs();
+        if count > REPEATED_MAX {
+            return Err(Fault::Other(
+                "ERR shard-cache: a negative count must be at least -16384",
+            ));
+        }
+        return Ok((0..count).map(|_| entry.random(len)).collect());
+    }
+    let count = usize::try_from(count).unwrap_or(len).min(len);
+    // A Fisher-Yates shuffle, stopped after `count` steps.
+    let mut places: Vec<usize> = (0..len).collect();
+    for place in 0..count {
+        let other = place + entry.random(len - place);
+        places.swap(place, other);
+    }
+    places.truncate(count);
+    Ok(places)
+}
+
+/// Checks a reply that may contain the same value many times.
+///
+/// # Errors
+/// If its values have more than 8 MiB, which is the size limit of any collection.
+pub(in crate::resp) fn bounded(reply: Reply) -> Result<Reply, Fault> {
+    const VALUE_BYTES_MAX: usize = 8 << 20;
+    if reply.value_bytes() > VALUE_BYTES_MAX {
+        return Err(Fault::Other(
+            "ERR shard-cache: the reply would exceed 8 MiB",
+        ));
+    }
+    Ok(reply)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_values_are_limited() {
+        let value = Reply::Bytes(Bytes::from(vec![0; 1 << 20]));
+        assert!(bounded(Reply::Array(vec![value.clone(); 8])).is_ok());
+        assert!(bounded(Reply::Array(vec![value; 9])).is_err());
+    }
+
+    #[test]
+    fn cursors_can_have_a_sign() {
+        for (given, expected) in [
+            ("", Some(0)),
+            ("+5", Some(5)),
+            ("-1", Some(u64::MAX)),
+            ("-", None),
+            ("+-1", None),
+            (" 1", None),
+            ("1x", None),
+            ("18446744073709551616", None),
+        ] {
+            assert_eq!(cursor(given.as_bytes()), expected, "{given:?}");
+        }
+    }
+}

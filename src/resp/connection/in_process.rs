@@ -1,0 +1,114 @@
+//! A Redis client in the process of the node. The simulator uses it, because a real connection (module `connection`)
+//! needs a socket.
+//!
+//! It executes one command at a time. The parser, pipelines and the limits of a connection are not involved.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+
+use super::session::Session;
+use crate::{
+    coordinator::RequestOptions,
+    key::Key,
+    resp::{
+        Port,
+        commands::{
+            call::Call,
+            entry::{Caller, Entry},
+        },
+        execute::{
+            requests::{Requests, Route},
+            step::Step,
+        },
+        wire::{parser::Arguments, reply::Reply},
+    },
+};
+
+/// A Redis client in the process of the node.
+pub struct InProcessClient {
+    session: Session,
+    route: Arc<Route>,
+}
+
+impl InProcessClient {
+    /// A client that has just connected.
+    #[must_use]
+    pub fn new(port: &Arc<Port>) -> Self {
+        Self {
+            session: Session::new(Arc::clone(port), None, false),
+            route: Arc::new(Route {
+                guard: Arc::clone(&port.guard),
+                transit: port.guard.transit.for_connection(),
+                scripts: Arc::clone(&port.scripts),
+                tracked: None,
+            }),
+        }
+    }
+
+    /// Executes a command, which consists of its name and its arguments. Returns the encoded reply.
+    pub async fn execute(&mut self, command: &[Bytes]) -> Bytes {
+        self.session.begin_batch();
+        let step = self.session.take(&Arguments::of_parts(command));
+        let reply = match self.run(step).await {
+            // EXEC of a transaction whose commands share no key. They are executed one by one, and their replies follow
+            // the array header.
+            Reply::ArrayHeader(count) => {
+                let mut replies = Vec::with_capacity(count);
+                while let Some(step) = self.session.next_queued() {
+                    replies.push(self.run(step).await);
+                }
+                Reply::Array(replies)
+            }
+            reply => reply,
+        };
+        self.route.guard.wal.write();
+        self.session.decide(matches!(reply, Reply::Array(_)));
+        let mut encoded = BytesMut::new();
+        reply.write(self.session.protocol, &mut encoded);
+        encoded.freeze()
+    }
+
+    /// Removes the pushes that have arrived, such as messages and invalidations. Returns them encoded.
+    pub fn take_pushes(&mut self) -> Vec<Bytes> {
+        std::iter::from_fn(|| self.session.next_pushes())
+            .flatten()
+            .collect()
+    }
+
+    async fn run(&mut self, step: Step) -> Reply {
+        if let Some((key, call, caller)) = step.change()
+            && let Some(reply) = self.change_inline(key, call, caller)
+        {
+            return reply;
+        }
+        let requests = Requests {
+            route: Arc::clone(&self.route),
+            arrived: self.route.guard.clock.monotonic(),
+        };
+        match step.run(requests.clone(), None).await {
+            Reply::Deferred(later) => {
+                let (key, bytes) = *later;
+                requests.next_turn().read_deferred(key, bytes).await
+            }
+            reply => reply,
+        }
+    }
+
+    /// Executes a write command synchronously on the local store if this node is the only owner of the key, as a
+    /// connection does.
+    fn change_inline(&self, key: &Key, call: &Call, caller: Caller) -> Option<Reply> {
+        let guard = &self.route.guard;
+        guard.coordinator.check_admitting().ok()?;
+        let now = guard.clock.monotonic();
+        let options = RequestOptions::quorum(now, guard.deadline(now, None).ok()?);
+        let owner = guard.coordinator.single_owner(key, options)?;
+        let mut reply = None;
+        owner.update(key, &mut |input| {
+            let mut entry = Entry::of_input(input, caller);
+            reply = Some(call.apply_to_one(&mut entry));
+            entry.into_change()
+        })?;
+        reply
+    }
+}

@@ -1,0 +1,636 @@
+//! A client connection. It executes pipelined commands and sends the replies in the order of the commands.
+//!
+//! [`window`] limits the number of commands in flight. [`unread`] limits the memory for a client that
+//! sends commands without reading the replies. The node first executes such commands and buffers the replies. When the
+//! replies reach their memory limit, it buffers the commands instead, and executes them when the client reads.
+//!
+//! A large argument or reply needs a *reservation* in the node's memory budget for data in transit (`frontend::transit`). If
+//! a read gets no reservation for its value, it drops the value. The connection reads the key again when the reply to
+//! that read is the next one to send.
+
+pub(super) mod in_process;
+mod inline;
+mod outbox;
+mod pushes;
+mod session;
+mod timing;
+mod transfer;
+pub(super) mod unread;
+mod window;
+
+use std::{
+    collections::VecDeque,
+    io,
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use bytes::BytesMut;
+use tokio::io::AsyncWriteExt as _;
+use tokio_util::sync::CancellationToken;
+
+use self::{outbox::Outbox, session::Session, transfer::Transfer, window::Window};
+use super::{
+    Port,
+    clients::{PortKind, Socket},
+    commands::{
+        call::{Call, KeyFunction, Replies},
+        entry::Caller,
+    },
+    execute::{
+        blocking::Blocked,
+        requests::{Requests, Route, is_unavailable},
+        step::Step,
+    },
+    monitoring::timer::CommandTimer,
+    wire::{
+        parser::{Arguments, Bounds, Parsed, Parser, ProtocolError, Rejection},
+        reply::{Protocol, Reply, RestOfValues},
+    },
+};
+use crate::{
+    clock::Monotonic,
+    coordinator::{BATCH_SETS_MAX, Set},
+    frontend::{Reservation, idle::Entry, transit::SMALL_BYTES},
+    key::Key,
+    security::Stream,
+    telemetry::traces::Span,
+    workers::{PollOnWake, yield_to_ready_tasks},
+};
+
+/// Maximum number of commands that are parsed before the first of them starts. Their keys are prefetched as one batch.
+const PARSED_MAX: usize = 32;
+/// After this many consecutive timeouts or rejections, commands that have already arrived no longer get a new deadline
+/// when they start, but keep the previous one.
+///
+/// A cluster without a quorum thus rejects a long pipeline quickly.
+const FAILURES_MAX: u32 = 16;
+/// Maximum size of the values of one command, such as an MSET, in bytes. If `server.limits.max_batch_bytes` or
+/// `server.cache.max_value_size` is larger, the larger limit applies.
+const COMMAND_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Maximum size of the keys, options and encoding of a command, in addition to its values, in bytes.
+const COMMAND_OVERHEAD_BYTES: usize = 64 * 1024;
+
+pub(super) struct Connection {
+    port: Arc<Port>,
+    stream: Stream,
+    entry: Entry,
+    route: Arc<Route>,
+    parser: Parser,
+    input: BytesMut,
+    /// Reads from and writes to the socket.
+    transfer: Transfer,
+    arguments: Arguments,
+    /// Memory reservation for the command that is arriving, and its size.
+    reservation: Reservation,
+    reserved_bytes: usize,
+    /// The larger of `server.limits.max_batch_bytes` and `server.cache.max_value_size`. A command that exceeds this
+    /// size reserves [`COMMAND_BYTES_MAX`].
+    usual_bytes_max: usize,
+    /// The deadlines of the pending commands count from this time.
+    arrived: Monotonic,
+    /// Whether input has arrived since the last batch of commands started. `arrived` is then up to date.
+    has_just_arrived: bool,
+    /// Whether the socket was read since the connection last tried to write. See [`Event::Answered`].
+    has_just_read: bool,
+    /// Number of consecutive commands that failed because the cluster was unavailable or the node overloaded.
+    failures: u32,
+    session: Session,
+    /// Commands that are parsed and have not started.
+    pending: VecDeque<PendingCommand>,
+    window: Window,
+    /// Counts and times the commands of `pending` and `window`.
+    timer: CommandTimer,
+    out: Outbox,
+    /// Whether no more input is read, because the client has closed its sending side or violated the protocol.
+    is_ended: bool,
+}
+
+/// A command that is parsed and has not started.
+struct PendingCommand {
+    step: Step,
+    /// Its trace span, if a previous attempt to execute it has created one.
+    span: Option<Box<Span>>,
+    /// The protocol of the reply.
+    protocol: Protocol,
+    /// Memory reservation for the arguments.
+    reservation: Reservation,
+}
+
+/// The consecutive commands at the front of `pending` that are a write `Call`, such as INCR, on the same key.
+///
+/// Also returns that key and their `Caller`. `None` if the first command is no such call, or is sampled for tracing.
+fn changes_of_one_key(
+    pending: &VecDeque<PendingCommand>,
+) -> Option<(&Key, Caller, impl Iterator<Item = &Call> + Clone)> {
+    let first = pending.front().filter(|first| first.span.is_none())?;
+    let (key, _, caller) = first.step.change()?;
+    let calls = pending.iter().map_while(move |next| {
+        let (other, call, _) = next.step.change()?;
+        let is_same = next.span.is_none() && next.protocol == first.protocol && other == key;
+        is_same.then_some(call)
+    });
+    Some((key, caller, calls))
+}
+
+/// An event that the connection handles before it continues with other commands.
+enum Event {
+    /// The next reply is a large value, for which there was no memory. It must be read again. Contains its last known
+    /// size in bytes.
+    Deferred(Protocol, Key, usize),
+    /// The rest of the values of a large MGET must be read and sent.
+    Rest(Protocol, RestOfValues),
+    /// The rest of a large argument, with this size in bytes, needs a reservation. There is no memory for it now, and
+    /// no command of this connection is in flight that could release some.
+    NoReservation(usize),
+    /// The next command may wait for a key. No other command is in flight.
+    Block(Protocol, Box<Blocked>),
+    /// The replies to commands that have just arrived are ready. The other connections of this thread get a turn before
+    /// the replies are written. The writes of all connections then follow each other closely, so that a client process
+    /// with several connections is woken once instead of once per write.
+    Answered,
+    /// All commands are executed and all replies are written.
+    Finished,
+}
+
+impl Connection {
+    pub(super) fn new(
+        port: Arc<Port>,
+        kind: PortKind,
+        stream: Stream,
+        entry: Entry,
+        first: BytesMut,
+    ) -> Self {
+        let limits = port.guard.limits;
+        let usual_bytes_max = limits.max_batch_bytes.max(limits.max_value_size);
+        let bounds = Bounds {
+            argument_bytes_max: limits.max_value_size.max(limits.max_key_size),
+            command_bytes_max: usual_bytes_max.max(COMMAND_BYTES_MAX) + COMMAND_OVERHEAD_BYTES,
+        };
+        port.note_received(first.len());
+        let [remote, local] = stream.addresses();
+        let socket = Socket {
+            kind,
+            remote,
+            local,
+            connection: Arc::clone(&entry.connection),
+        };
+        let session = Session::new(Arc::clone(&port), Some(socket), stream.is_certified());
+        Self {
+            stream,
+            entry,
+            route: Arc::new(Route {
+                guard: Arc::clone(&port.guard),
+                transit: port.guard.transit.for_connection(),
+                scripts: Arc::clone(&port.scripts),
+                tracked: None,
+            }),
+            parser: Parser::new(bounds),
+            input: first,
+            transfer: Transfer::new(port.unread.for_connection()),
+            arguments: Arguments::default(),
+            reservation: Reservation::EMPTY,
+            reserved_bytes: 0,
+            usual_bytes_max,
+            arrived: port.guard.clock.monotonic(),
+            has_just_arrived: true,
+            has_just_read: false,
+            failures: 0,
+            session,
+            pending: VecDeque::new(),
+            window: Window::default(),
+            timer: CommandTimer::default(),
+            out: Outbox::default(),
+            is_ended: false,
+            port,
+        }
+    }
+
+    /// Serves the connection until the client closes it. After `closing` is cancelled, the connection ends when no
+    /// command is arriving or in flight.
+    pub(super) async fn serve(mut self, token: CancellationToken) {
+        let mut closing = pin!(PollOnWake::new(token.cancelled()));
+        self.wake_on_push().await;
+        let mut is_closing = false;
+        loop {
+            let event = std::future::poll_fn(|context| {
+                is_closing = is_closing || closing.as_mut().poll(context).is_ready();
+                self.poll(is_closing, context)
+            });
+            let event = event.await;
+            if !matches!(event, Ok(Event::Answered)) {
+                self.pause_timer();
+            }
+            let handled = match event {
+                Ok(Event::Deferred(protocol, key, bytes)) => {
+                    self.send_deferred(protocol, key, bytes).await
+                }
+                Ok(Event::Rest(protocol, rest)) => self.send_rest(protocol, rest).await,
+                Ok(Event::NoReservation(bytes)) => self.await_reservation(bytes).await,
+                Ok(Event::Block(protocol, blocked)) => {
+                    Box::pin(self.block(protocol, *blocked, &token)).await
+                }
+                Ok(Event::Answered) => {
+                    yield_to_ready_tasks().await;
+                    Ok(())
+                }
+                Ok(Event::Finished) => {
+                    // The client may have closed the connection first.
+                    drop(self.stream.shutdown().await);
+                    return;
+                }
+                Err(error) => Err(error),
+            };
+            if let Err(error) = handled {
+                tracing::debug!(%error, "a Redis connection ended with an error");
+                return;
+            }
+        }
+    }
+
+    /// Executes commands and transfers data until an event occurs. Checks for stalled clients meanwhile.
+    fn poll(&mut self, is_closing: bool, context: &mut Context<'_>) -> Poll<io::Result<Event>> {
+        let event = self.poll_event(is_closing, context);
+        if event.is_pending() {
+            if self.out.is_empty() {
+                self.poll_stalled_sender(context)?;
+            } else {
+                self.poll_stalled_reader(context)?;
+            }
+        }
+        event
+    }
+
+    fn poll_event(
+        &mut self,
+        is_closing: bool,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<Event>> {
+        loop {
+            self.resume_timer();
+            self.window.poll(context);
+            while !self.out.is_full()
+                && let Some((protocol, reply)) = self.window.pop_reply()
+            {
+                if let Some(event) = self.push_reply(protocol, reply) {
+                    return Poll::Ready(Ok(event));
+                }
+            }
+            self.note_finished();
+            if let Some(event) = self.start_commands(context) {
+                return Poll::Ready(Ok(event));
+            }
+            self.note_finished();
+            self.timer.is_paused |= self.out.is_full();
+            if std::mem::take(&mut self.has_just_read) && !self.out.is_empty() {
+                return Poll::Ready(Ok(Event::Answered));
+            }
+            if !self.out.is_empty() {
+                // If the reply buffer was full, commands that have already arrived may not have started. They must
+                // start before more input is read.
+                let was_full = self.out.is_full();
+                if self.poll_write(context)?.is_ready() {
+                    continue;
+                }
+                if was_full {
+                    if self.out.is_full() && !self.transfer.queue_replies(&mut self.out) {
+                        ready!(self.poll_read_backlog(context));
+                    }
+                    continue;
+                }
+            }
+            let is_idle = self.window.is_empty() && self.pending.is_empty() && self.out.is_empty();
+            if self.is_over() || (is_closing && is_idle && !self.parser.is_within_command()) {
+                return if is_idle {
+                    Poll::Ready(Ok(Event::Finished))
+                } else {
+                    Poll::Pending
+                };
+            }
+            if !self.pending.is_empty() || self.session.is_undecided() {
+                return Poll::Pending;
+            }
+            let missing = self.parser.missing(&self.input);
+            // A command that outgrows `usual_bytes_max` reserves the maximum size of a command in one step.
+            let needed = if self.input.len() + missing > self.usual_bytes_max {
+                COMMAND_BYTES_MAX
+            } else {
+                missing
+            };
+            if needed > SMALL_BYTES && self.reserved_bytes < needed {
+                self.reservation = Reservation::EMPTY;
+                match self.route.transit.try_admit(needed) {
+                    Some(reservation) => {
+                        (self.reservation, self.reserved_bytes) = (reservation, needed);
+                    }
+                    None if self.window.is_empty() => {
+                        return Poll::Ready(Ok(Event::NoReservation(needed)));
+                    }
+                    None => return Poll::Pending,
+                }
+            }
+            ready!(self.poll_read(missing, context));
+            self.has_just_read = true;
+        }
+    }
+
+    const fn is_over(&self) -> bool {
+        self.is_ended || self.session.is_over
+    }
+
+    /// Restarts the deadline for the next commands. Otherwise commands at the end of a long pipeline could time out
+    /// before they start.
+    fn restart_deadline(&mut self) {
+        if !std::mem::take(&mut self.has_just_arrived) && self.failures < FAILURES_MAX {
+            self.arrived = self.port.guard.clock.monotonic();
+        }
+    }
+
+    /// Starts commands that have arrived, until one must wait for a command in flight or the reply buffer is full.
+    /// Returns an event if values for the next reply must still be read.
+    fn start_commands(&mut self, context: &mut Context<'_>) -> Option<Event> {
+        let mut is_new_batch = !self.pending.is_empty();
+        while !self.out.is_full() {
+            if self.pending.is_empty() {
+                self.note_finished();
+                self.parse_pending();
+                is_new_batch = true;
+            }
+            if std::mem::take(&mut is_new_batch) && !self.pending.is_empty() {
+                self.restart_deadline();
+                self.note_batch();
+            }
+            if self.window.is_empty() && !self.pending.is_empty() {
+                if let Some(event) = self.execute_inline() {
+                    return Some(event);
+                }
+                // More commands may have arrived.
+                if self.pending.is_empty() || self.out.is_full() {
+                    continue;
+                }
+            }
+            if self.set_batch() || self.change_batch() {
+                self.window.poll(context);
+                while let Some((protocol, reply)) = self.window.pop_reply() {
+                    if let Some(event) = self.push_reply(protocol, reply) {
+                        return Some(event);
+                    }
+                }
+                continue;
+            }
+            let access = self.pending.front()?.step.access_set();
+            if !self.window.admits(access) {
+                return None;
+            }
+            let is_timed_alone = self.is_next_timed_alone(access);
+            if is_timed_alone {
+                self.note_finished();
+            }
+            let PendingCommand {
+                step,
+                span,
+                protocol,
+                reservation,
+            } = self.pending.pop_front()?;
+            let reply = match step {
+                Step::Answer(reply) => self.window.push(protocol, reply),
+                Step::Block(blocked) => return self.begin_blocking(protocol, blocked),
+                step => {
+                    let work = step.run(self.requests(), span);
+                    self.window
+                        .start((access, protocol), reservation, work, context)
+                }
+            };
+            if let Some(event) = reply.and_then(|reply| self.push_reply(protocol, reply)) {
+                return Some(event);
+            }
+            if is_timed_alone {
+                self.note_finished();
+            }
+        }
+        None
+    }
+
+    /// Starts consecutive commands on one key as one atomic update, which applies them in order. Returns `false` if
+    /// there are fewer than two.
+    fn change_batch(&mut self) -> bool {
+        let Some(PendingCommand { step, .. }) = self.pending.front() else {
+            return false;
+        };
+        if !self.window.admits(step.access_set()) {
+            return false;
+        }
+        let Some((key, caller, calls)) = changes_of_one_key(&self.pending) else {
+            return false;
+        };
+        let calls = calls.take(self.window.available());
+        if calls.clone().nth(1).is_none() {
+            return false;
+        }
+        let key = key.clone();
+        let function = KeyFunction::of(calls.cloned(), Replies::Pipeline, caller);
+        let commands = self.pending.drain(..function.calls.len());
+        let commands =
+            commands.map(|next| (next.step.access_set(), next.protocol, next.reservation));
+        let commands = commands.collect();
+        let work = self.requests().change_pipeline(key, function);
+        self.window.start_batch(commands, work);
+        true
+    }
+
+    /// Starts consecutive SET commands on different keys as a batch. Returns `false` if they must start one by one.
+    fn set_batch(&mut self) -> bool {
+        let guard = &self.port.guard;
+        let mut sets: Vec<Set> = Vec::new();
+        let first = self.pending.iter().take(2);
+        if first.filter(|next| next.step.is_set()).count() < 2 || !guard.may_batch(self.arrived) {
+            return false;
+        }
+        let most = self.window.available().min(BATCH_SETS_MAX);
+        for next in self.pending.iter_mut().take(most) {
+            if next.span.is_some()
+                || !self.window.admits(next.step.access_set())
+                || sets
+                    .iter()
+                    .any(|set| next.step.first_key() == Some(&set.key))
+            {
+                break;
+            }
+            let Some(set) = next.step.set() else { break };
+            if let Err(span) = guard.check_batched(&set) {
+                next.span = span;
+                break;
+            }
+            sets.push(set);
+        }
+        if sets.is_empty() {
+            return false;
+        }
+        let commands = self.pending.drain(..sets.len());
+        let commands =
+            commands.map(|next| (next.step.access_set(), next.protocol, next.reservation));
+        let commands = commands.collect();
+        let work = self.requests().set_batch(sets);
+        self.window.start_batch(commands, work);
+        true
+    }
+
+    /// Parses commands that have arrived, up to [`PARSED_MAX`], and prefetches the entries of their keys into the CPU
+    /// cache. The CPU then waits for these memory loads in parallel, not one by one.
+    fn parse_pending(&mut self) {
+        self.session.begin_batch();
+        if self.session.client.mailbox.has_pushes() {
+            self.queue_pushes();
+        }
+        while self.pending.len() < PARSED_MAX
+            && let Some(step) = self.next_step()
+        {
+            self.reserved_bytes = 0;
+            self.pending.push_back(PendingCommand {
+                step,
+                span: None,
+                protocol: self.session.protocol,
+                reservation: std::mem::replace(&mut self.reservation, Reservation::EMPTY),
+            });
+        }
+        if self.pending.len() > 1 {
+            let keys = self.pending.iter().filter_map(|next| next.step.first_key());
+            self.port.guard.coordinator.prefetch(keys);
+        }
+    }
+
+    /// Parses the next command that has arrived. `None` if it is incomplete, if a transaction that changes the protocol
+    /// or the database must finish first, or after QUIT.
+    fn next_step(&mut self) -> Option<Step> {
+        if let Some(queued) = self.session.next_queued() {
+            self.timer.add_part_of_exec();
+            return Some(queued);
+        }
+        if self.session.is_over || self.session.is_undecided() || self.session.ends_batch {
+            return None;
+        }
+        let parsed = loop {
+            let parsed = self.parser.next(&mut self.input, &mut self.arguments);
+            if parsed != Ok(Parsed::Incomplete) || !self.transfer.refill(&mut self.input) {
+                break parsed;
+            }
+        };
+        let step = match parsed {
+            Ok(Parsed::Incomplete) => return None,
+            Ok(Parsed::Rejected(reason)) => self.session.refuse(reason.into()),
+            Ok(Parsed::Command) => {
+                self.entry.connection.note_request();
+                let step = self.session.take(&self.arguments);
+                self.timer
+                    .add(self.session.last_command, self.arguments.take_encoded());
+                return Some(step);
+            }
+            Err(error) => {
+                self.is_ended = true;
+                self.input.clear();
+                self.transfer.discard_backlog();
+                if error == ProtocolError::Http {
+                    self.pending.clear();
+                    self.out.clear();
+                    return None;
+                }
+                Step::Answer(Reply::error(format!("ERR {error}")))
+            }
+        };
+        self.timer.add_other();
+        self.arguments.clear();
+        Some(step)
+    }
+
+    /// Buffers a reply. Returns an event if a value for the reply must still be read: one that was dropped for lack of
+    /// memory, or the rest of a large MGET.
+    fn push_reply(&mut self, protocol: Protocol, reply: Reply) -> Option<Event> {
+        if self.session.is_undecided() && self.pending.is_empty() && self.window.is_empty() {
+            // A transaction that changes the protocol or the database is in progress. This is its reply, because no
+            // later command has been parsed. If the reply is an array, the transaction was executed.
+            self.session.decide(matches!(reply, Reply::Array(_)));
+        }
+        if let Reply::Deferred(deferred) = reply {
+            let (key, bytes) = *deferred;
+            return Some(Event::Deferred(protocol, key, bytes));
+        }
+        if let Reply::Begun(begun) = reply {
+            let (count, values, rest) = *begun;
+            self.out.push(protocol, Reply::ArrayHeader(count));
+            let values = values.into_iter();
+            values.for_each(|value| self.out.push(protocol, value));
+            return Some(Event::Rest(protocol, rest));
+        }
+        self.port.monitoring.errors.note(&reply);
+        self.failures = if is_unavailable(&reply) {
+            self.failures + 1
+        } else {
+            0
+        };
+        self.out.push(protocol, reply);
+        None
+    }
+
+    fn requests(&self) -> Requests {
+        Requests {
+            route: Arc::clone(&self.route),
+            arrived: self.arrived,
+        }
+    }
+
+    /// Writes all earlier replies, then reads a large value again and writes it.
+    async fn send_deferred(
+        &mut self,
+        protocol: Protocol,
+        key: Key,
+        bytes: usize,
+    ) -> io::Result<()> {
+        self.write_out().await?;
+        self.arrived = self.port.guard.clock.monotonic();
+        let requests = self.requests();
+        let mut read = pin!(requests.read_deferred(key, bytes));
+        // Also polls the commands in flight, so that they finish and release memory that this read may wait for.
+        let reply = std::future::poll_fn(|context| {
+            self.window.poll(context);
+            read.as_mut().poll(context)
+        });
+        let reply = reply.await;
+        // There is no event to handle, because `read_deferred` never returns `Reply::Deferred`.
+        let _none = self.push_reply(protocol, reply);
+        self.write_out().await
+    }
+
+    /// Reads the remaining values of an MGET, and sends them. If a read fails, the connection ends, because the client
+    /// would mistake an error in the array for a value.
+    async fn send_rest(&mut self, protocol: Protocol, mut rest: RestOfValues) -> io::Result<()> {
+        while !rest.is_empty() {
+            self.write_out().await?;
+            self.arrived = self.port.guard.clock.monotonic();
+            let requests = self.requests();
+            let mut read = pin!(requests.get_some(rest));
+            // Also polls the commands in flight, so that they finish and release memory that this read may wait for.
+            let read = std::future::poll_fn(|context| {
+                self.window.poll(context);
+                read.as_mut().poll(context)
+            });
+            let (values, left) = read.await.map_err(io::Error::other)?;
+            let values = values.into_iter();
+            values.for_each(|value| self.out.push(protocol, value));
+            rest = left;
+        }
+        self.write_out().await
+    }
+
+    /// Waits for a reservation for the rest of an argument. Rejects the command if no memory becomes available in time.
+    async fn await_reservation(&mut self, bytes: usize) -> io::Result<()> {
+        self.write_out().await?;
+        // While the command waits, only the part of it that is already in `input` uses memory.
+        let transit = &self.port.guard.transit;
+        match transit.admit(bytes, self.input.len()).await {
+            Ok(reservation) => (self.reservation, self.reserved_bytes) = (reservation, bytes),
+            Err(_counted) => self.parser.reject(Rejection::NoMemory, &mut self.input),
+        }
+        Ok(())
+    }
+}

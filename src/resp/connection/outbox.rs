@@ -1,0 +1,133 @@
+//! Replies that have not been written to the socket.
+//!
+//! If the client does not read, the socket's send buffer fills up. Replies are then queued in chunks, so that the node
+//! can continue to execute commands of the connection. [`super::unread`] limits the size of the queue.
+
+use std::{
+    collections::VecDeque,
+    io,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Buf as _, BytesMut};
+use tokio::io::AsyncWrite as _;
+
+use super::unread::ConnectionBudget;
+use crate::{
+    frontend::transit::SMALL_BYTES,
+    resp::wire::reply::{Protocol, Reply},
+    security::Stream,
+};
+
+/// Size in bytes at which a chunk must be written or queued before more replies are added.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+#[derive(Default)]
+pub(in crate::resp) struct Outbox {
+    /// The latest replies, which are not queued yet.
+    current: Chunk,
+    /// Older replies that the socket has not accepted, the oldest first.
+    queue: VecDeque<Chunk>,
+    queued_bytes: usize,
+    /// Whether the last write was incomplete.
+    is_blocked: bool,
+}
+
+/// Encoded replies.
+#[derive(Default)]
+struct Chunk {
+    bytes: BytesMut,
+    /// Replies with large values. Until the chunk is written or queued, they keep the size of these values reserved in
+    /// `frontend::transit`, the node's memory budget for large requests and responses.
+    large: Vec<Reply>,
+    /// Bytes reserved for this chunk in the connection's budget for unread replies. 0 unless the chunk is queued.
+    reserved: usize,
+}
+
+impl Outbox {
+    pub(in crate::resp) fn push(&mut self, protocol: Protocol, reply: Reply) {
+        reply.write(protocol, &mut self.current.bytes);
+        if reply.value_bytes() > SMALL_BYTES {
+            self.current.large.push(reply);
+        }
+    }
+
+    /// Whether replies must be written or queued before more are added.
+    pub(in crate::resp) fn is_full(&self) -> bool {
+        self.current.bytes.len() >= CHUNK_BYTES
+    }
+
+    /// Whether all replies have been written.
+    pub(in crate::resp) fn is_empty(&self) -> bool {
+        self.current.bytes.is_empty() && !self.is_blocked
+    }
+
+    /// Whether the socket has not accepted all replies of the last write.
+    pub(in crate::resp) const fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
+    /// Whether unwritten replies keep memory for large values reserved in the budget of `frontend::transit`.
+    pub(in crate::resp) fn holds_reservation(&self) -> bool {
+        let mut chunks = self.queue.iter().chain([&self.current]);
+        chunks.any(|chunk| !chunk.large.is_empty())
+    }
+
+    /// Discards the replies that are neither written nor queued.
+    pub(in crate::resp) fn clear(&mut self) {
+        self.current = Chunk::default();
+    }
+
+    /// Writes replies to the socket. Ready when all of them are written. Adds the number of written bytes to `written`.
+    pub(in crate::resp) fn poll_write(
+        &mut self,
+        stream: &mut Stream,
+        budget: &mut ConnectionBudget,
+        written: &mut usize,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        // Reset below if everything is written.
+        self.is_blocked = true;
+        loop {
+            let chunk = self.queue.front_mut().unwrap_or(&mut self.current);
+            if !chunk.bytes.is_empty() {
+                match ready!(Pin::new(&mut *stream).poll_write(context, &chunk.bytes))? {
+                    0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                    bytes => {
+                        *written += bytes;
+                        chunk.bytes.advance(bytes);
+                    }
+                }
+            } else if let Some(chunk) = self.queue.pop_front() {
+                self.queued_bytes -= chunk.reserved;
+                budget.release(chunk.reserved);
+            } else {
+                // TLS may still buffer encrypted bytes.
+                ready!(Pin::new(stream).poll_flush(context))?;
+                self.is_blocked = false;
+                budget.stop_waiting();
+                self.current.large.clear();
+                if self.current.bytes.capacity() > 2 * CHUNK_BYTES {
+                    self.current.bytes = BytesMut::new();
+                }
+                return Poll::Ready(Ok(()));
+            }
+        }
+    }
+
+    /// Queues the current chunk, so that more replies can be added. Returns `false` if the chunk does not fit into the
+    /// budget for unread replies.
+    pub(in crate::resp) fn enqueue(&mut self, budget: &mut ConnectionBudget) -> bool {
+        let bytes = self.current.bytes.len();
+        if self.queued_bytes + bytes > budget.reply_bytes_max() || budget.reserve(bytes).is_err() {
+            return false;
+        }
+        self.queued_bytes += bytes;
+        self.current.reserved = bytes;
+        // These bytes are now reserved in `budget`, so the reservations in `frontend::transit` are released.
+        self.current.large.clear();
+        self.queue.push_back(std::mem::take(&mut self.current));
+        true
+    }
+}

@@ -1,0 +1,95 @@
+//! The commands that inspect the node and its clients, and what they can see of this session.
+
+use super::Session;
+use crate::{
+    clock::Monotonic,
+    resp::{
+        clients::profile::Activity,
+        commands::command::MonitoringCommand,
+        monitoring::{client_list, latency, memory},
+        wire::{
+            parser::Arguments,
+            reply::{OK, Reply},
+        },
+    },
+    sync::lock,
+};
+
+impl Session {
+    /// Makes the state of this session visible to CLIENT LIST. `now` is the time of its latest commands.
+    pub(in crate::resp) fn update_profile(&self, now: Monotonic) {
+        self.client.profile.set_activity(Activity {
+            at: now,
+            command: self.last_command,
+            database: self.database.number(),
+            queued: self.queue.as_ref().map(|it| it.commands.len()),
+            is_tracking: self.tracking.is_some(),
+        });
+    }
+
+    /// Sends the command that was parsed last to the clients in MONITOR mode. Skips unknown commands, and those that
+    /// the node refuses because the client has not authenticated.
+    #[cold]
+    pub(super) fn show_to_monitors(&mut self, command: &Arguments) {
+        let guard = &self.port.guard;
+        let is_shown = match self.last_command.name() {
+            None | Some("monitor") => false,
+            Some("auth" | "hello") => true,
+            Some(_) => self.identity.unauthenticated(&guard.accounts).is_none(),
+        };
+        if is_shown {
+            let monitors = &self.port.monitoring.monitors;
+            monitors.show(
+                guard.clock.system_millis(),
+                self.database,
+                &self.client,
+                command,
+            );
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn monitoring_command(&self, command: MonitoringCommand) -> Reply {
+        let (port, client) = (&*self.port, &*self.client);
+        let (monitoring, now) = (&port.monitoring, port.guard.clock.monotonic());
+        self.update_profile(now);
+        match command {
+            MonitoringCommand::OwnClient => {
+                client_list::describe(std::slice::from_ref(client), now)
+            }
+            MonitoringCommand::Clients(filter) => {
+                client_list::describe(&filter.select(port, client, now), now)
+            }
+            MonitoringCommand::Kill(filter) => {
+                Reply::count(client_list::kill(&filter.select(port, client, now)))
+            }
+            MonitoringCommand::KillAddress(filter) => {
+                match client_list::kill(&filter.select(port, client, now)) {
+                    0 => Reply::error("ERR No such client"),
+                    _ => OK,
+                }
+            }
+            MonitoringCommand::SetLibraryName(name) => {
+                client.profile.labels().library_name = name;
+                OK
+            }
+            MonitoringCommand::SetLibraryVersion(version) => {
+                client.profile.labels().library_version = version;
+                OK
+            }
+            MonitoringCommand::Monitor => {
+                monitoring.monitors.add(client);
+                OK
+            }
+            MonitoringCommand::SlowCommands(count) => lock(&monitoring.slowlog).newest(count),
+            MonitoringCommand::SlowCount => Reply::count(lock(&monitoring.slowlog).len()),
+            MonitoringCommand::ResetSlowLog => {
+                lock(&monitoring.slowlog).clear();
+                OK
+            }
+            MonitoringCommand::Latency(command) => latency::reply(port, &command),
+            MonitoringCommand::MemoryStats => memory::stats(port),
+            MonitoringCommand::MemoryDoctor => memory::doctor(port),
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Commands about the node, which replies like a Redis server: INFO, CONFIG GET, COMMAND, HELLO, TIME, PING and ECHO.
+
+use crate::resp::{
+    Port,
+    clients::{Client, PortKind},
+    commands::{
+        command::About,
+        command_info,
+        table::{self, REDIS_VERSION, rows},
+    },
+    monitoring::{info, settings},
+    wire::reply::{Protocol, Reply},
+};
+
+pub(in crate::resp) fn answer(port: &Port, kind: PortKind, question: About) -> Reply {
+    match question {
+        About::Ping(None) => Reply::Status("PONG"),
+        About::Ping(Some(text)) | About::Echo(text) => Reply::Bytes(text),
+        About::Time => time(port.guard.clock.system_millis()),
+        About::Info(sections) => info::reply(port, kind, &sections),
+        About::Config(patterns) => settings::reply(port, kind, &patterns),
+        About::Fixed(reply) => reply,
+        About::CommandCount => Reply::count(rows().count()),
+        About::Commands(None) => Reply::Array(rows().map(command_info::describe).collect()),
+        About::Commands(Some(names)) => {
+            let found = names.iter().map(|name| {
+                let row = table::find(name.as_bytes());
+                row.map_or(Reply::Null, command_info::describe)
+            });
+            Reply::Array(found.collect())
+        }
+    }
+}
+
+/// The reply to HELLO.
+pub(in crate::resp) fn hello(protocol: Protocol, client: &Client) -> Reply {
+    let number = match protocol {
+        Protocol::Resp2 => 2,
+        Protocol::Resp3 => 3,
+    };
+    let fields = [
+        ("server", Reply::text("redis")),
+        ("version", Reply::text(REDIS_VERSION)),
+        ("proto", Reply::Integer(number)),
+        ("id", Reply::Integer(client.id)),
+        ("mode", Reply::text(client.port_kind().mode())),
+        ("role", Reply::text("master")),
+        ("modules", Reply::Array(Vec::new())),
+    ];
+    Reply::Map(
+        fields
+            .into_iter()
+            .map(|(name, value)| (Reply::text(name), value))
+            .collect(),
+    )
+}
+
+/// The reply to TIME: the Unix time in seconds, and the microseconds within the second.
+pub(in crate::resp) fn time(wall_millis: u64) -> Reply {
+    let parts = [wall_millis / 1000, wall_millis % 1000 * 1000];
+    Reply::Array(parts.map(|part| Reply::text(part.to_string())).to_vec())
+}

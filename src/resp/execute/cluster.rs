@@ -1,0 +1,193 @@
+//! Commands on the whole cluster: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHDB, FLUSHALL and SCRIPT.
+
+use std::{pin::pin, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use super::requests::{Requests, refused};
+use crate::{
+    clock::Monotonic,
+    coordinator::{Command, CommandResult},
+    frontend::ApiError,
+    key::{Database, Key},
+    keyspace::{Keyspace, ScanPage, ScanRequest, Scope},
+    pattern::Pattern,
+    resp::{
+        commands::{command::Question, entry::type_name, scanning::ScanOptions},
+        push::pubsub,
+        wire::reply::{OK, Reply},
+    },
+    telemetry::{Api, Op},
+};
+
+/// Timeout of a command on the whole cluster. If `server.limits.request_timeout` is longer, that timeout applies.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Minimum number of keys that SCAN requests for a page, even if COUNT is lower, because each page takes a round trip
+/// to other nodes.
+const PAGE_KEYS_MIN: usize = 100;
+/// Maximum number of values that SCAN reads concurrently to check their types.
+const READS_MAX: usize = 64;
+/// Maximum total size of the keys in the reply to KEYS, in bytes.
+const KEYS_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+impl Requests {
+    pub(in crate::resp) async fn ask_cluster(
+        &self,
+        database: Database,
+        question: Question,
+    ) -> Reply {
+        let answer = match question {
+            Question::Scan(options) => self.scan(database, options).await,
+            Question::RandomKey => self.random_key(database).await,
+            Question::Keys(pattern) => self.keys(database, &pattern).await,
+            Question::Count => {
+                let count = self.ask_keyspace(Op::Scan, async |keyspace: &Keyspace, deadline| {
+                    Ok(keyspace.count(database, deadline).await?)
+                });
+                count.await.map(Reply::count)
+            }
+            Question::Flush => self.flush(Scope::Database(database)).await,
+            Question::FlushAll => self.flush(Scope::All).await,
+            Question::LoadScript(text) => {
+                return self.load_script(&self.route.scripts, text).await;
+            }
+            Question::AreLoaded(digests) => {
+                return self.are_loaded(&self.route.scripts, digests).await;
+            }
+            Question::Channels(command) => {
+                return pubsub::execute(&self.route.guard, command).await;
+            }
+            Question::FlushScripts => return self.flush_scripts(&self.route.scripts).await,
+        };
+        answer.unwrap_or_else(|refusal| refused(&refusal))
+    }
+
+    async fn scan(&self, database: Database, options: ScanOptions) -> Result<Reply, ApiError> {
+        let prefix = options.pattern.as_ref().map(Pattern::prefix);
+        let prefix = prefix.unwrap_or_default();
+        let found = self.page(database, prefix, options.cursor, options.count);
+        let found = found.await?;
+        let mut keys = found.keys;
+        keys.retain(|key| options.matches(key));
+        if let Some(kind) = &options.kind {
+            keys = self.of_type(database, keys, kind).await?;
+        }
+        Ok(page(found.next_cursor.unwrap_or_default(), keys))
+    }
+
+    /// Returns the keys whose values have this type. `kind` is a type name as in the reply to TYPE.
+    async fn of_type(
+        &self,
+        database: Database,
+        mut keys: Vec<Bytes>,
+        kind: &Bytes,
+    ) -> Result<Vec<Bytes>, ApiError> {
+        let mut found = Vec::new();
+        while !keys.is_empty() {
+            let some: Vec<Bytes> = keys.drain(..keys.len().min(READS_MAX)).collect();
+            let reads = some.iter().map(|name| {
+                let key = Key::new(database.stored(name.clone()));
+                self.ask(key, Command::Get)
+            });
+            let reads = join_all(reads).await;
+            for (name, read) in some.into_iter().zip(reads) {
+                let value = read?.hit.map(|hit| hit.value.bytes);
+                if kind.eq_ignore_ascii_case(type_name(value.as_ref()).as_bytes()) {
+                    found.push(name);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns a random key from the first page of a scan of the database.
+    async fn random_key(&self, database: Database) -> Result<Reply, ApiError> {
+        let seed = self.route.guard.clock.now().monotonic.subsec_nanos();
+        let page = self.page(database, Bytes::new(), 0, usize::MAX).await?;
+        let count = page.keys.len().max(1);
+        let place = seed as usize % count;
+        Ok(page
+            .keys
+            .get(place)
+            .cloned()
+            .map_or(Reply::Null, Reply::Bytes))
+    }
+
+    async fn keys(&self, database: Database, pattern: &Pattern) -> Result<Reply, ApiError> {
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut next = Some(0);
+        while let Some(cursor) = next {
+            let page = self.page(database, pattern.prefix(), cursor, usize::MAX);
+            let page = page.await?;
+            let matching = page.keys.into_iter().filter(|key| pattern.matches(key));
+            for key in matching {
+                bytes += key.len();
+                keys.push(Reply::Bytes(key));
+            }
+            if bytes > KEYS_BYTES_MAX {
+                return Ok(Reply::error(format!(
+                    "ERR the keys have more than {KEYS_BYTES_MAX} bytes together: use SCAN"
+                )));
+            }
+            next = page.next_cursor;
+        }
+        Ok(Reply::Array(keys))
+    }
+
+    async fn page(
+        &self,
+        database: Database,
+        prefix: Bytes,
+        cursor: u64,
+        count: usize,
+    ) -> Result<ScanPage, ApiError> {
+        let most = self.route.guard.limits.max_batch_items;
+        let keys_max = count.max(PAGE_KEYS_MIN).min(most);
+        let page = self.ask_keyspace(Op::Scan, async |keyspace: &Keyspace, deadline| {
+            let request = ScanRequest {
+                database,
+                prefix,
+                cursor,
+                keys_max,
+                deadline,
+            };
+            Ok(keyspace.scan(request).await?)
+        });
+        page.await
+    }
+
+    async fn flush(&self, scope: Scope) -> Result<Reply, ApiError> {
+        let flushed = self.ask_keyspace(Op::Flush, async |keyspace: &Keyspace, deadline| {
+            Ok(keyspace.flush(scope, deadline).await?)
+        });
+        flushed.await.map(|()| OK)
+    }
+
+    /// Executes an operation on the keyspace. Admission control and metrics are the same as for other requests.
+    async fn ask_keyspace<T: Default>(
+        &self,
+        op: Op,
+        ask: impl AsyncFnOnce(&Keyspace, Monotonic) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let guard = &self.route.guard;
+        let arrived = guard.clock.monotonic();
+        let deadline = guard.deadline(arrived, Some(TIMEOUT.max(guard.limits.request_timeout)))?;
+        let mut answer = T::default();
+        {
+            let output = &mut answer;
+            let work = pin!(async move {
+                *output = ask(&guard.keyspace, deadline).await?;
+                Ok(CommandResult::default())
+            });
+            let span = guard.begin_command_span(op);
+            guard.execute(Api::Resp, op, arrived, span, work).await?;
+        }
+        Ok(answer)
+    }
+}
+
+fn page(next: u64, keys: Vec<Bytes>) -> Reply {
+    let keys = keys.into_iter().map(Reply::Bytes).collect();
+    Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(keys)])
+}

@@ -1,0 +1,21 @@
+//! Executes commands on the cluster.
+//!
+//! - `step`: a command that is ready to be executed. `access_set`: which steps must wait for each other.
+//! - `requests`, `many`, `cluster`, `about`: commands on one key, on several keys, on the cluster, and about the node.
+//! - `remote`: decodes commands that another node forwards.
+//! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
+//!   `pending_keys`: the keys that a script has created or deleted.
+//! - `blocking`: BLPOP and its relatives.
+
+pub(super) mod about;
+pub(super) mod access_set;
+pub(super) mod blocking;
+mod cluster;
+mod many;
+mod pending_keys;
+pub(super) mod remote;
+pub(super) mod requests;
+pub(super) mod scripts;
+pub(super) mod step;
+pub(super) mod transactions;
+mod workspace;

@@ -1,0 +1,461 @@
+//! Executes requests on keys, and turns their results into replies.
+
+use std::{pin::pin, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use crate::{
+    clock::{BoxFuture, Monotonic},
+    collections::kind_of,
+    coordinator::{
+        Command, CommandResult, Consistency, Degrade, Detail, Hit, Request, RequestError,
+        RequestOptions, Set, Ttl, Unavailable,
+    },
+    frontend::{ApiError, Invalid, Limits, RequestGuard, Transit, convert, transit::SMALL_BYTES},
+    key::{Database, Key},
+    resp::{
+        commands::{
+            call::KeyFunction,
+            command::Plain,
+            entry::{Caller, Context, Entry, Life},
+        },
+        push::tracking::Tracked,
+        scripts::cache::Scripts,
+        wire::{
+            fault::Fault,
+            reply::{OK, Reply},
+        },
+    },
+    telemetry::{Api, Op, traces::Span},
+    update::{Change, Condition, NotUpdated, UnchangedReason},
+};
+
+/// Deadline of an atomic update, as a multiple of `server.limits.request_timeout`.
+///
+/// An update takes several round trips, and clients cannot safely repeat it when its outcome is unknown. Owners with a
+/// low CPU limit may need a few hundred milliseconds for each round trip.
+const UPDATE_TIMEOUT_FACTOR: u32 = 4;
+
+/// Converts a key name from a client to the stored key, which includes the database. Fails if the name is too long.
+pub(in crate::resp) fn key_of(
+    limits: &Limits,
+    database: Database,
+    name: Bytes,
+) -> Result<Key, Invalid> {
+    let (size, max) = (name.len(), limits.max_key_size);
+    if size > max {
+        return Err(Invalid::LongKey { size, max });
+    }
+    Ok(Key::new(database.stored(name)))
+}
+
+/// Converts a plain command (GET, EXISTS, DEL or an unconditional SET of one key) to a request. Also returns the form
+/// of its reply.
+pub(in crate::resp) fn request_of(
+    plain: Plain,
+    system_millis: impl FnOnce() -> u64,
+) -> (Command, Form) {
+    match plain {
+        Plain::Get => (Command::Get, Form::Value),
+        Plain::Exists => (Command::Exists, Form::Found),
+        Plain::Delete => (Command::Delete, Form::Found),
+        Plain::Set { value, life } => {
+            let value = crate::resp::commands::entry::value_of(value);
+            let command = match life.ttl(system_millis) {
+                Some(ttl) => Command::Set { value, ttl },
+                // The expiry time has already passed, so the key is deleted.
+                None => Command::Delete,
+            };
+            (command, Form::Ok)
+        }
+    }
+}
+
+/// How the result of a plain request is returned.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::resp) enum Form {
+    Value,
+    Ok,
+    /// 1 if the key has a value (EXISTS), or had one before it was deleted (DEL). Otherwise 0.
+    Found,
+}
+
+impl Form {
+    pub(in crate::resp) fn reply(self, done: CommandResult) -> Reply {
+        match self {
+            Self::Value => match done.hit {
+                None => Reply::Null,
+                Some(hit) if kind_of(&hit.value.bytes).is_some() => Fault::WrongType.into(),
+                Some(hit) => Reply::Bytes(hit.value.bytes),
+            },
+            Self::Ok => OK,
+            Self::Found => Reply::flag(done.found),
+        }
+    }
+}
+
+/// The components that the requests of a connection use.
+pub(in crate::resp) struct Route {
+    pub(in crate::resp) guard: Arc<RequestGuard>,
+    /// Memory for large values on their way to the client.
+    pub(in crate::resp) transit: Transit,
+    pub(in crate::resp) scripts: Arc<Scripts>,
+    /// Set for the requests of a client that has CLIENT TRACKING on.
+    pub(in crate::resp) tracked: Option<Tracked>,
+}
+
+impl Route {
+    /// Reserves memory for a large value in a reply. If no memory is available, drops the value. The connection reads
+    /// it again after it has written all earlier replies.
+    pub(in crate::resp) fn reserve(&self, reply: Reply, key: &Key) -> Reply {
+        match reply {
+            Reply::Bytes(value) if value.len() > SMALL_BYTES => {
+                match self.transit.try_reserve(value.len()) {
+                    Some(room) => Reply::Bytes(room.attach_to(value)),
+                    None => Reply::Deferred(Box::new((key.clone(), value.len()))),
+                }
+            }
+            reply => reply,
+        }
+    }
+
+    /// Converts the result of a read to an `Entry`, on which commands can be executed.
+    ///
+    /// A read returns the remaining time to live, which is added to this node's system time. The expiry is thus in
+    /// system time, and needs no `system_offset` to convert it from hybrid time.
+    pub(in crate::resp) fn entry(&self, hit: Option<Hit>, caller: Caller) -> Entry {
+        let guard = &self.guard;
+        let now_millis = guard.clock.system_millis();
+        let context = Context {
+            now_millis,
+            value_bytes_max: guard.limits.max_value_size,
+            caller: Caller {
+                system_offset: 0,
+                ..caller
+            },
+        };
+        let (value, expires_in) = match hit {
+            Some(hit) => (Some(hit.value), hit.expires_in),
+            None => (None, None),
+        };
+        let expires_at = expires_in.map(|left| {
+            let left = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+            now_millis.saturating_add(left)
+        });
+        Entry::new(value, expires_at, context)
+    }
+}
+
+/// Executes requests whose deadlines count from `arrived`, the time at which the node began to execute their command.
+#[derive(Clone)]
+pub(in crate::resp) struct Requests {
+    pub(in crate::resp) route: Arc<Route>,
+    pub(in crate::resp) arrived: Monotonic,
+}
+
+impl Requests {
+    /// Returns a copy whose deadlines count from now, so that each part of a long command has its own timeout.
+    pub(in crate::resp) fn next_turn(&self) -> Self {
+        Self {
+            route: Arc::clone(&self.route),
+            arrived: self.route.guard.clock.monotonic(),
+        }
+    }
+
+    /// Returns a copy with another value of [`Route::tracked`], whose deadlines count from now.
+    pub(in crate::resp) fn tracked_by(&self, tracked: Option<Tracked>) -> Self {
+        let route = Route {
+            guard: Arc::clone(&self.route.guard),
+            transit: self.route.transit.clone(),
+            scripts: Arc::clone(&self.route.scripts),
+            tracked,
+        };
+        Self {
+            arrived: route.guard.clock.monotonic(),
+            route: Arc::new(route),
+        }
+    }
+
+    /// Executes a request of a client that has CLIENT TRACKING on.
+    fn ask_tracked(
+        &self,
+        tracked: Tracked,
+        key: Key,
+        command: Command,
+        span: Option<Box<Span>>,
+    ) -> BoxFuture<Result<CommandResult, ApiError>> {
+        let untracked = self.tracked_by(None);
+        Box::pin(async move {
+            let request = tracked.begin(&key, &command).await;
+            let result = untracked.next_turn().ask_traced(key, command, span).await;
+            request.end(result.as_ref().ok());
+            result
+        })
+    }
+
+    /// The deadline of a request.
+    pub(in crate::resp) fn deadline(&self, op: Op) -> Result<Monotonic, ApiError> {
+        let guard = &self.route.guard;
+        let timeout = guard.limits.request_timeout;
+        let budget = (op == Op::Update).then(|| timeout.saturating_mul(UPDATE_TIMEOUT_FACTOR));
+        guard.deadline(self.arrived, budget)
+    }
+
+    /// Executes one request.
+    ///
+    /// If the node sheds it, retries until the deadline, each time after the backoff that the overload error
+    /// recommends. The node retries because few Redis clients would retry by themselves.
+    pub(in crate::resp) async fn ask(
+        &self,
+        key: Key,
+        command: Command,
+    ) -> Result<CommandResult, ApiError> {
+        let span = self.route.guard.begin_command_span(command.op());
+        self.ask_traced(key, command, span).await
+    }
+
+    /// As [`Requests::ask`], with the request's span if it is sampled for tracing.
+    pub(in crate::resp) async fn ask_traced(
+        &self,
+        key: Key,
+        command: Command,
+        mut span: Option<Box<Span>>,
+    ) -> Result<CommandResult, ApiError> {
+        let Self { route, arrived } = self;
+        if let Some(tracked) = &route.tracked {
+            return self.ask_tracked(tracked.clone(), key, command, span).await;
+        }
+        let (guard, op) = (&route.guard, command.op());
+        let deadline = self.deadline(op)?;
+        let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
+        let mut work = pin!(async move {
+            let command = checked(command, guard)?;
+            let degrade = match command {
+                Command::Update { .. } => Degrade::Refuse,
+                Command::Get
+                | Command::Evaluate(_)
+                | Command::Exists
+                | Command::Set { .. }
+                | Command::Delete => guard.limits.degrade,
+            };
+            let options = RequestOptions {
+                consistency: Consistency::Quorum,
+                degrade,
+                arrived: *arrived,
+                deadline,
+                detail: Detail::ResultOnly,
+            };
+            let request = Request {
+                key,
+                command,
+                options,
+                trace,
+            };
+            Ok(guard.coordinator.execute(request).await.result?)
+        });
+        loop {
+            let span = span.take();
+            let outcome = guard.execute(Api::Resp, op, *arrived, span, work.as_mut());
+            match outcome.await {
+                Err(ApiError::Overloaded(overloaded))
+                    if guard.clock.monotonic() + overloaded.pushback() < deadline =>
+                {
+                    guard.clock.sleep(overloaded.pushback()).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Executes unconditional SET commands on different keys that arrived together. Returns an array with the reply to
+    /// each.
+    pub(in crate::resp) async fn set_batch(self, sets: Vec<Set>) -> Reply {
+        let set = self.route.guard.set_batch(Api::Resp, self.arrived, sets);
+        let results = match set.await {
+            Ok(results) => results,
+            Err(sets) => Box::pin(self.set_each(sets)).await,
+        };
+        let replies = results.into_iter().map(|result| match result {
+            Ok(done) => Form::Ok.reply(done),
+            Err(refusal) => refused(&refusal),
+        });
+        Reply::Array(replies.collect())
+    }
+
+    async fn set_each(&self, sets: Vec<Set>) -> Vec<Result<CommandResult, ApiError>> {
+        let asked = sets.into_iter().map(|Set { key, value, ttl }| {
+            // The caller has already decided that these requests are not traced.
+            self.ask_traced(key, Command::Set { value, ttl }, None)
+        });
+        join_all(asked).await
+    }
+
+    /// Deletes a key with an atomic update, and returns whether it had a value. A plain `Command::Delete` could not
+    /// tell for certain, because it only learns what the first owners to answer had stored.
+    pub(in crate::resp) async fn delete(&self, key: Key) -> Result<CommandResult, ApiError> {
+        let what = Box::new((Condition::Present, Change::Delete));
+        let ttl = Ttl::Keep(None);
+        match self.ask(key.clone(), Command::Update { what, ttl }).await {
+            Ok(done) => Ok(CommandResult {
+                found: unmet(&done).is_none(),
+                ..CommandResult::default()
+            }),
+            // During an upgrade, an older member may not support atomic updates. A plain Delete still works.
+            Err(ApiError::Request(RequestError::Unavailable(Unavailable::Update(
+                NotUpdated::OldMember,
+            )))) => self.ask(key, Command::Delete).await,
+            // A concurrent update interrupted this one, so its outcome is unknown. A plain Delete is safe even if the
+            // update has taken effect. The update had found a value, so the result is `found`.
+            Err(ApiError::Request(RequestError::Unknown { .. })) => {
+                let deleted = self.next_turn().ask(key, Command::Delete).await;
+                deleted.map(|done| CommandResult {
+                    found: true,
+                    ..done
+                })
+            }
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// Executes commands that may change one key, as one atomic update. `span` is set if the caller has already sampled
+    /// the request for tracing.
+    pub(in crate::resp) async fn change(
+        &self,
+        key: Key,
+        function: Arc<KeyFunction>,
+        span: Option<Box<Span>>,
+    ) -> Reply {
+        let span = span.or_else(|| self.route.guard.begin_command_span(Op::Update));
+        match self.ask_traced(key, update_of(function), span).await {
+            Ok(done) => self.reserved(encoded_reply(done)).await,
+            Err(refusal) => refused(&refusal),
+        }
+    }
+
+    /// Executes commands on one key that only read it. If the value is large and stored on other nodes, one of these
+    /// nodes executes the commands.
+    pub(in crate::resp) async fn read(&self, key: Key, function: KeyFunction) -> Reply {
+        let function = Arc::new(function);
+        let hit = match self
+            .ask(key, Command::Evaluate(Arc::clone(&function) as _))
+            .await
+        {
+            Ok(done) if done.updated.is_some() => return encoded_reply(done),
+            Ok(done) => done.hit,
+            Err(refusal) => return refused(&refusal),
+        };
+        let size = hit.as_ref().map_or(0, |hit| hit.value.bytes.len());
+        let room = match self.route.guard.transit.reserve(size).await {
+            Ok(room) => room,
+            Err(overloaded) => return refused(&overloaded.into()),
+        };
+        let hit = hit.map(|mut hit| {
+            // If the reply contains slices of the value, the memory stays reserved until the reply is dropped.
+            hit.value.bytes = room.attach_to(hit.value.bytes);
+            hit
+        });
+        function.execute(&mut self.route.entry(hit, function.caller))
+    }
+
+    /// Waits until there is memory for a large reply.
+    async fn reserved(&self, reply: Reply) -> Reply {
+        let bytes = reply.value_bytes();
+        match reply {
+            Reply::Encoded(encoded) if bytes > SMALL_BYTES => {
+                match self.route.guard.transit.reserve(bytes).await {
+                    Ok(room) => Reply::Encoded(room.attach_to(encoded)),
+                    Err(_counted) => refused(&ApiError::ResponseDropped),
+                }
+            }
+            reply => reply,
+        }
+    }
+}
+
+/// The atomic update that executes `function`, a list of commands on one key.
+pub(in crate::resp) fn update_of(function: Arc<KeyFunction>) -> Command {
+    let what = Box::new((Condition::Always, Change::Function(function)));
+    let ttl = Ttl::Keep(None);
+    Command::Update { what, ttl }
+}
+
+/// Extracts the encoded reply of the commands that a request has executed on a key.
+pub(in crate::resp) fn encoded_reply(done: CommandResult) -> Reply {
+    let reply = done.updated.and_then(|updated| updated.reply);
+    reply.map_or(Reply::Null, Reply::Encoded)
+}
+
+fn checked(command: Command, guard: &RequestGuard) -> Result<Command, Invalid> {
+    match command {
+        Command::Set { value, ttl } => Ok(Command::Set {
+            value: convert::value(value.bytes, value.form, &guard.limits)?,
+            ttl,
+        }),
+        Command::Get
+        | Command::Evaluate(_)
+        | Command::Exists
+        | Command::Delete
+        | Command::Update { .. } => Ok(command),
+    }
+}
+
+fn unmet(done: &CommandResult) -> Option<UnchangedReason> {
+    done.updated.as_ref().and_then(|updated| updated.unmet)
+}
+
+impl Life {
+    /// The time to live as of now. `None` if the expiry time has passed.
+    pub(in crate::resp) fn ttl(self, now_millis: impl FnOnce() -> u64) -> Option<Ttl> {
+        let after = |millis: i64| {
+            let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
+            millis.map(|millis| Ttl::After(std::time::Duration::from_millis(millis)))
+        };
+        match self {
+            Self::Forever => Some(Ttl::Never),
+            Self::Kept => Some(Ttl::Keep(None)),
+            Self::For(millis) => after(millis),
+            Self::Until(at) => after(at.saturating_sub_unsigned(now_millis())),
+        }
+    }
+}
+
+/// An error response. Its first word tells clients whether to retry, and the text whether the command may have been
+/// applied.
+pub(in crate::resp) fn refused(refusal: &ApiError) -> Reply {
+    let reason = refusal.reason();
+    Reply::error(match refusal {
+        ApiError::Invalid(invalid) => format!("ERR {invalid}"),
+        ApiError::Request(RequestError::Unavailable(
+            Unavailable::Joining | Unavailable::Draining | Unavailable::Clock(_),
+        )) => format!("LOADING shard-cache: {reason}, not applied"),
+        ApiError::Request(RequestError::Unavailable(Unavailable::OutOfMemory)) => {
+            Fault::OutOfMemory.to_string()
+        }
+        ApiError::Denied(denied) => Fault::from(*denied).to_string(),
+        ApiError::ResponseDropped
+        | ApiError::Request(RequestError::Unknown { .. } | RequestError::WriteTimeout { .. }) => {
+            format!("{UNKNOWN}, may be applied ({refusal})")
+        }
+        ApiError::Expired
+        | ApiError::Overloaded(_)
+        | ApiError::Request(
+            RequestError::Unavailable(_)
+            | RequestError::NoQuorum { .. }
+            | RequestError::ReadTimeout { .. },
+        ) => format!("{MASTERDOWN} shard-cache: {reason}, not applied ({refusal})"),
+    })
+}
+
+/// The start of the error for a command that may have been applied. Errors that start with `MASTERDOWN` mean that the
+/// command was not applied.
+const UNKNOWN: &str = "ERR shard-cache: outcome not known";
+const MASTERDOWN: &str = "MASTERDOWN";
+
+/// Whether the reply is an error that says that too few owners answered in time, or that the node was overloaded.
+pub(in crate::resp) fn is_unavailable(reply: &Reply) -> bool {
+    match reply {
+        Reply::Error(text) => text.starts_with(MASTERDOWN) || text.starts_with(UNKNOWN),
+        _ => false,
+    }
+}

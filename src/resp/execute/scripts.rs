@@ -1,0 +1,325 @@
+//! Lua scripts: EVAL, EVALSHA and SCRIPT.
+//!
+//! A script is a function of the values that it reads. Its writes are buffered until it ends, so it can be executed
+//! again. If it names a single key and uses no other, it is executed like any command on one key. Otherwise it is a
+//! transaction: whenever a run accesses keys that have not been read, the node reads them and runs the script again.
+
+mod host;
+mod work;
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use sha1::{Digest as _, Sha1};
+
+pub(in crate::resp) use self::host::{Missing, TransactionState};
+use self::{
+    host::{Keyspace, SingleKey},
+    work::ScriptWork,
+};
+use super::requests::{Requests, key_of, refused};
+use crate::{
+    coordinator::{Command, Ttl},
+    frontend::ApiError,
+    key::{Database, Key},
+    resp::{
+        Port,
+        commands::{
+            call::Call,
+            command::{ScriptCall, ScriptName},
+            entry::value_of,
+        },
+        scripts::{
+            cache::Scripts,
+            known,
+            lua::{self, Script},
+        },
+        wire::{
+            fault::Fault,
+            parser::Arguments,
+            reply::{OK, Reply},
+        },
+    },
+    security::Access,
+    telemetry::Op,
+};
+
+/// The key under which the cluster keeps a loaded script.
+fn key_of_script(digest: &str) -> Key {
+    Key::new(Database::internal(format!("script:{digest}").as_bytes()))
+}
+
+/// A script that is ready to be executed.
+pub(in crate::resp) struct ScriptStep {
+    port: Arc<Port>,
+    name: ScriptName,
+    /// The script, once its text has been found on this node or read from the cluster.
+    script: OnceLock<Arc<Script>>,
+    /// The keys that the command declares, which the script sees as `KEYS`.
+    pub(in crate::resp) keys: Vec<Key>,
+    names: Vec<Bytes>,
+    arguments: Vec<Bytes>,
+    /// Whether the command is `EVAL_RO` or `EVALSHA_RO`, or a SORT without STORE. The script may then not write.
+    pub(in crate::resp) is_read_only: bool,
+    database: Database,
+    access: Access,
+    /// The seed of `math.random` if the script runs as a transaction. All runs of this call use it.
+    seed: u64,
+}
+
+impl std::fmt::Debug for ScriptStep {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Script({} keys)", self.keys.len())
+    }
+}
+
+/// The result of one run.
+pub(in crate::resp) struct Run {
+    pub(in crate::resp) reply: Reply,
+    pub(in crate::resp) missing: Missing,
+    pub(in crate::resp) state: TransactionState,
+}
+
+impl ScriptStep {
+    /// Whether the command or the first line of the script forbids it to write.
+    fn is_read_only(&self, script: &Script) -> bool {
+        self.is_read_only || lua::is_read_only(&script.text)
+    }
+
+    pub(in crate::resp) fn new(
+        port: &Arc<Port>,
+        call: ScriptCall,
+        database: Database,
+        access: Access,
+    ) -> Result<Self, ApiError> {
+        let names = call.keys.iter();
+        let op = if call.is_read_only {
+            Op::Get
+        } else {
+            Op::Update
+        };
+        let keys = names.map(|name| {
+            let key = key_of(&port.guard.limits, database, name.clone())?;
+            port.guard.check_key(&access, op, &key)?;
+            Ok(key)
+        });
+        Ok(Self {
+            keys: keys.collect::<Result<_, ApiError>>()?,
+            port: Arc::clone(port),
+            name: call.script,
+            script: OnceLock::new(),
+            names: call.keys,
+            arguments: call.arguments,
+            is_read_only: call.is_read_only,
+            database,
+            access,
+            seed: port.next_seeds(),
+        })
+    }
+
+    /// Runs the script once on the values that the transaction has read so far (`state.workspace`).
+    pub(in crate::resp) fn run(&self, state: TransactionState) -> Run {
+        let script = match self.script.get() {
+            Some(script) if !state.work.is_exceeded() => script,
+            _ => {
+                return Run {
+                    reply: Fault::NoScript.into(),
+                    missing: Missing::default(),
+                    state,
+                };
+            }
+        };
+        let (before, messages) = (state.workspace.save(), state.messages.len());
+        let host = Keyspace {
+            port: Arc::clone(&self.port),
+            database: self.database,
+            access: self.access.clone(),
+            is_read_only: self.is_read_only(script),
+            work: state.work.of_next_script(),
+            state,
+            missing: Missing::default(),
+            questions: 0,
+            seed: self.seed,
+        };
+        let (result, mut host) = lua::run(script, &self.names, &self.arguments, host);
+        if result.is_err() {
+            host.state.workspace.restore(before);
+            host.state.messages.truncate(messages);
+        }
+        host.state.work.add(&host.work);
+        Run {
+            reply: result.unwrap_or_else(|error| Reply::error(error.0)),
+            missing: host.missing,
+            state: host.state,
+        }
+    }
+
+    /// Like [`Self::call`], but first looks up the script on this node. `None` if this node does not have it.
+    pub(in crate::resp) fn known_call(&self) -> Option<(&Key, Call)> {
+        if self.keys.len() != 1 {
+            return None;
+        }
+        let known = self.find_known().ok()??;
+        let _found_before = self.script.set(known);
+        self.call()
+    }
+
+    /// The script, if this node knows its text.
+    fn find_known(&self) -> Result<Option<Arc<Script>>, Fault> {
+        let scripts = &self.port.scripts;
+        match &self.name {
+            ScriptName::Text(text) => scripts.load(text).map(Some),
+            ScriptName::Digest(digest) => match (scripts.find(digest), known::find(digest)) {
+                (None, Some(text)) if self.keys.len() == 1 => {
+                    scripts.load(text.as_bytes()).map(Some)
+                }
+                (found, _) => Ok(found),
+            },
+        }
+    }
+
+    /// The script as a command on its only key. `None` if it declares no or several keys, or if its text has not been
+    /// found yet.
+    pub(in crate::resp) fn call(&self) -> Option<(&Key, Call)> {
+        let ([key], [name]) = (&self.keys[..], &self.names[..]) else {
+            return None;
+        };
+        let script = Arc::clone(self.script.get()?);
+        let is_read_only = self.is_read_only(&script);
+        let mut parts = vec![
+            Bytes::from_static(if is_read_only { b"eval_ro" } else { b"eval" }),
+            script.text.clone(),
+            Bytes::from_static(b"1"),
+            name.clone(),
+        ];
+        parts.extend_from_slice(&self.arguments);
+        let call = call_on_one_key(
+            script,
+            &Arguments::of_parts(&parts),
+            (name.clone(), self.arguments.clone()),
+            is_read_only,
+        );
+        Some((key, call))
+    }
+}
+
+/// A script that only uses its declared key.
+fn call_on_one_key(
+    script: Arc<Script>,
+    command: &Arguments,
+    (name, arguments): (Bytes, Vec<Bytes>),
+    is_read_only: bool,
+) -> Call {
+    let names = vec![name];
+    let is_read_only = is_read_only || lua::is_read_only(&script.text);
+    let mut call = Call::on_key_at(command, 3, move |entry| {
+        // Advances the seed of the entry, which the next command of a pipeline also uses.
+        let seed = entry.random(usize::MAX) as u64;
+        let host = SingleKey {
+            seed,
+            name: names[0].clone(),
+            entry: entry.clone(),
+            is_read_only,
+            needs_more: false,
+            work: ScriptWork::new(&entry.context().caller),
+        };
+        let (result, host) = lua::run(&script, &names, &arguments, host);
+        if host.needs_more {
+            return Err(Fault::MoreKeys);
+        }
+        let reply = result.map_err(|error| Fault::Script(error.0))?;
+        // The script itself has returned the error `MOREKEYS`. The node uses the same error as its internal signal to
+        // run a script again as a transaction, so it will do that. The changes of this run are discarded, so that they
+        // are not applied twice.
+        if Fault::MoreKeys.is_in(&reply) {
+            return Err(Fault::MoreKeys);
+        }
+        *entry = host.entry;
+        Ok(reply)
+    });
+    call.is_write = !is_read_only;
+    call
+}
+
+/// Decodes a script that another node has forwarded.
+pub(in crate::resp) fn decode(call: ScriptCall, command: &Arguments) -> Result<Call, Fault> {
+    let (ScriptName::Text(text), [name]) = (call.script, &call.keys[..]) else {
+        return Err(Fault::Syntax);
+    };
+    let digest = format!("{:x}", Sha1::digest(&text));
+    let script = Arc::new(Script { digest, text });
+    Ok(call_on_one_key(
+        script,
+        command,
+        (name.clone(), call.arguments),
+        call.is_read_only,
+    ))
+}
+
+impl Requests {
+    /// Finds the text of a script that was loaded at this or another node.
+    ///
+    /// # Errors
+    /// The reply to the client.
+    pub(in crate::resp) async fn find_script(&self, step: &ScriptStep) -> Result<(), Reply> {
+        let found = match (step.find_known()?, &step.name) {
+            (None, ScriptName::Digest(digest)) => {
+                let read = self.ask(key_of_script(digest), Command::Get).await;
+                let hit = read.map_err(|refusal| refused(&refusal))?.hit;
+                let text = hit.ok_or(Fault::NoScript)?.value.bytes;
+                step.port.scripts.load(&text)?
+            }
+            (found, _) => found.ok_or(Fault::NoScript)?,
+        };
+        // An earlier attempt of the transaction may already have set the script.
+        let _found_before = step.script.set(found);
+        Ok(())
+    }
+
+    /// Caches a script on this node, and returns its digest. If all members run a release that executes Lua scripts,
+    /// also stores its text under an internal key, from which other nodes read it.
+    pub(in crate::resp) async fn load_script(&self, scripts: &Scripts, text: Bytes) -> Reply {
+        let script = match scripts.load(&text) {
+            Ok(script) => script,
+            Err(fault) => return fault.into(),
+        };
+        if self.route.guard.coordinator.supports_functions() {
+            let value = value_of(script.text.clone());
+            let ttl = Ttl::Never;
+            let set = self.ask(key_of_script(&script.digest), Command::Set { value, ttl });
+            if let Err(refusal) = set.await {
+                return refused(&refusal);
+            }
+        }
+        Reply::text(&script.digest)
+    }
+
+    pub(in crate::resp) async fn are_loaded(
+        &self,
+        scripts: &Scripts,
+        digests: Vec<String>,
+    ) -> Reply {
+        let mut replies = Vec::with_capacity(digests.len());
+        for digest in digests {
+            let is_known = scripts.find(&digest).is_some()
+                || known::find(&digest).is_some()
+                || match self.ask(key_of_script(&digest), Command::Exists).await {
+                    Ok(done) => done.found,
+                    Err(refusal) => return refused(&refusal),
+                };
+            replies.push(Reply::flag(is_known));
+        }
+        Reply::Array(replies)
+    }
+
+    /// Removes all scripts from this node's cache, and deletes the internal keys that store their texts. Other nodes
+    /// keep the copies that they have cached.
+    pub(in crate::resp) async fn flush_scripts(&self, scripts: &Scripts) -> Reply {
+        for digest in scripts.flush() {
+            if let Err(refusal) = self.ask(key_of_script(&digest), Command::Delete).await {
+                return refused(&refusal);
+            }
+        }
+        OK
+    }
+}

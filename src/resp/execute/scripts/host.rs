@@ -1,0 +1,355 @@
+//! Executes the commands that scripts call.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+
+use super::work::ScriptWork;
+use crate::{
+    frontend::ApiError,
+    key::{Database, Key},
+    notifications::Topic,
+    overload::scratch::Reservation,
+    resp::{
+        Port,
+        clients::{PortKind, identity::authorize_question},
+        commands::{
+            call::Call,
+            command::{About, ChannelCommand, ParsedCommand, Question, SessionCommand},
+            entry::{Caller, Entry},
+            scanning::ScanOptions,
+            table,
+        },
+        execute::{
+            about, pending_keys,
+            requests::{key_of, refused},
+            workspace::Workspace,
+        },
+        scripts::lua::Host,
+        wire::{
+            fault::Fault,
+            parser::Arguments,
+            reply::{OK, Reply},
+            subcommand::has_count,
+        },
+    },
+    security::Access,
+    telemetry::Op,
+};
+
+/// Maximum size of the messages that the scripts of a transaction publish, in bytes.
+const MESSAGE_BYTES_MAX: usize = 8 << 20;
+/// Memory for a key or a question that a script uses without declaring it, in addition to its name, in bytes.
+const UNDECLARED_BYTES: usize = 512;
+/// A larger workspace is reserved as temporary memory.
+const LARGE_WORKSPACE_BYTES: usize = 1 << 20;
+
+/// What the commands and scripts of a transaction share.
+#[derive(Default)]
+pub(in crate::resp) struct TransactionState {
+    pub(in crate::resp) workspace: Workspace,
+    /// Replies to questions, which are commands on all keys such as KEYS and DBSIZE. Indexed by the database and the
+    /// arguments of the command.
+    pub(in crate::resp) answers: BTreeMap<(Database, Vec<Bytes>), Reply>,
+    /// The messages to publish after the changes are stored, and their size.
+    pub(in crate::resp) messages: Vec<ChannelCommand>,
+    pub(in crate::resp) message_bytes: usize,
+    /// The estimated run time of all scripts of the transaction, including repeated runs.
+    pub(in crate::resp) work: ScriptWork,
+    /// The system time that all commands see. It is set when the first keys are read.
+    pub(in crate::resp) now_millis: Option<u64>,
+    /// The random seed for RANDOMKEY, which must return the same key in each run of a script.
+    seed: u64,
+    /// The keys and questions that scripts have reported as [`Missing`]. Each is reported once.
+    requested_keys: HashSet<Key>,
+    requested_questions: BTreeSet<(Database, Vec<Bytes>)>,
+    reservation: Reservation,
+}
+
+impl TransactionState {
+    /// Reserves the memory of a large workspace, with a half more for the overhead of the allocator.
+    pub(in crate::resp) fn reserve_memory(&mut self) {
+        let bytes = self.workspace.bytes();
+        if bytes > LARGE_WORKSPACE_BYTES {
+            self.reservation.raise_to(bytes + bytes / 2);
+        }
+    }
+
+    pub(in crate::resp) fn new(caller: &Caller) -> Self {
+        Self {
+            work: ScriptWork::new(caller),
+            seed: caller.seed,
+            ..Self::default()
+        }
+    }
+}
+
+/// Keys and replies that a script needed, but that had not been read yet. The node reads them and runs the script
+/// again.
+#[derive(Default)]
+pub(in crate::resp) struct Missing {
+    pub(in crate::resp) keys: Vec<Key>,
+    pub(in crate::resp) questions: Vec<((Database, Vec<Bytes>), Question)>,
+}
+
+impl Missing {
+    pub(in crate::resp) const fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.questions.is_empty()
+    }
+
+    pub(in crate::resp) fn add(&mut self, other: Self) {
+        self.keys.extend(other.keys);
+        self.questions.extend(other.questions);
+    }
+}
+
+/// Parses a command that a script calls. As in Redis, some error texts differ from those for a command from a client.
+fn parse_in_script(command: &Arguments, is_read_only: bool) -> Result<ParsedCommand, Fault> {
+    const UNKNOWN: Fault = Fault::Other("ERR Unknown Redis command called from script");
+    const COUNT: Fault = Fault::Other("ERR Wrong number of args calling Redis command from script");
+    const READ_ONLY: Fault =
+        Fault::Other("ERR Write commands are not allowed from read-only scripts.");
+    let row = table::find(command.get(0)).ok_or(UNKNOWN)?;
+    if !has_count(command, row.arity) {
+        return Err(COUNT);
+    }
+    if is_read_only && (row.is_write || matches!(row.name, "publish" | "spublish")) {
+        return Err(READ_ONLY);
+    }
+    match table::parse(command) {
+        Err(Fault::UnknownSubcommand { .. }) => Err(UNKNOWN),
+        Err(Fault::Count(_)) => Err(COUNT),
+        _ if NOT_IN_SCRIPTS.contains(&row.name) => Err(NOT_ALLOWED),
+        parsed => parsed.map(ParsedCommand::without_blocking),
+    }
+}
+
+const NOT_ALLOWED: Fault = Fault::Other("ERR This Redis command is not allowed from script");
+
+/// Executes the commands of a script that uses one key.
+pub(super) struct SingleKey {
+    pub(super) name: Bytes,
+    pub(super) entry: Entry,
+    pub(super) is_read_only: bool,
+    /// The script called a command that needs more than its declared key. Its result is discarded, and it runs again as
+    /// a transaction.
+    pub(super) needs_more: bool,
+    pub(super) work: ScriptWork,
+    /// The seed of `math.random`.
+    pub(super) seed: u64,
+}
+
+impl Host for SingleKey {
+    fn call(&mut self, command: Arguments) -> Reply {
+        match parse_in_script(&command, self.is_read_only) {
+            Err(fault) => fault.into(),
+            Ok(ParsedCommand::Call(call)) if call.uses_only(&self.name) => {
+                let reply = call.apply_to_one(&mut self.entry);
+                let value_bytes = self.entry.raw().map_or(0, Bytes::len);
+                self.work.note_command(&call, value_bytes);
+                reply
+            }
+            Ok(ParsedCommand::Node(About::Time)) => {
+                about::time(self.entry.now_millis().cast_unsigned())
+            }
+            Ok(_) => {
+                self.needs_more = true;
+                Reply::Null
+            }
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.needs_more || self.work.is_over()
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.needs_more || self.work.is_overdue()
+    }
+
+    fn seed(&self) -> u64 {
+        self.seed
+    }
+}
+
+/// Executes the commands of a script that may use any key.
+pub(super) struct Keyspace {
+    pub(super) port: Arc<Port>,
+    pub(super) database: Database,
+    pub(super) access: Access,
+    pub(super) is_read_only: bool,
+    pub(super) state: TransactionState,
+    pub(super) missing: Missing,
+    /// Number of commands such as KEYS or RANDOMKEY that this run has answered from `state.answers`. It is added to the
+    /// seed, so that successive RANDOMKEY calls can return different keys.
+    pub(super) questions: u64,
+    pub(super) work: ScriptWork,
+    /// The seed of `math.random`.
+    pub(super) seed: u64,
+}
+
+impl Keyspace {
+    fn apply(&mut self, call: &Call, command: &Arguments) -> Result<Reply, ApiError> {
+        let guard = &self.port.guard;
+        let op = if call.is_write { Op::Update } else { Op::Get };
+        let keys = call.keys_in(self.database).map(|(database, name)| {
+            let key = key_of(&guard.limits, database, name.clone())?;
+            guard.check_key(&self.access, op, &key)?;
+            Ok(key)
+        });
+        let keys: Vec<Key> = keys.collect::<Result<_, ApiError>>()?;
+        let workspace = &mut self.state.workspace;
+        let reply = workspace.apply(&keys, call);
+        self.work.note_command(call, workspace.bytes_of(&keys));
+        if reply.is_none() {
+            for key in &keys {
+                self.request(key);
+            }
+        } else if call.is_write {
+            workspace.detach(&keys, command.buffer());
+        }
+        self.state.reserve_memory();
+        Ok(reply.unwrap_or(Reply::Null))
+    }
+
+    /// Reports a key as missing, unless it has been read or reported.
+    fn request(&mut self, key: &Key) {
+        let state = &mut self.state;
+        if state.workspace.contains(key) || state.requested_keys.contains(key) {
+            return;
+        }
+        // The name is a slice of the command, and would keep the command's values in memory.
+        let key = Key::new(Bytes::copy_from_slice(key.bytes()));
+        state.workspace.charge(key.bytes().len() + UNDECLARED_BYTES);
+        state.requested_keys.insert(key.clone());
+        self.missing.keys.push(key);
+    }
+
+    /// Keeps a message until the script has ended. Returns the number of subscribers that it would reach now.
+    fn publish(&mut self, channel: Topic, message: Bytes, command: &Arguments) -> Reply {
+        const LARGE: Fault = Fault::Other(
+            "ERR shard-cache: the messages of a script can have at most 8 MiB together",
+        );
+        self.state.message_bytes += command.size() + size_of::<ChannelCommand>();
+        if self.state.message_bytes > MESSAGE_BYTES_MAX {
+            return LARGE.into();
+        }
+        let reach = Question::Channels(ChannelCommand::Reach(channel.clone()));
+        let reply = self.ask(
+            reach,
+            &Arguments::of_parts(&[command.get(0), command.get(1)]),
+        );
+        if matches!(reply, Reply::Integer(_)) {
+            self.state
+                .messages
+                .push(ChannelCommand::Publish(channel, message));
+        }
+        reply
+    }
+
+    fn ask(&mut self, question: Question, command: &Arguments) -> Reply {
+        if let Question::Channels(ChannelCommand::Publish(channel, message)) = question {
+            return self.publish(channel, message, command);
+        }
+        let asked = (self.database, command.bytes_from(0));
+        if let Some(answer) = self.state.answers.get(&asked) {
+            let changes = self.state.workspace.changed_keys(self.database);
+            self.questions += 1;
+            let seed = self.state.seed.wrapping_add(self.questions);
+            let seed = xxhash_rust::xxh3::xxh3_64(&seed.to_le_bytes());
+            return pending_keys::adapt(&question, answer.clone(), changes, seed);
+        }
+        let placeholder = match question {
+            Question::Scan(_) => Reply::Array(vec![Reply::text("0"), Reply::Array(Vec::new())]),
+            Question::Keys(_) | Question::Channels(ChannelCommand::List(..)) => {
+                Reply::Array(Vec::new())
+            }
+            Question::Channels(ChannelCommand::Subscribers(ref channels)) => {
+                let zero = |it: &Topic| [Reply::Bytes(it.name.clone()), Reply::Integer(0)];
+                Reply::Array(channels.iter().flat_map(zero).collect())
+            }
+            Question::RandomKey => Reply::Null,
+            Question::Count | Question::Channels(_) => Reply::Integer(0),
+            _ => return NOT_ALLOWED.into(),
+        };
+        // RANDOMKEY reads a whole page of keys, because the script may have deleted some of them.
+        let question = match question {
+            Question::RandomKey => Question::Scan(ScanOptions::FIRST),
+            question => question,
+        };
+        if self.state.requested_questions.insert(asked.clone()) {
+            self.state
+                .workspace
+                .charge(command.size() + UNDECLARED_BYTES);
+            self.state.reserve_memory();
+            self.missing.questions.push((asked, question));
+        }
+        placeholder
+    }
+}
+
+impl Host for Keyspace {
+    fn call(&mut self, command: Arguments) -> Reply {
+        match parse_in_script(&command, self.is_read_only) {
+            Err(fault) => fault.into(),
+            Ok(ParsedCommand::Call(call)) => self
+                .apply(&call, &command)
+                .unwrap_or_else(|it| refused(&it)),
+            Ok(ParsedCommand::Cluster(question)) => {
+                match authorize_question(&self.access, &question) {
+                    Ok(()) => self.ask(question, &command),
+                    Err(denied) => refused(&self.port.guard.refused(denied)),
+                }
+            }
+            Ok(ParsedCommand::Node(About::Time)) => {
+                about::time(self.state.now_millis.unwrap_or_default())
+            }
+            Ok(ParsedCommand::Node(question)) => {
+                about::answer(&self.port, PortKind::Standalone, question)
+            }
+            Ok(ParsedCommand::Session(SessionCommand::Select(database))) => {
+                self.database = database;
+                OK
+            }
+            Ok(_) => NOT_ALLOWED.into(),
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.work.is_over()
+    }
+
+    fn is_overdue(&self) -> bool {
+        // The transaction then fails, whatever the script returns.
+        self.state.workspace.is_too_large() || self.work.is_overdue()
+    }
+
+    fn seed(&self) -> u64 {
+        self.seed
+    }
+}
+
+/// Commands that scripts cannot execute. Redis also forbids them, except FLUSHALL and FLUSHDB.
+const NOT_IN_SCRIPTS: [&str; 18] = [
+    "auth",
+    "client",
+    "config",
+    "discard",
+    "eval",
+    "eval_ro",
+    "evalsha",
+    "evalsha_ro",
+    "exec",
+    "flushall",
+    "flushdb",
+    "hello",
+    "multi",
+    "quit",
+    "reset",
+    "script",
+    "unwatch",
+    "watch",
+];

@@ -1,0 +1,330 @@
+//! A command that is ready to be executed.
+
+use std::sync::Arc;
+
+use super::{
+    access_set::AccessSet,
+    blocking::Blocked,
+    requests::{Form, Requests, encoded_reply, refused, update_of},
+    scripts::ScriptStep,
+    transactions::{Item, Transaction, Watched},
+};
+use crate::{
+    clock::BoxFuture,
+    coordinator::{Command, Set},
+    frontend::ApiError,
+    key::{Database, Key},
+    resp::{
+        commands::{
+            call::{Call, KeyFunction, split_replies},
+            command::{ChannelCommand, Keys, Question},
+            entry::Caller,
+        },
+        push::tracking::Tracked,
+        wire::{fault::Fault, reply::Reply},
+    },
+    telemetry::traces::Span,
+};
+
+pub(in crate::resp) enum Step {
+    /// The reply is known.
+    Answer(Reply),
+    /// A request on one key that the coordinator supports directly, such as GET or an unconditional SET.
+    Plain(Key, Command, Form),
+    /// Deletes a key, and returns whether it had a value.
+    Delete(Key),
+    /// A command that computes its reply, and possibly a new value, from the current value of one key.
+    Call(Key, Call, Caller),
+    /// MGET, MSET, DEL or EXISTS, executed as a separate request for each key.
+    Each(Database, Keys),
+    /// A command on the whole cluster, such as KEYS, FLUSHDB or SCRIPT LOAD.
+    Ask(Database, Question),
+    Watch(Vec<Watched>),
+    /// Commands on several keys that are executed together.
+    Transaction(Box<Transaction>),
+    Script(Box<ScriptStep>, Caller),
+    /// A command that may wait for a key, such as BLPOP. A connection runs no other command at the same time.
+    Block(Box<Blocked>),
+    /// A command on the connection that needs the answers of other nodes, such as SUBSCRIBE.
+    Task(BoxFuture<Reply>),
+    /// A command of a client that has CLIENT TRACKING on.
+    Tracked(Box<(Self, Tracked)>),
+}
+
+impl Step {
+    pub(in crate::resp) fn access_set(&self) -> AccessSet {
+        let key = |key: &Key, is_write| AccessSet::Key {
+            hash: key.hash(),
+            is_write,
+        };
+        match self {
+            Self::Answer(_) => AccessSet::Empty,
+            Self::Plain(it, command, _) => key(it, command.op().is_write()),
+            Self::Delete(it) => key(it, true),
+            Self::Call(it, call, _) => key(it, call.is_write),
+            Self::Transaction(transaction) => transaction
+                .single_key()
+                .map_or(AccessSet::Many, |it| key(it, true)),
+            Self::Ask(_, Question::Channels(ChannelCommand::Publish(..))) => AccessSet::Message,
+            Self::Tracked(tracked) => tracked.0.access_set(),
+            Self::Watch(_)
+            | Self::Each(..)
+            | Self::Ask(..)
+            | Self::Script(..)
+            | Self::Block(_)
+            | Self::Task(_) => AccessSet::Many,
+        }
+    }
+
+    /// The key of a single-key command, or the first key of a script. `None` for all other steps, including
+    /// transactions.
+    pub(in crate::resp) fn first_key(&self) -> Option<&Key> {
+        match self {
+            Self::Delete(key) => Some(key),
+            _ => self.inline_key(),
+        }
+    }
+
+    /// The key of a command that has a fast path. If this node is the only owner of the key, it tries to execute the
+    /// command synchronously, without creating a future.
+    pub(in crate::resp) fn inline_key(&self) -> Option<&Key> {
+        match self {
+            Self::Plain(key, ..) | Self::Call(key, ..) => Some(key),
+            Self::Script(script, _) => script.keys.first(),
+            _ => None,
+        }
+    }
+
+    pub(in crate::resp) const fn is_set(&self) -> bool {
+        matches!(self, Self::Plain(_, Command::Set { .. }, _))
+    }
+
+    /// The key, value and time to live if this step is an unconditional SET.
+    pub(in crate::resp) fn set(&self) -> Option<Set> {
+        match self {
+            Self::Plain(key, Command::Set { value, ttl }, _) => Some(Set {
+                key: key.clone(),
+                value: value.clone(),
+                ttl: *ttl,
+            }),
+            _ => None,
+        }
+    }
+
+    /// Returns the parts of this step if it is a `Call` that may change its key. If such calls on one key follow each
+    /// other, they are executed as one atomic update.
+    pub(in crate::resp) const fn change(&self) -> Option<(&Key, &Call, Caller)> {
+        match self {
+            Self::Call(key, call, caller) if call.is_write => Some((key, call, *caller)),
+            _ => None,
+        }
+    }
+
+    /// Executes the command. `span` is set if the request is traced. Rare commands are boxed, so that the futures of a
+    /// Get and a Set are small.
+    pub(in crate::resp) async fn run(self, requests: Requests, span: Option<Box<Span>>) -> Reply {
+        match self {
+            Self::Plain(key, command, form) => requests.plain((key, command), form, span).await,
+            Self::Call(key, call, caller) if call.is_write => {
+                let function = Arc::new(KeyFunction::single(call, caller));
+                requests.change(key, function, span).await
+            }
+            other => Box::pin(other.run_rare(requests)).await,
+        }
+    }
+
+    async fn run_rare(self, requests: Requests) -> Reply {
+        match self {
+            Self::Answer(reply) => reply,
+            Self::Plain(key, command, form) => requests.plain((key, command), form, None).await,
+            Self::Delete(key) => match requests.delete(key).await {
+                Ok(done) => Form::Found.reply(done),
+                Err(refusal) => refused(&refusal),
+            },
+            Self::Call(key, call, caller) if call.is_write => {
+                let function = Arc::new(KeyFunction::single(call, caller));
+                requests.change(key, function, None).await
+            }
+            Self::Call(key, call, caller) => {
+                requests.read(key, KeyFunction::single(call, caller)).await
+            }
+            Self::Each(database, keys) => requests.ask_many(database, keys).await,
+            Self::Ask(database, question) => requests.ask_cluster(database, question).await,
+            Self::Watch(watched) => requests.watch(&watched).await,
+            Self::Transaction(transaction) => requests.transact(*transaction).await,
+            Self::Script(script, caller) => requests.run_script(script, caller).await,
+            Self::Block(blocked) => blocked.run(&requests).await,
+            Self::Task(task) => task.await,
+            Self::Tracked(tracked) => tracked.0.run_tracked(requests, tracked.1).await,
+        }
+    }
+
+    fn run_tracked(self, requests: Requests, tracked: Tracked) -> BoxFuture<Reply> {
+        Box::pin(async move {
+            let reply = self
+                .run_rare(requests.tracked_by(Some(tracked.clone())))
+                .await;
+            // The connection reads the remaining values of a large MGET without this step.
+            if let Reply::Begun(begun) = &reply {
+                let (_, _, rest) = &**begun;
+                for name in &rest.names {
+                    tracked
+                        .watch(&Key::new(rest.database.stored(name.clone())))
+                        .await;
+                }
+            }
+            reply
+        })
+    }
+
+    /// Whether a client may keep a local copy of what the command returns. `None` if the command uses no key.
+    pub(in crate::resp) fn is_cacheable(&self) -> Option<bool> {
+        Some(match self {
+            Self::Plain(_, command, _) => !command.op().is_write(),
+            Self::Call(_, call, _) => !call.is_write,
+            Self::Each(_, keys) => matches!(keys, Keys::Get(_) | Keys::Exist(_)),
+            Self::Transaction(transaction) => transaction.items.iter().any(Item::may_read),
+            Self::Script(..) => true,
+            Self::Delete(_) => false,
+            Self::Answer(_)
+            | Self::Ask(..)
+            | Self::Watch(_)
+            | Self::Block(_)
+            | Self::Task(_)
+            | Self::Tracked(_) => return None,
+        })
+    }
+}
+
+impl Requests {
+    /// Executes a script.
+    async fn run_script(&self, script: Box<ScriptStep>, caller: Caller) -> Reply {
+        if let Err(reply) = self.find_script(&script).await {
+            return reply;
+        }
+        if let Some((key, call)) = script.call() {
+            let (key, function) = (key.clone(), KeyFunction::single(call, caller));
+            let reply = if !function.is_write() {
+                self.read(key, function).await
+            } else {
+                self.change(key, Arc::new(function), None).await
+            };
+            if !Fault::MoreKeys.is_in(&reply) {
+                return reply;
+            }
+        }
+        let transaction = Transaction {
+            items: vec![Item::Script(script)],
+            watched: Vec::new(),
+            is_exec: false,
+            caller,
+        };
+        self.next_turn().transact(transaction).await
+    }
+
+    /// Executes one request. Reserves memory for a large value in the reply. If no memory is available, the connection
+    /// reads the value again after it has written all earlier replies.
+    async fn plain(
+        &self,
+        (key, command): (Key, Command),
+        form: Form,
+        span: Option<Box<Span>>,
+    ) -> Reply {
+        let again = matches!(command, Command::Get).then(|| key.clone());
+        let span = span.or_else(|| self.route.guard.begin_command_span(command.op()));
+        let reply = match self.ask_traced(key, command, span).await {
+            Ok(done) => form.reply(done),
+            Err(refusal) => return refused(&refusal),
+        };
+        match again {
+            Some(key) => self.route.reserve(reply, &key),
+            None => reply,
+        }
+    }
+
+    /// Executes consecutive commands on one key as one atomic update. Returns an array with the reply to each, or a
+    /// null array if the commands are a transaction whose watched key has changed.
+    pub(in crate::resp) async fn change_together(
+        &self,
+        key: Key,
+        function: Arc<KeyFunction>,
+    ) -> Reply {
+        let count = function.calls.len();
+        match self.ask(key, update_of(function)).await {
+            Ok(done) => match encoded_reply(done) {
+                // The watched key has changed.
+                Reply::Encoded(replies) if replies.is_empty() => Reply::NullArray,
+                Reply::Encoded(replies) => Reply::Array(split_replies(replies)),
+                reply => reply,
+            },
+            Err(refusal) => Reply::Array(vec![refused(&refusal); count]),
+        }
+    }
+
+    /// Executes consecutive commands of a pipeline on one key as one atomic update. If their replies are too large for
+    /// one update, further updates execute the remaining commands.
+    pub(in crate::resp) async fn change_pipeline(
+        mut self,
+        key: Key,
+        function: KeyFunction,
+    ) -> Reply {
+        let (mut function, mut replies) = (Arc::new(function), Vec::new());
+        loop {
+            let next = self.change_together(key.clone(), Arc::clone(&function));
+            let Reply::Array(next) = next.await else {
+                return Reply::Array(replies);
+            };
+            if next.len() > 1 && Fault::OutOfMemory.is_in(&next[0]) {
+                replies.extend(Box::pin(self.change_each(&key, &function)).await);
+                return Reply::Array(replies);
+            }
+            let is_executed = |reply: &&Reply| !Fault::LargeReplies.is_in(reply);
+            let executed = next.iter().take_while(is_executed).count();
+            replies.extend(next.into_iter().take(executed));
+            if executed == 0 || executed >= function.calls.len() {
+                return Reply::Array(replies);
+            }
+            function = Arc::new(KeyFunction {
+                calls: function.calls[executed..].into(),
+                ..KeyFunction::clone(&function)
+            });
+            self = self.next_turn();
+        }
+    }
+
+    /// Executes each command as an update of its own, so that owners without room reject only those that need more.
+    async fn change_each(&self, key: &Key, function: &KeyFunction) -> Vec<Reply> {
+        let mut replies = Vec::with_capacity(function.calls.len());
+        for call in &function.calls {
+            let single = Arc::new(KeyFunction::single(call.clone(), function.caller));
+            replies.push(self.next_turn().change(key.clone(), single, None).await);
+        }
+        replies
+    }
+
+    /// Repeats a read whose result was dropped for lack of memory. `bytes` is the last known size of the value.
+    pub(in crate::resp) async fn read_deferred(&self, key: Key, mut bytes: usize) -> Reply {
+        loop {
+            // Reserve from the node's budget of in-flight bytes, not from the connection's. Later commands may hold the
+            // connection's budget, and cannot release it before this reply is written.
+            let room = match self.route.guard.transit.reserve(bytes).await {
+                Ok(room) => room,
+                Err(overloaded) => return refused(&overloaded.into()),
+            };
+            let reply = match self.ask(key.clone(), Command::Get).await {
+                Ok(done) => Form::Value.reply(done),
+                Err(refusal) => return refused(&refusal),
+            };
+            match reply {
+                Reply::Bytes(value) if value.len() > bytes => bytes = value.len(),
+                Reply::Bytes(value) => return Reply::Bytes(room.attach_to(value)),
+                reply => return reply,
+            }
+        }
+    }
+}
+
+/// A step that only replies with this error, in the format of Redis.
+pub(in crate::resp) fn answer(refusal: impl Into<ApiError>) -> Step {
+    Step::Answer(refused(&refusal.into()))
+}

@@ -1,0 +1,329 @@
+//! MULTI, EXEC and WATCH, and commands on several keys. Such a command is executed as a transaction of its own.
+//!
+//! If each command has one key, the commands on each key are combined into a *function*, which computes the replies and
+//! the new value from the key's value in one atomic update. All other transactions read their keys, execute their
+//! commands on these values (`several_keys`), and store the changes (`commit`).
+
+mod commit;
+mod several_keys;
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+};
+
+use futures_util::future::join_all;
+
+use super::{
+    requests::{Requests, refused},
+    scripts::ScriptStep,
+};
+use crate::{
+    coordinator::Command,
+    frontend::ApiError,
+    key::{Database, Key},
+    resp::{
+        commands::{
+            call::{Call, KeyFunction, Replies, ReplyLimit, WatchedState, split_replies},
+            command::{ChannelCommand, Question},
+            entry::Caller,
+        },
+        push::pubsub,
+        wire::{
+            fault::Fault,
+            reply::{OK, Reply},
+        },
+    },
+};
+
+/// Maximum number of requests that one transaction or WATCH has in progress at a time.
+const CONCURRENT_REQUESTS: usize = 64;
+
+/// A watched key, with its newest version and whether it had a value when it was first watched. Clones share this
+/// state.
+#[derive(Clone, Debug)]
+pub(in crate::resp) struct Watched {
+    pub(in crate::resp) key: Key,
+    state: Arc<OnceLock<WatchedState>>,
+}
+
+impl Watched {
+    pub(in crate::resp) fn new(key: Key) -> Self {
+        Self {
+            key,
+            state: Arc::default(),
+        }
+    }
+
+    /// The state that WATCH has read. `None` if that read failed.
+    pub(in crate::resp) fn state(&self) -> Option<WatchedState> {
+        self.state.get().copied()
+    }
+}
+
+/// A command of a transaction.
+#[derive(Debug)]
+pub(in crate::resp) enum Item {
+    /// A command whose reply is known without reading a key, such as PING or a rejected command.
+    Answer(Reply),
+    /// A command on these keys.
+    Call(Vec<Key>, Call),
+    /// A question: a command on the whole cluster, such as KEYS or FLUSHDB. It is not isolated from other clients.
+    Ask(Database, Question),
+    /// A script. It runs on the values that the transaction has read.
+    Script(Box<ScriptStep>),
+}
+
+impl Item {
+    /// The keys that the command names in its arguments. A script may access further keys.
+    fn keys(&self) -> &[Key] {
+        match self {
+            Self::Call(keys, _) => keys,
+            Self::Script(script) => &script.keys,
+            Self::Answer(_) | Self::Ask(..) => &[],
+        }
+    }
+
+    /// Whether the command is a script, or only reads its keys.
+    pub(in crate::resp) const fn may_read(&self) -> bool {
+        match self {
+            Self::Call(_, call) => !call.is_write,
+            Self::Script(_) => true,
+            Self::Answer(_) | Self::Ask(..) => false,
+        }
+    }
+
+    fn may_write(&self) -> bool {
+        match self {
+            Self::Call(_, call) => call.is_write,
+            Self::Script(script) => !script.is_read_only,
+            Self::Answer(_) | Self::Ask(..) => false,
+        }
+    }
+}
+
+/// Commands that are executed together.
+#[derive(Debug)]
+pub(in crate::resp) struct Transaction {
+    pub(in crate::resp) items: Vec<Item>,
+    pub(in crate::resp) watched: Vec<Watched>,
+    /// Whether this is an EXEC, whose reply is an array with the replies of all commands. Otherwise `items` has one
+    /// command, whose reply is returned directly.
+    pub(in crate::resp) is_exec: bool,
+    pub(in crate::resp) caller: Caller,
+}
+
+impl Transaction {
+    /// Groups the indexes of the commands by key, if each key can be handled on its own.
+    ///
+    /// That requires that each command has one key. It also requires that no key is watched, or that the only watched
+    /// key is the only key that the commands use.
+    fn by_key(&self) -> Option<Vec<(&Key, Vec<usize>)>> {
+        let mut places: HashMap<&Key, usize> = HashMap::new();
+        let mut groups: Vec<(&Key, Vec<usize>)> = Vec::new();
+        for (place, item) in self.items.iter().enumerate() {
+            let key = match item {
+                Item::Answer(_) => continue,
+                Item::Call(keys, _) => match &keys[..] {
+                    [key] => key,
+                    _ => return None,
+                },
+                Item::Ask(..) | Item::Script(_) => return None,
+            };
+            let group = *places.entry(key).or_insert_with(|| {
+                groups.push((key, Vec::new()));
+                groups.len() - 1
+            });
+            groups[group].1.push(place);
+        }
+        let is_independent = match (&self.watched[..], &groups[..]) {
+            ([], _) => true,
+            ([watched], [(key, _)]) => watched.key == **key,
+            _ => false,
+        };
+        is_independent.then_some(groups)
+    }
+
+    /// The key, if there is only one.
+    pub(in crate::resp) fn single_key(&self) -> Option<&Key> {
+        match &self.by_key()?[..] {
+            [(key, _)] => Some(key),
+            _ => None,
+        }
+    }
+}
+
+/// Why an attempt of a transaction did not complete.
+enum Unfinished {
+    /// Another client has changed or leased a key. Nothing was stored.
+    Conflict,
+    /// The attempt ran without leases but has changed values, so the transaction must lease these keys and read them
+    /// again. Nothing was stored.
+    NeedsLeases(Vec<Key>),
+    Failed(Reply),
+}
+
+/// Combines the commands at these indexes, which all use the same key, into one atomic update of that key.
+fn function_of(transaction: &Transaction, places: &[usize]) -> KeyFunction {
+    let calls = places
+        .iter()
+        .filter_map(|place| match &transaction.items[*place] {
+            Item::Call(_, call) => Some(call.clone()),
+            Item::Answer(_) | Item::Ask(..) | Item::Script(_) => None,
+        });
+    let watched = transaction.watched.first().and_then(Watched::state);
+    KeyFunction {
+        watched: watched.map(Box::new),
+        ..KeyFunction::of(calls, Replies::Transaction, transaction.caller)
+    }
+}
+
+impl Requests {
+    /// Executes WATCH: records the newest version of each key, and whether the key has a value.
+    pub(in crate::resp) async fn watch(&self, watched: &[Watched]) -> Reply {
+        for some in watched.chunks(CONCURRENT_REQUESTS) {
+            let turn = &self.next_turn();
+            let reads = some.iter().map(|watched| async move {
+                let done = turn.ask(watched.key.clone(), Command::Exists).await?;
+                // If the key is already watched, keeps the state from the first WATCH. EXEC compares with that state.
+                watched.state.get_or_init(|| WatchedState {
+                    newest: done.version,
+                    has_value: done.found,
+                });
+                Ok::<_, ApiError>(())
+            });
+            if let Some(refusal) = join_all(reads).await.into_iter().find_map(Result::err) {
+                return refused(&refusal);
+            }
+        }
+        OK
+    }
+
+    /// Executes a transaction. Its messages are published after its changes are stored.
+    pub(in crate::resp) async fn transact(&self, mut transaction: Transaction) -> Reply {
+        let mut messages = Vec::new();
+        for (place, item) in transaction.items.iter_mut().enumerate() {
+            if let Item::Ask(_, Question::Channels(publish @ ChannelCommand::Publish(..))) = item {
+                messages.push((place, publish.clone()));
+                *item = Item::Answer(Reply::Null);
+            }
+        }
+        let mut reply = self.transact_without_messages(transaction).await;
+        if let Reply::Array(replies) = &mut reply {
+            let (places, messages): (Vec<_>, _) = messages.into_iter().unzip();
+            let counts = pubsub::execute_all(&self.route.guard, messages).await;
+            places
+                .into_iter()
+                .zip(counts)
+                .for_each(|(place, count)| replies[place] = count);
+        }
+        reply
+    }
+
+    async fn transact_without_messages(&self, transaction: Transaction) -> Reply {
+        if transaction.is_exec {
+            let is_question = |item: &Item| matches!(item, Item::Ask(..));
+            if transaction.items.iter().any(is_question) {
+                return Box::pin(self.transact_in_parts(transaction)).await;
+            }
+            if let Some(groups) = transaction.by_key() {
+                return self.transact_by_key(&transaction, groups).await;
+            }
+        }
+        self.transact_on_several_keys(&transaction).await
+    }
+
+    /// Executes a transaction that contains questions (commands such as KEYS). The commands between two questions run
+    /// as a transaction of their own.
+    async fn transact_in_parts(&self, transaction: Transaction) -> Reply {
+        let (mut replies, mut watched) = (Vec::new(), transaction.watched);
+        let mut items = transaction.items.into_iter().peekable();
+        loop {
+            let is_command = |item: &Item| !matches!(item, Item::Ask(..));
+            let commands: Vec<Item> = std::iter::from_fn(|| items.next_if(is_command)).collect();
+            // The first part checks the watched keys, even without commands.
+            if !(commands.is_empty() && watched.is_empty()) {
+                let part = Transaction {
+                    items: commands,
+                    watched: std::mem::take(&mut watched),
+                    is_exec: true,
+                    caller: transaction.caller,
+                };
+                let count = part.items.len();
+                match self.transact_without_messages(part).await {
+                    Reply::Array(more) => replies.extend(more),
+                    failed if replies.is_empty() => return failed,
+                    // Earlier parts have been executed, and a single error reply would suggest that nothing was. Each
+                    // command of the failed part gets the error instead.
+                    failed => replies.extend(vec![failed; count]),
+                }
+            }
+            match items.next() {
+                Some(Item::Ask(database, question)) => {
+                    replies.push(self.next_turn().ask_cluster(database, question).await);
+                }
+                _ => return Reply::Array(replies),
+            }
+        }
+    }
+
+    /// Executes the commands on each key as one atomic update of that key.
+    async fn transact_by_key(
+        &self,
+        transaction: &Transaction,
+        groups: Vec<(&Key, Vec<usize>)>,
+    ) -> Reply {
+        // If WATCH could not read a key, the transaction is aborted.
+        if transaction.watched.iter().any(|it| it.state().is_none()) {
+            return Reply::NullArray;
+        }
+        let mut replies = transaction.items.iter().map(|item| match item {
+            Item::Answer(reply) => reply.clone(),
+            Item::Call(..) | Item::Ask(..) | Item::Script(_) => Reply::Null,
+        });
+        let mut replies: Vec<Reply> = replies.by_ref().collect();
+        let mut limit = ReplyLimit::default();
+        for some in groups.chunks(CONCURRENT_REQUESTS) {
+            let turn = self.next_turn();
+            let answers = some.iter().map(|(key, places)| {
+                let function = function_of(transaction, places);
+                turn.answer_together((*key).clone(), function, limit.is_exceeded())
+            });
+            for ((_, places), answer) in some.iter().zip(join_all(answers).await) {
+                limit.count(&answer);
+                let Reply::Array(answers) = answer else {
+                    // The watched key has changed.
+                    return answer;
+                };
+                for (place, reply) in places.iter().zip(answers) {
+                    replies[*place] = reply;
+                }
+            }
+        }
+        let is_refused = |reply: &Reply| Fault::LargeReplies.is_in(reply);
+        if groups.len() == 1 && replies.iter().any(is_refused) {
+            return Fault::LargeReplies.into();
+        }
+        Reply::Array(replies)
+    }
+
+    /// Executes the commands of a transaction on one key. `is_refused` means that earlier replies have exceeded the
+    /// size limit of `ReplyLimit`.
+    ///
+    /// The commands are then not executed, and each gets an error.
+    async fn answer_together(&self, key: Key, function: KeyFunction, is_refused: bool) -> Reply {
+        if is_refused {
+            return Reply::Array(vec![Fault::LargeReplies.into(); function.calls.len()]);
+        }
+        if function.is_write() || function.watched.is_some() {
+            return self.change_together(key, Arc::new(function)).await;
+        }
+        // An atomic update would give the key a new version, which invalidates the local copies of clients.
+        let count = function.calls.len();
+        match self.read(key, function).await {
+            Reply::Encoded(replies) => Reply::Array(split_replies(replies)),
+            Reply::Array(replies) => Reply::Array(replies),
+            error => Reply::Array(vec![error; count]),
+        }
+    }
+}
