@@ -11,9 +11,9 @@
 //! - [`cluster`]: the nodes of a run; [`recorder`]: records their history
 //! - [`workload`], `updates`, `redis`, `keyspace`, `notifications`: clients; [`client_request`]: their requests;
 //!   [`faults`]: fault injection
-//! - [`plant`]: known bugs that test the checker
+//! - [`plant`], `client_bugs`: known bugs that test the checker; [`known_bugs`]: a run that reveals each
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
-//! - [`logs`]: the nodes' logs; [`repeats`]: messages that nodes send repeatedly
+//! - [`repeats`]: messages that nodes send repeatedly
 //! - [`options`]: the parameters of a run, which `seed_options` and `turnover` derive from a seed; [`run`](mod@run):
 //!   its steps; [`paths`]: how often nodes took rare code paths
 //! - `invariants`: invariants of slot reconfiguration, checked inside the nodes; `availability`, `disturbance`: checks
@@ -30,6 +30,7 @@
 
 mod availability;
 pub mod cli;
+mod client_bugs;
 pub mod client_request;
 pub mod cluster;
 mod disk;
@@ -39,7 +40,7 @@ pub mod fault;
 pub mod faults;
 mod invariants;
 mod keyspace;
-pub mod logs;
+pub mod known_bugs;
 pub mod node;
 mod notifications;
 pub mod options;

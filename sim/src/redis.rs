@@ -15,13 +15,13 @@ use bytes::{Buf as _, Bytes};
 use shard_cache::resp::{InProcessClient, Port};
 
 use crate::{
+    client_bugs,
     client_request::{Content, VALUE_BYTES_MIN, key_name},
     cluster::Cluster,
     history::{
         Change, Condition, Consistency, Degrade, Operation, Outcome, RecordedResponse, Request,
         Response, ValueId,
     },
-    plant::client_side,
     port,
     world::Nanos,
 };
@@ -156,7 +156,7 @@ async fn transact(
     world.sleep(round_trip).await;
     let sent_ns = world.now();
     let commands: Vec<_> = changes.iter().map(|change| change.command()).collect();
-    let mut reply = client_side::transact(cluster.options().plant, client, &commands).await;
+    let mut reply = client_bugs::transact(cluster.options().plant, client, &commands).await;
     let reply = Reply::decode(&mut reply);
     let name = match reply {
         Some(Reply::Null) => "transaction aborted",

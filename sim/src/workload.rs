@@ -5,11 +5,11 @@ use std::{ops::Range, time::Duration};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 
 use crate::{
+    client_bugs,
     client_request::{ClientRequest, EMPTY_ID, VALUE_BYTES_MIN, key_name},
     cluster::Cluster,
     history::{Consistency, Degrade, Operation, Outcome, Request, TimeToLive, ValueId},
     options::Load,
-    plant::client_side,
     port,
     world::{Nanos, nanos},
 };
@@ -213,7 +213,7 @@ async fn execute(cluster: &Cluster, ask: ClientRequest) -> Outcome {
         return Outcome::Failed(port::reason("connection refused"));
     };
     let client = cluster.clone();
-    let request = async move { client_side::execute(&client, &api, ask).await };
+    let request = async move { client_bugs::execute(&client, &api, ask).await };
     let outcome = cluster.request(ask.node, ask.patience, request).await;
     outcome.unwrap_or_else(|why| port::unanswered(&ask, why))
 }

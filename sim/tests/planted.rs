@@ -6,13 +6,14 @@
 use clap::ValueEnum as _;
 use shard_cache_sim::{
     cli::mutants::{MutantResult, try_bug},
-    plant::{PlantedBug, known},
+    known_bugs,
+    plant::PlantedBug,
 };
 
 #[test]
 fn two_planted_bugs_are_caught() {
     for plant in [PlantedBug::AckBeforeStore, PlantedBug::NoTombstone] {
-        let result = try_bug(&known::options(plant).expect("a known run"), plant);
+        let result = try_bug(&known_bugs::options(plant).expect("a known run"), plant);
         assert!(
             matches!(result, MutantResult::Caught(_)),
             "{plant}: {result:?}"
@@ -23,6 +24,6 @@ fn two_planted_bugs_are_caught() {
 #[test]
 fn each_planted_bug_has_a_known_run() {
     for plant in PlantedBug::value_variants() {
-        assert!(known::options(*plant).is_some(), "{plant}");
+        assert!(known_bugs::options(*plant).is_some(), "{plant}");
     }
 }

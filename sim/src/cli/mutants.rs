@@ -18,11 +18,7 @@ use super::{
     run::{RunParameters, named},
     sweep::each,
 };
-use crate::{
-    check::Invariant,
-    options::Options,
-    plant::{PlantedBug, known},
-};
+use crate::{check::Invariant, known_bugs, options::Options, plant::PlantedBug};
 
 /// Arguments of `mutants`.
 #[derive(Args, Clone, Debug)]
@@ -73,7 +69,7 @@ pub fn run(arguments: &MutantsArguments) -> Exit {
     let mut missed = Vec::new();
     for plant in plants {
         let started = elapsed();
-        let known = known::options(plant).filter(|_| !arguments.search);
+        let known = known_bugs::options(plant).filter(|_| !arguments.search);
         let results = match known.map(|it| (it.seed, try_bug(&it, plant))) {
             Some(caught @ (_, MutantResult::Caught(_))) => BTreeMap::from([caught]),
             Some(_) => {

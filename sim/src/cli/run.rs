@@ -5,7 +5,7 @@ use std::{fs, io::BufWriter, path::PathBuf, time::Duration};
 use clap::{Args, ValueEnum};
 
 use super::{check::Exit, judged::JudgedRun, report_file::ReportArguments};
-use crate::{fault::FaultKind, history, logs, options::Options, plant::PlantedBug};
+use crate::{fault::FaultKind, history, options::Options, plant::PlantedBug, world::logs};
 
 /// Parses the name of a variant of `T`. For enums with many variants, use it instead of clap's own parser, which would
 /// list all names in the help text.

@@ -1,18 +1,16 @@
 //! Known bugs that are planted in simulated nodes, to verify that the checker finds them. Production code has no
 //! switches for them. Instead, this module modifies the messages, replies and settings of a node. Neither the checker
-//! nor the recorder knows of the bugs. `docs/internals/architecture.md` has a glossary of the terms.
+//! nor the recorder knows of the bugs. `docs/glossary.md` defines the terms.
 //!
 //! `shard-cache-sim run --seed 0 --plant no_tombstone` plants one bug in all nodes. For each bug,
-//! `known` has a run that reveals the bug.
+//! `crate::known_bugs` has a run that reveals the bug.
 //!
 //! - `wire`: messages from peers and the replies to them, including those of atomic updates
 //! - `slots`: replies about slots
 //! - `marks`: what an owner does when it is sealed
-//! - `client_side`: requests and replies between a node and its clients
-//! - this file: the node's settings and boot id. `crate::disk` has the bug that concerns the disk
+//! - this file: the node's settings and boot id. `crate::disk` has the bug that concerns the disk, and
+//!   `crate::client_bugs` those in requests and replies between a node and its clients
 
-pub(crate) mod client_side;
-pub mod known;
 pub(crate) mod marks;
 pub(crate) mod slots;
 pub(crate) mod wire;

@@ -12,8 +12,7 @@ use std::{
 use rand::seq::SliceRandom as _;
 use shard_cache::clock::BoxFuture;
 
-use super::{HostId, Shared, State};
-use crate::logs;
+use super::{HostId, Shared, State, logs};
 
 /// Identifies a task: its index in `Tasks::slots`, and how often that index was used before.
 pub(crate) type TaskId = (u32, u32);

@@ -8,7 +8,7 @@
 //!
 //! - `executor`: tasks, which belong to hosts and are dropped when the host crashes
 //! - `events`: the event heap and its timers
-//! - `trace`: a hash of all events, in order
+//! - `trace`: a hash of all events, in order; [`logs`]: the nodes' logs
 //! - [`clock`], [`workers`], [`datagrams`], [`streams`]: implementations of the interfaces that nodes use
 //! - `connections`: the state machine of [`streams`], which processes `segment`s
 //! - `hosts`: whether processes run or are paused, and their clocks; [`network`]: paths between hosts
@@ -24,6 +24,7 @@ pub mod datagrams;
 mod events;
 mod executor;
 mod hosts;
+pub mod logs;
 pub mod network;
 mod segment;
 pub mod streams;

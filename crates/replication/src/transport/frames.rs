@@ -27,7 +27,7 @@ use tokio_util::io::poll_read_buf;
 use crate::{
     clock::{BoxFuture, Clock},
     security::PeerSecurity,
-    transport::{MESSAGE_BYTES_MAX, dial::LinkConnection, peer_link::Outgoing},
+    transport::{MESSAGE_BYTES_MAX, dial::LinkConnection, peer_link::Outgoing, wire::expected},
 };
 
 /// The first bytes of a link in each direction.
@@ -44,8 +44,6 @@ const WRITE_BYTES_MAX: usize = 256 * 1024;
 const READ_BYTES: usize = 16 * 1024;
 /// Typical size of the reply to a write, in bytes.
 const REPLY_BYTES: usize = 16;
-/// Maximum number of operations or replies to allocate memory for before they are decoded.
-const EXPECTED_MAX: usize = 64;
 
 /// A connection that carries frames in both directions.
 pub struct Frames<S> {
@@ -142,12 +140,6 @@ fn take_frame(incoming: &mut BytesMut) -> io::Result<Option<Bytes>> {
     }
     incoming.advance(LENGTH_BYTES);
     Ok(Some(incoming.split_to(length).freeze()))
-}
-
-/// Estimates how many operations or replies of `part_bytes` bytes each a frame contains, so that their vector is
-/// allocated only once. Returns at most [`EXPECTED_MAX`].
-pub(crate) fn expected(frame: &[u8], part_bytes: usize) -> usize {
-    (frame.len() / part_bytes + 1).min(EXPECTED_MAX)
 }
 
 /// Connects to a peer and exchanges preambles. Has no timeout: drop the future to cancel it.

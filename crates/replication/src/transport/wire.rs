@@ -373,5 +373,13 @@ fn decode_version(record: &peer::Record) -> Version {
     Version::new(Stamp::from_raw(record.stamp), record.writer)
 }
 
+/// Estimates how many operations or replies of `part_bytes` bytes each a frame contains, so that their vector is
+/// allocated only once.
+pub(super) fn expected(frame: &[u8], part_bytes: usize) -> usize {
+    /// Maximum number of operations or replies to allocate memory for before they are decoded.
+    const EXPECTED_MAX: usize = 64;
+    (frame.len() / part_bytes + 1).min(EXPECTED_MAX)
+}
+
 #[cfg(test)]
 pub(super) mod tests;

@@ -11,7 +11,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::{DecodeError, Message, encoding};
 use shard_cache_proto::peer;
 
-use super::{Malformed, budget_micros, decode_record, encode_record, updates};
+use super::{Malformed, budget_micros, decode_record, encode_record, expected, updates};
 use crate::{
     clock::Monotonic,
     key::{Key, Slot},
@@ -19,7 +19,6 @@ use crate::{
     patch::Patch,
     ring::SlotConfiguration,
     trace::TraceParent,
-    transport::frames::expected,
     version::{Stamp, Version},
 };
 

@@ -2,10 +2,10 @@
 
 use std::{path::Path, time::Duration};
 
-use super::PlantedBug;
 use crate::{
     fault::FaultKind::{self, ClockJump, Isolate, Kill, Pause, Slow},
     options::Options,
+    plant::PlantedBug,
     scenario::read_file,
 };
 

@@ -8,7 +8,6 @@ use shard_cache::{
     store::{Body, Lookup},
 };
 
-use super::PlantedBug;
 use crate::{
     client_request::{self, ClientRequest},
     cluster::Cluster,
@@ -16,6 +15,7 @@ use crate::{
         Condition, Consistency, Degrade, NoResponse, Outcome, RecordedResponse, Request, Response,
         ValueId, Version,
     },
+    plant::PlantedBug,
     port,
     world::clock::EPOCH_MILLIS,
 };
