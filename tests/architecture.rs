@@ -1,8 +1,11 @@
-//! Enforces the architecture that `src/lib.rs` describes: which module may import which, and where code may use clocks,
-//! randomness, tasks and the environment. Reads the sources as text, so that errors name file and line.
+//! Enforces the parts of `docs/internals/architecture.md` that the compiler does not: which module may import which, and
+//! where code may use clocks, randomness, tasks and the environment. Reads the sources as text, so that errors name file
+//! and line.
 
-#[path = "architecture/circles.rs"]
-mod circles;
+#[path = "architecture/cycles.rs"]
+mod cycles;
+#[path = "architecture/imports.rs"]
+mod imports;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,66 +13,75 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The modules of the main crate, each with the modules that it may import.
+/// The sources of the node's crates, from the lowest layer to the highest.
+const LAYERS: [&str; 4] = [
+    "crates/core/src",
+    "crates/runtime/src",
+    "crates/replication/src",
+    "src",
+];
+/// The layers whose modules every higher layer may import.
+const OPEN_LAYERS: [&str; 2] = [LAYERS[0], LAYERS[1]];
+
+/// The modules of the node, each with the modules that it may import, apart from those of lower `OPEN_LAYERS`.
 const ARROWS: &str = "
-# Pure values.
-sync:
-protocol:
+# core
 collections:
-clock:
 key:
-version: sync
-clock_skew: clock sync
-trace:
+named:
 pattern:
 planted:
+protocol:
+sync:
+time:
+trace:
+version: sync
 slot_set: key
 store: key planted slot_set sync version
-ring: clock key protocol slot_set
+ring: key protocol slot_set time
 update: collections store version
 patch: collections store version
-operation: clock key patch ring store trace update version
+operation: key patch ring store time trace update version
 survey: key ring store version
+quorum: named operation ring store version
 
-# The asynchronous shell.
+# runtime
+clock:
+config:
+clock_skew: clock
 workers: clock
 pacer: clock
-telemetry: clock config sync trace
-config: version
-security: clock config key pacer
-wal: clock config key patch ring store telemetry version workers
-replica: clock key operation patch ring store survey telemetry trace update version
-transport: clock clock_skew key operation patch replica ring security slot_set store survey sync telemetry
-    trace update version wal workers
-background: clock sync
-cluster_map: key ring slot_set sync
-context: background clock clock_skew cluster_map replica store telemetry transport version
-    wal workers
-hints: background clock context key planted replica ring slot_set store sync telemetry trace
-    transport version
-slot_copy: background clock cluster_map context hints key planted replica ring slot_set store
-    sync telemetry transport wal
-repair: background clock context hints key planted protocol replica ring slot_copy slot_set store survey sync
-    telemetry transport version
-coordinator: clock clock_skew cluster_map context hints key operation patch planted protocol ring slot_set
-    store sync telemetry trace transport update version wal workers
-keyspace: clock context coordinator key protocol ring store survey telemetry transport version
-notifications: clock context key pattern protocol ring store sync transport version
-overload: clock sync
-history: clock clock_skew store telemetry
-api: clock clock_skew collections coordinator key keyspace notifications operation overload replica security slot_copy store telemetry trace
-    survey transport pacer update version wal workers
-http: api clock collections config coordinator documents key keyspace profiles security store telemetry update version
-    workers
-resp: api clock collections coordinator key keyspace notifications overload pattern security store sync telemetry update version workers
-node: api background clock clock_skew cluster_map config context coordinator hints history http key
-    keyspace notifications operation overload protocol repair replica resp ring security slot_copy store telemetry transport
-    pacer sync version wal
-    workers
-documents: key
+background: clock
+overload: clock
 profiles: workers
-cli: api clock config documents key node planted ring security telemetry wal
-fuzzing: api config coordinator resp transport wal
+telemetry: clock config
+security: clock config pacer
+
+# replication
+wal:
+replica:
+cluster_map:
+transport: replica wal
+context: cluster_map replica transport wal
+hints: context replica transport
+slot_copy: cluster_map context hints replica transport wal
+repair: context hints replica slot_copy transport
+coordinator: cluster_map context hints transport wal
+keyspace: context coordinator transport
+notifications: context transport
+
+# src
+history:
+documents:
+frontend: coordinator keyspace notifications transport wal
+peer: coordinator frontend notifications replica slot_copy transport wal
+grpc: coordinator frontend keyspace
+http: coordinator documents frontend keyspace
+resp: coordinator frontend keyspace notifications
+node: cluster_map context coordinator frontend grpc hints history http keyspace notifications peer repair replica resp
+    slot_copy transport wal
+cli: documents frontend node wal
+fuzzing: coordinator frontend grpc resp transport wal
 ";
 
 fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
@@ -95,37 +107,25 @@ fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
 
 /// Crates that pure modules must not use. Pure modules have no I/O, no tasks and no clock.
 const SHELL_CRATES: &[&str] = &["tokio", "tonic", "axum", "hyper_util", "http", "foca"];
+/// The pure modules outside the crate `core`, by the beginning of their paths.
 const PURE: &[&str] = &[
-    "store",
-    "version",
-    "clock_skew",
-    "ring",
-    "key",
-    "operation",
-    "patch",
-    "survey",
-    "history",
-    "sync",
-    "trace",
-];
-const PURE_FILES: &[&str] = &[
-    "src/coordinator/quorum.rs",
-    "src/coordinator/pending.rs",
-    "src/coordinator/request.rs",
-    "src/coordinator/explanation.rs",
-    "src/background/backoff.rs",
-    "src/hints/store.rs",
-    "src/hints/store/queue.rs",
-    "src/notifications/keys.rs",
-    "src/notifications/prefixes.rs",
-    "src/notifications/topics.rs",
-    "src/overload/control.rs",
-    "src/overload/memory.rs",
-    "src/overload/meter.rs",
-    "src/transport/link.rs",
-    "membership/src/view.rs",
+    "crates/replication/src/coordinator/explanation.rs",
+    "crates/replication/src/coordinator/pending.rs",
+    "crates/replication/src/coordinator/request.rs",
+    "crates/replication/src/hints/store",
+    "crates/replication/src/notifications/keys.rs",
+    "crates/replication/src/notifications/prefixes.rs",
+    "crates/replication/src/notifications/topics.rs",
+    "crates/replication/src/transport/link.rs",
+    "crates/runtime/src/background/backoff.rs",
+    "crates/runtime/src/clock_skew",
+    "crates/runtime/src/overload/control.rs",
+    "crates/runtime/src/overload/memory.rs",
+    "crates/runtime/src/overload/meter.rs",
     "membership/src/record.rs",
     "membership/src/timers.rs",
+    "membership/src/view.rs",
+    "src/history/",
 ];
 
 /// Calls with side effects, and the only files that may contain them.
@@ -134,7 +134,7 @@ const BANNED: &[(&str, &[&str])] = &[
         "Instant::now",
         // The simulator and the model checker for slots (`sim/model`) measure their own speed.
         &[
-            "src/clock.rs",
+            "crates/runtime/src/clock.rs",
             "membership/src/driver.rs",
             "sim/model/src/main.rs",
             "sim/src/cli/cpu_time.rs",
@@ -142,17 +142,17 @@ const BANNED: &[(&str, &[&str])] = &[
     ),
     (
         "SystemTime::now",
-        &["src/clock.rs", "membership/src/driver.rs"],
+        &["crates/runtime/src/clock.rs", "membership/src/driver.rs"],
     ),
     (
         "tokio::time::",
-        &["src/clock.rs", "membership/src/driver.rs"],
+        &["crates/runtime/src/clock.rs", "membership/src/driver.rs"],
     ),
     ("tokio::spawn", &[]),
-    ("spawn_blocking", &["src/workers.rs"]),
+    ("spawn_blocking", &["crates/runtime/src/workers.rs"]),
     ("rand::rng()", &[]),
     ("rand::random", &[]),
-    ("env::var", &["src/config/environment.rs"]),
+    ("env::var", &["crates/runtime/src/config/environment.rs"]),
     // No file may use these calls, because the C library would load the machine's Name Service Switch modules to
     // resolve a name, which can crash a statically linked program. Resolve host names with `shard_cache_resolver`
     // instead.
@@ -186,17 +186,25 @@ fn sources(folder: &str) -> BTreeMap<String, String> {
     found
 }
 
+/// The sources of a node, including those of its membership protocol.
+fn node_sources() -> impl Iterator<Item = (String, String)> {
+    LAYERS
+        .into_iter()
+        .chain(["membership/src"])
+        .flat_map(sources)
+}
+
 /// The sources of all code that runs in the simulator, of the simulator itself, and of the slot model (`sim/model`).
 fn all_sources() -> impl Iterator<Item = (String, String)> {
-    [
-        "src",
-        "membership/src",
-        "crates/checker/src",
-        "sim/src",
-        "sim/model/src",
-    ]
-    .into_iter()
-    .flat_map(sources)
+    let others = ["crates/checker/src", "sim/src", "sim/model/src"];
+    node_sources().chain(others.into_iter().flat_map(sources))
+}
+
+/// The imports between the modules of the crate whose sources are in `folder`.
+fn imports_of(folder: &str) -> imports::Crate {
+    let below = format!("{folder}/");
+    let sources = sources(folder).into_iter();
+    imports::Crate::new(sources.map(|(path, text)| (path.replacen(&below, "", 1), text)))
 }
 
 fn relative(path: &Path) -> String {
@@ -219,138 +227,116 @@ fn without_tests(text: &str) -> String {
     code.lines().map(blank).collect::<Vec<_>>().join("\n")
 }
 
-/// The module of the main crate that a file belongs to.
-fn module_of(file: &str) -> Option<&str> {
-    let rest = file.strip_prefix("src/")?;
-    let first = rest.split('/').next()?;
-    let name = first.strip_suffix(".rs").unwrap_or(first);
-    (!matches!(name, "lib" | "main")).then_some(name)
-}
-
-/// The modules that a source imports after `crate::`, including grouped imports.
-fn used_modules(text: &str) -> BTreeSet<String> {
-    let mut used = BTreeSet::new();
-    let mut rest = text;
-    while let Some(at) = rest.find("crate::") {
-        rest = &rest[at + "crate::".len()..];
-        if let Some(group) = rest.strip_prefix('{') {
-            used.extend(top_level_names(group));
-        } else {
-            used.insert(leading_name(rest));
-        }
-    }
-    used
-}
-
-/// The first path segment of each item in a group `{a::b, c, d::{e, f}}`. `group` begins after the opening brace.
-fn top_level_names(group: &str) -> Vec<String> {
-    let (mut names, mut depth, mut item) = (Vec::new(), 0, String::new());
-    for character in group.chars() {
-        match character {
-            '{' => depth += 1,
-            '}' if depth == 0 => break,
-            '}' => depth -= 1,
-            ',' if depth == 0 => names.push(leading_name(std::mem::take(&mut item).trim())),
-            other => item.push(other),
-        }
-    }
-    names.push(leading_name(item.trim()));
-    names.retain(|name| !name.is_empty());
-    names
-}
-
-fn leading_name(path: &str) -> String {
-    path.chars()
-        .take_while(|character| character.is_alphanumeric() || *character == '_')
-        .collect()
-}
-
 #[test]
-fn modules_depend_only_on_lower_layers() {
+fn modules_import_only_what_the_arrows_allow() {
     let arrows = arrows();
+    let mut open = BTreeSet::new();
     let mut violations = Vec::new();
-    for (file, text) in sources("src") {
-        let Some(module) = module_of(&file) else {
-            continue;
-        };
-        let Some(allowed) = arrows.get(module) else {
-            violations.push(format!("{file}: module {module} is missing in ARROWS"));
-            continue;
-        };
-        for used in used_modules(&text) {
-            let known = arrows.contains_key(used.as_str());
-            if known && used != module && !allowed.contains(used.as_str()) {
-                violations.push(format!("{file}: {module} must not use {used}"));
-            }
+    for layer in LAYERS {
+        let imports = imports_of(layer);
+        for (module, used) in imports.of_top_level_modules() {
+            let Some(allowed) = arrows.get(module) else {
+                violations.push(format!("{layer}: module {module} is missing in ARROWS"));
+                continue;
+            };
+            let is_forbidden =
+                |it: &&str| *it != module && !allowed.contains(it) && !open.contains(*it);
+            let forbidden = used.into_iter().filter(is_forbidden);
+            violations.extend(forbidden.map(|it| format!("{layer}: {module} must not use {it}")));
+        }
+        if OPEN_LAYERS.contains(&layer) {
+            open.extend(
+                imports
+                    .of_top_level_modules()
+                    .into_keys()
+                    .map(str::to_owned),
+            );
         }
     }
-    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    assert!(
+        violations.is_empty(),
+        "{}",
+        violations.join(
+            "
+"
+        )
+    );
 }
 
 #[test]
-fn allowed_imports_have_no_cycle() {
-    let arrows = arrows();
-    let mut below: BTreeSet<&str> = BTreeSet::new();
-    while below.len() < arrows.len() {
-        let before = below.len();
-        for (module, allowed) in &arrows {
-            if allowed.iter().all(|used| below.contains(used)) {
-                below.insert(module);
-            }
-        }
-        let stuck: Vec<_> = arrows
-            .keys()
-            .filter(|module| !below.contains(*module))
-            .collect();
-        assert!(below.len() > before, "import cycle: {stuck:?}");
-    }
-}
-
-#[test]
-fn no_two_files_import_each_other() {
-    for folder in [
-        "src",
-        "membership/src",
-        "client/src",
-        "chaos/src",
-        "crates/checker/src",
+fn imports_have_no_cycles() {
+    let others = [
         "bench/src",
+        "chaos/src",
+        "client/src",
+        "crates/checker/src",
         "crates/launcher/src",
-        "sim/src",
+        "crates/resolver/src",
+        "membership/src",
         "sim/model/src",
-    ] {
-        let below = format!("{folder}/");
-        let sources = sources(folder).into_iter();
-        let sources = sources.map(|(path, text)| (path.replacen(&below, "", 1), text));
-        let found = circles::circles(sources.collect());
-        assert!(found.is_empty(), "{folder}:\n{}", found.join("\n"));
+        "sim/src",
+    ];
+    let mut violations = Vec::new();
+    for folder in LAYERS.into_iter().chain(others) {
+        let found = cycles::cycles(&imports_of(folder).edges());
+        violations.extend(found.iter().map(|cycle| format!("{folder}: {cycle}")));
     }
+    assert!(
+        violations.is_empty(),
+        "{}",
+        violations.join(
+            "
+"
+        )
+    );
 }
 
 #[test]
 fn pure_modules_use_neither_runtime_nor_network() {
+    let core =
+        fs::read_to_string(root().join("crates/core/Cargo.toml")).expect("a manifest can be read");
+    for name in SHELL_CRATES {
+        let name = name.replace('_', "-");
+        assert!(
+            !core.contains(&format!(
+                "
+{name}"
+            )),
+            "core depends on {name}"
+        );
+    }
+    let sources: Vec<_> = node_sources().collect();
     let mut violations = Vec::new();
-    let all = sources("src").into_iter().chain(sources("membership/src"));
-    for (file, text) in all {
-        let pure = module_of(&file).is_some_and(|module| PURE.contains(&module))
-            || PURE_FILES.contains(&file.as_str());
-        if !pure {
-            continue;
-        }
-        for (number, line) in text.lines().enumerate() {
-            for name in SHELL_CRATES {
-                if line.contains(&format!("{name}::")) || line.contains(" async fn ") {
+    for path in PURE {
+        let mut files = sources
+            .iter()
+            .filter(|(file, _)| file.starts_with(path))
+            .peekable();
+        assert!(files.peek().is_some(), "{path} does not exist");
+        for (file, text) in files {
+            for (number, line) in text.lines().enumerate() {
+                let uses_shell = SHELL_CRATES
+                    .iter()
+                    .any(|name| line.contains(&format!("{name}::")));
+                if uses_shell || line.contains(" async fn ") {
                     violations.push(format!("{file}:{}: {}", number + 1, line.trim()));
                 }
             }
         }
     }
-    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    assert!(
+        violations.is_empty(),
+        "{}",
+        violations.join(
+            "
+"
+        )
+    );
 }
 
 #[test]
 fn foca_stays_inside_the_agent() {
-    for (file, text) in sources("src").into_iter().chain(sources("membership/src")) {
+    for (file, text) in node_sources() {
         let inside = file.starts_with("membership/src/agent")
             || file == "membership/src/identity.rs"
             || file == "membership/src/codec.rs";
@@ -395,6 +381,9 @@ fn nothing_depends_on_the_simulator() {
     for manifest in [
         "Cargo.toml",
         "client/Cargo.toml",
+        "crates/core/Cargo.toml",
+        "crates/replication/Cargo.toml",
+        "crates/runtime/Cargo.toml",
         "membership/Cargo.toml",
         "proto/Cargo.toml",
     ] {
@@ -411,11 +400,11 @@ fn the_default_build_contains_no_test_features() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the manifest can be read");
     assert!(
         manifest.contains("\ndefault = [\"profiling\"]\n"),
-        "the features race and planted-bugs must stay off"
+        "the feature planted-bugs must stay off"
     );
-    for (file, text) in sources("src") {
+    for (file, text) in node_sources() {
         assert!(
-            !text.contains("shuttle::") || file == "src/sync.rs",
+            !text.contains("shuttle::") || file == "crates/core/src/sync.rs",
             "{file} uses shuttle"
         );
     }

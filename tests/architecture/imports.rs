@@ -1,5 +1,4 @@
-//! Finds circular imports between files. Two files may import each other only if one is a submodule of the other, at
-//! any depth.
+//! Finds the imports between the modules of a crate.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,52 +6,13 @@ use std::{
 };
 
 /// Path of a module, as the list of names from the root of its crate.
-type Module = Vec<String>;
+pub(crate) type Module = Vec<String>;
 
-struct Crate {
-    texts: BTreeMap<Module, String>,
+pub(crate) struct Crate {
+    /// The paths that each module names.
+    uses: BTreeMap<Module, Vec<Vec<String>>>,
     /// Maps a module and a name that it re-exports to the path of the original item.
     reexports: BTreeMap<(Module, String), Vec<String>>,
-}
-
-/// Returns the pairs of modules that import each other. `sources` maps each file's path below `src` to its text.
-pub(crate) fn circles(sources: BTreeMap<String, String>) -> Vec<String> {
-    let texts = sources.into_iter();
-    let texts = texts.map(|(path, text)| (module(&path), text)).collect();
-    let mut known = Crate {
-        texts,
-        reexports: BTreeMap::new(),
-    };
-    let mut uses: BTreeMap<Module, Vec<Vec<String>>> = BTreeMap::new();
-    for (module, text) in &known.texts {
-        let mut used = Vec::new();
-        for (is_public, path) in imports(text) {
-            if let (true, Some(name)) = (is_public, path.last()) {
-                let key = (module.clone(), name.clone());
-                known.reexports.insert(key, path.clone());
-            }
-            used.push(path);
-        }
-        uses.insert(module.clone(), used);
-    }
-    let below: BTreeMap<&Module, BTreeSet<Module>> = uses
-        .iter()
-        .map(|(from, paths)| {
-            let targets = paths.iter().filter_map(|path| known.target(from, path, 0));
-            (from, targets.collect())
-        })
-        .collect();
-    let mut found = Vec::new();
-    for (from, targets) in &below {
-        for to in targets {
-            let is_unit = from.starts_with(to) || to.starts_with(from);
-            let goes_back = below.get(to).is_some_and(|back| back.contains(*from));
-            if *from < to && goes_back && !is_unit {
-                found.push(format!("{} and {}", from.join("::"), to.join("::")));
-            }
-        }
-    }
-    found
 }
 
 /// Converts a file path to a module. Both `a/b.rs` and `a/b/mod.rs` are `a::b`, and the crate root is the empty path.
@@ -65,6 +25,44 @@ fn module(path: &str) -> Module {
 }
 
 impl Crate {
+    /// `sources` has each file's path below `src`, and its text.
+    pub(crate) fn new(sources: impl Iterator<Item = (String, String)>) -> Self {
+        let (mut uses, mut reexports) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+        for (file, text) in sources {
+            let module = module(&file);
+            let used = uses.entry(module.clone()).or_default();
+            for (is_public, path) in imports(&text) {
+                if let (true, Some(name)) = (is_public, path.last()) {
+                    reexports.insert((module.clone(), name.clone()), path.clone());
+                }
+                used.push(path);
+            }
+        }
+        Self { uses, reexports }
+    }
+
+    /// Each module with each module that defines an item that it imports.
+    pub(crate) fn edges(&self) -> BTreeSet<(Module, Module)> {
+        let mut edges = BTreeSet::new();
+        for (from, paths) in &self.uses {
+            let targets = paths.iter().filter_map(|path| self.target(from, path, 0));
+            edges.extend(targets.map(|to| (from.clone(), to)));
+        }
+        edges
+    }
+
+    /// Each top-level module with the names that its files import from the root of the crate.
+    pub(crate) fn of_top_level_modules(&self) -> BTreeMap<&str, BTreeSet<&str>> {
+        let mut found: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (module, paths) in &self.uses {
+            let Some(top) = module.first() else { continue };
+            let from_root = paths.iter().filter(|path| path[0] == "crate");
+            let names = from_root.filter_map(|path| Some(path.get(1)?.as_str()));
+            found.entry(top.as_str()).or_default().extend(names);
+        }
+        found
+    }
+
     /// Returns the module that defines the item `path`, which the module `from` imports. `hops` counts the re-exports
     /// that were followed so far.
     fn target(&self, from: &Module, path: &[String], hops: usize) -> Option<Module> {
@@ -96,23 +94,26 @@ impl Crate {
 
     fn has(&self, module: &Module, child: &str) -> bool {
         let child = [module.as_slice(), &[child.to_owned()]].concat();
-        self.texts.contains_key(&child)
+        self.uses.contains_key(&child)
     }
 }
 
-/// Returns the imports of a source, and whether each one is a re-export.
+/// Returns the imports of a source, and whether each one is a re-export. Paths in expressions and types count as imports.
 fn imports(text: &str) -> Vec<(bool, Vec<String>)> {
     let mut found = Vec::new();
     for statement in text.split(';') {
-        let Some((before, tree)) = statement.rsplit_once("use ") else {
-            continue;
-        };
+        let (before, tree) = statement.rsplit_once("use ").unwrap_or_default();
         let visibility = before.lines().last().unwrap_or_default().trim();
-        if visibility.is_empty() || visibility.starts_with("pub") {
+        if !tree.is_empty() && (visibility.is_empty() || visibility.starts_with("pub")) {
             let mut paths = Vec::new();
             expand(&[], tree, &mut paths);
             found.extend(paths.into_iter().map(|path| (!visibility.is_empty(), path)));
+            continue;
         }
+        let statement = statement.replace("pub(in crate::", "pub(in ");
+        let words = statement.split(|it: char| !it.is_alphanumeric() && !"_:".contains(it));
+        let paths = words.filter(|word| word.starts_with("crate::") || word.starts_with("super::"));
+        found.extend(paths.map(|path| (false, path.split("::").map(str::to_owned).collect())));
     }
     found
 }
