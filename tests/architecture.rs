@@ -77,7 +77,7 @@ frontend: coordinator keyspace notifications transport wal
 peer: coordinator frontend notifications replica slot_copy transport wal
 grpc: coordinator frontend keyspace
 http: coordinator documents frontend keyspace
-resp: coordinator frontend keyspace notifications
+resp: coordinator frontend keyspace notifications wal
 node: cluster_map context coordinator frontend grpc hints history http keyspace notifications peer repair replica resp
     slot_copy transport wal
 cli: documents frontend node wal

@@ -261,7 +261,7 @@ async fn serve_link(duplex: &Duplex, parts: &PeerParts, plant: Option<PlantedBug
             return;
         };
         plant::wire::handle_batch(plant, parts, batch, &mut ready);
-        parts.commit(&mut ready).await;
+        ready = parts.commit(ready).await.into_inner();
         for replies in ready.drain(..) {
             if !duplex.writable().await {
                 return;

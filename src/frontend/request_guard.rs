@@ -93,7 +93,7 @@ impl RequestGuard {
         if !self.wal.is_written(needed) {
             // The other requests of this thread append first, so that they share one write.
             yield_to_ready_tasks().await;
-            self.wal.write();
+            outcome = self.wal.write(outcome).into_inner();
         }
         if self.wal.is_behind()
             && outcome.is_ok()

@@ -633,11 +633,11 @@ impl RingController {
             .slots
             .apply_commands(&self.commands, if accepted == 0 { 0 } else { until });
         self.roster.forget(self.commands.forgotten());
+        self.context.wal.save_commands(&self.commands);
+        let commands = self.context.wal.write(Arc::new(self.commands.clone()));
         self.state_exchange
             .known_commands
-            .store(Arc::new(self.commands.clone()));
-        self.context.wal.save_commands(&self.commands);
-        self.context.wal.write();
+            .store(commands.into_inner());
         if self.is_forgotten() {
             tracing::warn!(
                 "an operator has removed this node from the cluster: discarding its data"
@@ -693,13 +693,12 @@ impl RingController {
 
     /// Announces the phase and the ring of this node to the other members.
     async fn announce(&self, phase: Phase) {
-        // Gossip does not wait for the log.
-        self.context.wal.write();
         let attachment = match self.roster.bootstrap() {
             Some(bootstrap) => bootstrap.to_bytes().to_vec(),
             None if self.waiting.is_some() => RECOVERING.to_vec(),
             None => Vec::new(),
         };
+        let attachment = self.context.wal.write(attachment).into_inner();
         self.node_phase
             .send_modify(|node_phase| node_phase.phase = phase);
         if let Err(error) = self.parts.membership.update_record(phase, attachment).await {

@@ -5,21 +5,21 @@
 use std::{
     collections::VecDeque,
     future::poll_fn,
-    io,
+    io, mem,
+    pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
-use shard_cache_proto::peer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::PeerParts;
+use super::{PeerParts, ReplyBatches};
 use crate::{
-    clock::BoxFuture,
     frontend::idle::Entry,
     security::Stream,
     transport::{Frames, Keepalive, PREAMBLE},
+    wal::{Commit, Logged},
 };
 
 /// While this many batches of replies wait for the write-ahead log, the link reads no further batch.
@@ -53,7 +53,7 @@ pub(super) async fn serve(
         parts,
         ready: VecDeque::new(),
         has_yielded: false,
-        disk: None,
+        commit: None,
     };
     poll_fn(|context| link.poll(context)).await
 }
@@ -63,11 +63,11 @@ struct Link {
     watch: Keepalive,
     parts: Arc<PeerParts>,
     /// Replies that wait for the write-ahead log.
-    ready: VecDeque<peer::ReplyBatch>,
+    ready: ReplyBatches,
     /// Whether the other tasks of the thread have had a turn since the replies were added.
     has_yielded: bool,
-    /// Set while the replies wait for a slow disk.
-    disk: Option<BoxFuture<()>>,
+    /// Replies that wait for a slow disk.
+    commit: Option<Commit<ReplyBatches>>,
 }
 
 impl Link {
@@ -76,7 +76,7 @@ impl Link {
         loop {
             // Backpressure: no batch is read while the send buffer is full, or replies wait.
             while !self.frames.is_full()
-                && self.disk.is_none()
+                && self.commit.is_none()
                 && self.ready.len() < WAITING_BATCHES_MAX
                 && let Poll::Ready(frame) = self.frames.poll_read(context)
             {
@@ -103,33 +103,36 @@ impl Link {
 
     /// Sends the replies that wait, as soon as the write-ahead log allows it.
     fn poll_commit(&mut self, context: &mut Context<'_>) {
-        let wal = &self.parts.wal;
-        if self.ready.is_empty() {
-            return;
-        }
-        if self.disk.is_none() {
+        let (wal, has_waited) = (&self.parts.wal, self.commit.is_some());
+        let mut commit = match self.commit.take() {
+            Some(commit) => commit,
+            None if self.ready.is_empty() => return,
             // The other connections of this thread append first, so that they share one write.
-            if wal.has_unwritten() && !std::mem::replace(&mut self.has_yielded, true) {
+            None if wal.has_unwritten() && !mem::replace(&mut self.has_yielded, true) => {
                 return context.waker().wake_by_ref();
             }
-            self.disk = wal.commit();
-        }
-        if let Some(disk) = &mut self.disk {
-            if disk.as_mut().poll(context).is_pending() {
-                return;
-            }
+            None => wal.commit(mem::take(&mut self.ready)),
+        };
+        let Poll::Ready(logged) = Pin::new(&mut commit).poll(context) else {
+            self.commit = Some(commit);
+            return;
+        };
+        if has_waited {
             // Batches may have arrived meanwhile.
             context.waker().wake_by_ref();
         }
-        (self.disk, self.has_yielded) = (None, false);
-        self.send_ready();
+        self.has_yielded = false;
+        self.send(logged);
     }
 
-    fn send_ready(&mut self) {
-        for mut replies in self.ready.drain(..) {
-            replies.durable_mark = self.parts.wal.durable_mark();
-            self.frames.send(&replies);
+    /// Sends all replies that have waited.
+    fn send(&mut self, logged: Logged<ReplyBatches>) {
+        let mut logged = self.parts.with_durable_mark(logged);
+        while let Some(replies) = logged.pop_front() {
+            self.frames.send(replies);
         }
+        // Keeps the allocation. No reply has been added, because a link reads nothing while it waits for the disk.
+        self.ready = logged.into_inner();
     }
 
     fn take(&mut self, frame: &Bytes) -> io::Result<()> {
@@ -138,9 +141,9 @@ impl Link {
         }
         let answered = self.parts.handle_frame(frame, &mut self.ready);
         answered.map_err(io::Error::other)?;
-        let wal = &self.parts.wal;
-        if !wal.has_unwritten() && !wal.is_behind() {
-            self.send_ready();
+        match self.parts.wal.try_commit(mem::take(&mut self.ready)) {
+            Ok(logged) => self.send(logged),
+            Err(waiting) => self.ready = waiting,
         }
         Ok(())
     }

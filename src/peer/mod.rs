@@ -5,26 +5,24 @@
 //! executes its operations, in order and as soon as a batch arrives. It needs no other task and no lock. The replies to
 //! a batch are usually sent in one message.
 
+mod calls;
 mod frames;
+mod service;
 
 use std::{collections::VecDeque, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use futures_util::{
-    StreamExt as _, TryStreamExt as _,
-    stream::{self, BoxStream},
-};
 use hyper::server::conn::http2;
 use hyper_util::{rt::TokioExecutor, service::TowerToHyperService};
 use prost::DecodeError;
 use shard_cache_membership::{identity::BootId, replay::Introduction};
 use shard_cache_proto::peer::{self, peer_server};
 use tokio::{io::AsyncReadExt as _, net::TcpListener};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::Status;
 
+pub use self::service::PeerApi;
 use crate::{
     clock::{BoxFuture, Clock, Now},
-    clock_skew::Sample,
     coordinator::Coordinator,
     frontend::{
         admin::AdminError,
@@ -32,30 +30,27 @@ use crate::{
         idle::OpenConnections,
         socket::Socket,
     },
-    key::Slot,
     notifications::Notifications,
     operation::{Failure, Kind, Operation, OperationReply},
     replica::Replica,
     security::{AcceptError, PeerSecurity},
     slot_copy::slots::Slots,
-    store::{Inventory, SlotSet, ValuesDigest},
-    survey::SurveyKind,
+    store::SlotSet,
     telemetry::{Direction, LogLimiter, Metrics, PeerRefusal},
-    transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, records, slots, surveys, wire},
+    transport::{MESSAGE_BYTES_MAX, PushPull, wire},
     version::{HybridClock, Stamp},
-    wal::Wal,
+    wal::{Logged, Wal},
     workers::{IoThreads, PollOnWake},
 };
 
 /// When the values in a batch of replies exceed this many bytes, the batch is sent. The remaining replies follow in
 /// another batch.
 const REPLY_BYTES_MAX: usize = 1024 * 1024;
-/// Most bytes of keys and values in one page of a slot copy. A page is the response to one request for the records of
-/// slots.
-const PAGE_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 4;
 
 /// Interval of keepalive pings. A connection that does not answer one within the same time is closed.
 const KEEPALIVE: Duration = Duration::from_secs(5);
+
+type ReplyBatches = VecDeque<peer::ReplyBatch>;
 
 /// Peer requests that need more than the stored records, such as queries about membership. The node implements them.
 pub trait PeerQueries: Send + Sync + 'static {
@@ -84,11 +79,6 @@ pub trait PeerQueries: Send + Sync + 'static {
     fn boot(&self) -> u64;
 }
 
-/// The peer service.
-pub struct PeerApi {
-    pub parts: Arc<PeerParts>,
-}
-
 /// The components of the node that serve peers.
 pub struct PeerParts {
     /// Executes reads and writes as an owner.
@@ -114,279 +104,6 @@ pub struct PeerParts {
     pub parameters: String,
     /// Limits the log lines about rejected peers and malformed operations.
     pub log_limiter: LogLimiter,
-}
-
-#[tonic::async_trait]
-impl peer_server::Peer for PeerApi {
-    type LinkStream = BoxStream<'static, Result<peer::ReplyBatch, Status>>;
-
-    async fn link(
-        &self,
-        request: Request<Streaming<peer::Batch>>,
-    ) -> Result<Response<Self::LinkStream>, Status> {
-        self.parts.check_recovered()?;
-        let parts = Arc::clone(&self.parts);
-        let replies = request.into_inner().and_then(move |batch| {
-            let (parts, mut ready) = (Arc::clone(&parts), VecDeque::new());
-            parts.handle_batch(batch, &mut ready);
-            async move {
-                parts.commit(&mut ready).await;
-                Ok(stream::iter(ready).map(Ok))
-            }
-        });
-        Ok(Response::new(replies.try_flatten().boxed()))
-    }
-
-    async fn operate(
-        &self,
-        request: Request<peer::Batch>,
-    ) -> Result<Response<peer::ReplyBatch>, Status> {
-        let mut ready = VecDeque::new();
-        self.parts.handle_batch(request.into_inner(), &mut ready);
-        self.parts.commit(&mut ready).await;
-        let replies = match (ready.pop_front(), ready.pop_front()) {
-            (Some(replies), None) => Some(replies),
-            (None | Some(_), _) => None,
-        };
-        // Only a batch with several operations can have replies that do not fit into one message.
-        replies
-            .map(Response::new)
-            .ok_or_else(|| Status::out_of_range("the replies do not fit into one message"))
-    }
-
-    async fn push_pull(
-        &self,
-        request: Request<peer::PushPullRequest>,
-    ) -> Result<Response<peer::PushPullResponse>, Status> {
-        let parts = &self.parts;
-        let request = request.into_inner();
-        if request.cluster_id != parts.cluster_id {
-            return Err(Status::permission_denied(format!(
-                "cluster id {:?} is not {:?}",
-                request.cluster_id, parts.cluster_id
-            )));
-        }
-        if request.parameters != parts.parameters {
-            return Err(Status::failed_precondition(format!(
-                "cluster-wide settings {:?} differ from {:?}",
-                request.parameters, parts.parameters
-            )));
-        }
-        parts.observe(request.clock);
-        // The travel time of the request is unknown, so its timestamp shows the peer's clock only roughly. If the
-        // clocks seem to differ by more than `OFFSET_MAX_MILLIS`, this node ignores the ring in the request. The ring
-        // arrives again in the response when this node starts a push-pull itself. This node then knows the round-trip
-        // time, and can compare the clocks precisely.
-        let peer_millis = Stamp::from_raw(request.clock).millis();
-        let clock = Sample::of_reply(peer_millis, parts.clock.now(), Duration::ZERO);
-        let offer = PushPull {
-            members: request.members,
-            ring: if clock.is_off() {
-                Bytes::new()
-            } else {
-                request.ring
-            },
-            commands: request.orders,
-            recovery: request.recovery,
-        };
-        let own = parts
-            .queries
-            .push_pull(offer)
-            .await
-            .map_err(Status::invalid_argument)?;
-        Ok(Response::new(peer::PushPullResponse {
-            members: own.members,
-            ring: own.ring,
-            orders: own.commands,
-            recovery: own.recovery,
-            clock: parts.present_clock(),
-        }))
-    }
-
-    async fn pull_slots(
-        &self,
-        request: Request<peer::PullSlotsRequest>,
-    ) -> Result<Response<peer::PullSlotsResponse>, Status> {
-        let parts = &self.parts;
-        let request = request.into_inner();
-        parts.expect_boot(request.receiver)?;
-        let slots = SlotSet::from_bytes(&request.slots);
-        let bytes_max = (request.bytes_max as usize).clamp(1, PAGE_BYTES_MAX);
-        let held = Inventory::of_terms(request.held);
-        let now = parts.clock.now();
-        let page = parts
-            .replica
-            .scan(&slots, request.cursor, bytes_max, &held, now);
-        parts.wal.write();
-        Ok(Response::new(peer::PullSlotsResponse {
-            sender: parts.queries.boot(),
-            clock: parts.present_clock(),
-            records: records::encode(&page.records),
-            next_cursor: page.next_cursor,
-            ..wire::encode_remnants(&page.remnants)
-        }))
-    }
-
-    async fn exchange_slots(
-        &self,
-        request: Request<peer::ExchangeSlotsRequest>,
-    ) -> Result<Response<peer::ExchangeSlotsResponse>, Status> {
-        let parts = &self.parts;
-        let request = request.into_inner();
-        parts.expect_boot(request.receiver)?;
-        parts.observe(request.clock);
-        let (sender, questions) = slots::decode_questions(request)
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let (own, replies) = parts.slots.reply_to(sender, &questions);
-        parts.wal.write();
-        parts.wal.sync_slots().await;
-        Ok(Response::new(slots::encode_replies(
-            own,
-            (parts.present_clock(), parts.replica.seal()),
-            &replies,
-        )))
-    }
-
-    async fn compare_slots(
-        &self,
-        request: Request<peer::CompareSlotsRequest>,
-    ) -> Result<Response<peer::CompareSlotsResponse>, Status> {
-        let parts = &self.parts;
-        let request = request.into_inner();
-        parts.expect_boot(request.receiver)?;
-        let is_trusted = parts.observe(request.clock);
-        if is_trusted && request.agreed_millis > 0 {
-            let peer = BootId(request.sender);
-            parts.queries.note_agreement(peer, request.agreed_millis);
-        }
-        let slots = request.slots.into_iter().take(COMPARED_SLOTS_MAX);
-        let slots = slots.filter_map(|slot| u16::try_from(slot).ok().map(Slot));
-        let roots = request.roots.into_iter().zip(request.digests);
-        let (mut differing, mut digests, mut ghosts) = (Vec::new(), Vec::new(), Vec::new());
-        let mut shares_root = false;
-        let values = request.value_digests.into_iter().zip(request.marked);
-        let mut values = values.map(|(digest, has_mark)| ValuesDigest { digest, has_mark });
-        for (slot, (root, digest)) in slots.zip(roots) {
-            let values = values.next();
-            let ours = parts.replica.fingerprint_of(slot, root);
-            shares_root |= ours.is_some();
-            if let Some(ours) = ours.filter(|ours| ours.digest != digest)
-                && !values.is_some_and(|theirs| parts.replica.has_same_values(slot, theirs))
-            {
-                differing.push(u32::from(slot.0));
-                digests.push(ours.digest);
-                ghosts.push(ours.ghosts);
-            }
-        }
-        if shares_root {
-            let flushed = wire::decode_flushed(&request.flushed);
-            parts.replica.take_flushed(&flushed, parts.clock.now());
-        }
-        parts.wal.write();
-        Ok(Response::new(peer::CompareSlotsResponse {
-            sender: parts.queries.boot(),
-            clock: parts.present_clock(),
-            slots: differing,
-            digests,
-            ghosts,
-        }))
-    }
-
-    async fn survey(
-        &self,
-        request: Request<peer::SurveyRequest>,
-    ) -> Result<Response<peer::SurveyResponse>, Status> {
-        let parts = &self.parts;
-        let request = request.into_inner();
-        parts.expect_boot(request.receiver)?;
-        parts.observe(request.clock);
-        let survey = surveys::decode(request)
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let result = parts.replica.survey(&survey, parts.clock.now());
-        parts.wal.write();
-        if matches!(survey.subject, SurveyKind::Flush(_)) {
-            parts.wal.sync().await;
-        }
-        Ok(Response::new(peer::SurveyResponse {
-            sender: parts.queries.boot(),
-            ..surveys::encode_result(result)
-        }))
-    }
-
-    async fn deliver(
-        &self,
-        request: Request<peer::DeliverRequest>,
-    ) -> Result<Response<peer::DeliverResponse>, Status> {
-        let parts = &self.parts;
-        let request = request.into_inner();
-        parts.check_recovered()?;
-        parts.observe(request.clock);
-        let records = records::decode(&request.records)
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let root_of = |_slot| Some(request.root);
-        let merged = parts.replica.merge(root_of, records, parts.clock.now());
-        parts
-            .metrics
-            .hlc_rejected
-            .inc_by(merged.refused.len() as u64);
-        // `repair` lists the slots for which the sender has dropped hints. They are marked for repair after the merge,
-        // so that repair does not copy the delivered records again.
-        parts
-            .queries
-            .mark_for_repair(&SlotSet::from_bytes(&request.repair));
-        let refused = merged.rejected_indexes();
-        let refused: Vec<u32> = refused
-            .filter_map(|place| u32::try_from(place).ok())
-            .collect();
-        if let Some(disk) = parts.wal.commit() {
-            disk.await;
-        }
-        Ok(Response::new(peer::DeliverResponse {
-            sender: parts.queries.boot(),
-            clock: parts.present_clock(),
-            refused,
-        }))
-    }
-
-    async fn notify(
-        &self,
-        request: Request<peer::NotifyRequest>,
-    ) -> Result<Response<peer::NotifyResponse>, Status> {
-        let request = request.into_inner();
-        self.parts.expect_boot(request.receiver)?;
-        let response = self.parts.notifications.receive(request);
-        response
-            .map(Response::new)
-            .map_err(|refusal| Status::failed_precondition(refusal.to_string()))
-    }
-
-    async fn report(
-        &self,
-        request: Request<peer::ReportRequest>,
-    ) -> Result<Response<peer::ReportResponse>, Status> {
-        let report = self.parts.queries.report_to_peer(request.into_inner());
-        Ok(Response::new(report))
-    }
-
-    async fn drain(
-        &self,
-        request: Request<peer::DrainRequest>,
-    ) -> Result<Response<peer::DrainResponse>, Status> {
-        self.parts.expect_boot(request.into_inner().receiver)?;
-        self.parts.queries.drain_for_peer()?;
-        Ok(Response::new(peer::DrainResponse {}))
-    }
-
-    async fn introduce(
-        &self,
-        request: Request<peer::Introduction>,
-    ) -> Result<Response<peer::Introduction>, Status> {
-        let peer::Introduction { boot, floor } = request.into_inner();
-        let theirs = Introduction { boot, floor };
-        let ours = self.parts.queries.introduce(theirs).await;
-        let Introduction { boot, floor } = ours.map_err(Status::unavailable)?;
-        Ok(Response::new(peer::Introduction { boot, floor }))
-    }
 }
 
 impl PeerParts {
@@ -428,34 +145,33 @@ impl PeerParts {
     }
 
     /// Waits until replies may be sent, because the write-ahead log has all that they depend on.
-    pub async fn commit(&self, ready: &mut VecDeque<peer::ReplyBatch>) {
-        if let Some(disk) = self.wal.commit() {
-            disk.await;
-        }
-        for replies in ready {
-            replies.durable_mark = self.wal.durable_mark();
-        }
+    pub async fn commit(&self, ready: ReplyBatches) -> Logged<ReplyBatches> {
+        self.with_durable_mark(self.wal.commit(ready).await)
     }
 
-    /// Executes a batch of operations, and appends the replies to `ready` in the same order. Call [`Self::commit`] before
-    /// you send them.
-    pub fn handle_batch(&self, batch: peer::Batch, ready: &mut VecDeque<peer::ReplyBatch>) {
+    fn with_durable_mark(&self, logged: Logged<ReplyBatches>) -> Logged<ReplyBatches> {
+        logged.map(|mut batches| {
+            for replies in &mut batches {
+                replies.durable_mark = self.wal.durable_mark();
+            }
+            batches
+        })
+    }
+
+    /// Executes a batch of operations, and appends the replies to `ready` in the same order.
+    pub fn handle_batch(&self, batch: peer::Batch, ready: &mut ReplyBatches) {
         let now = self.clock.now();
         self.execute_batch(wire::decode_batch(batch, now.monotonic), now, ready);
     }
 
     /// Executes a batch that arrived as a frame.
-    fn handle_frame(
-        &self,
-        frame: &Bytes,
-        ready: &mut VecDeque<peer::ReplyBatch>,
-    ) -> Result<(), DecodeError> {
+    fn handle_frame(&self, frame: &Bytes, ready: &mut ReplyBatches) -> Result<(), DecodeError> {
         let now = self.clock.now();
         self.execute_batch(wire::read_batch(frame, now.monotonic)?, now, ready);
         Ok(())
     }
 
-    fn execute_batch(&self, batch: wire::Batch, now: Now, ready: &mut VecDeque<peer::ReplyBatch>) {
+    fn execute_batch(&self, batch: wire::Batch, now: Now, ready: &mut ReplyBatches) {
         let trusted = self.observe(batch.clock);
         self.metrics.link_batches.get(Direction::Received).inc();
         self.metrics

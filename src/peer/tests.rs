@@ -6,6 +6,8 @@ use shard_cache_replication::test_nodes::{
     EPOCH, OWN, Peers, QUORUMS, SLOTS, boot, coordinator_of, member, ring_of,
 };
 
+use tonic::Request;
+
 use super::*;
 use crate::{
     cluster_map::MarkedSlots,
@@ -15,6 +17,7 @@ use crate::{
     store::{Body, Form, Lookup, Record, Store, Value},
     sync::{Mutex, lock},
     telemetry::traces::Tracer,
+    transport::records,
     version::{DRIFT_MAX_MILLIS, Version},
 };
 

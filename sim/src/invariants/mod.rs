@@ -96,7 +96,7 @@ impl InvariantChecks {
             .into_iter()
             .filter(|(_, node)| !node.wal().is_recovering())
             // A node may forget a configuration that it has not written, because no other node has seen it.
-            .inspect(|(_, node)| node.wal().write())
+            .inspect(|(_, node)| node.wal().write(()).into_inner())
             .map(|(index, node)| NodeSample {
                 index,
                 boot: node.boot_id(),

@@ -62,7 +62,7 @@ impl InProcessClient {
             }
             reply => reply,
         };
-        self.route.guard.wal.write();
+        let reply = self.route.guard.wal.write(reply).into_inner();
         self.session.decide(matches!(reply, Reply::Array(_)));
         let mut encoded = BytesMut::new();
         reply.write(self.session.protocol, &mut encoded);

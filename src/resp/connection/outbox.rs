@@ -18,6 +18,7 @@ use crate::{
     frontend::transit::SMALL_BYTES,
     resp::wire::reply::{Protocol, Reply},
     security::Stream,
+    wal::Logged,
 };
 
 /// Size in bytes at which a chunk must be written or queued before more replies are added.
@@ -81,16 +82,17 @@ impl Outbox {
 
     /// Writes replies to the socket. Ready when all of them are written. Adds the number of written bytes to `written`.
     pub(in crate::resp) fn poll_write(
-        &mut self,
+        logged: Logged<&mut Self>,
         stream: &mut Stream,
         budget: &mut ConnectionBudget,
         written: &mut usize,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
+        let out = logged.into_inner();
         // Reset below if everything is written.
-        self.is_blocked = true;
+        out.is_blocked = true;
         loop {
-            let chunk = self.queue.front_mut().unwrap_or(&mut self.current);
+            let chunk = out.queue.front_mut().unwrap_or(&mut out.current);
             if !chunk.bytes.is_empty() {
                 match ready!(Pin::new(&mut *stream).poll_write(context, &chunk.bytes))? {
                     0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -99,17 +101,17 @@ impl Outbox {
                         chunk.bytes.advance(bytes);
                     }
                 }
-            } else if let Some(chunk) = self.queue.pop_front() {
-                self.queued_bytes -= chunk.reserved;
+            } else if let Some(chunk) = out.queue.pop_front() {
+                out.queued_bytes -= chunk.reserved;
                 budget.release(chunk.reserved);
             } else {
                 // TLS may still buffer encrypted bytes.
                 ready!(Pin::new(stream).poll_flush(context))?;
-                self.is_blocked = false;
+                out.is_blocked = false;
                 budget.stop_waiting();
-                self.current.large.clear();
-                if self.current.bytes.capacity() > 2 * CHUNK_BYTES {
-                    self.current.bytes = BytesMut::new();
+                out.current.large.clear();
+                if out.current.bytes.capacity() > 2 * CHUNK_BYTES {
+                    out.current.bytes = BytesMut::new();
                 }
                 return Poll::Ready(Ok(()));
             }

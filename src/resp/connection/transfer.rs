@@ -166,12 +166,10 @@ impl Connection {
 
     /// Writes replies. Ready when all of them are written.
     pub(super) fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.port.guard.wal.write();
+        let out = self.port.guard.wal.write(&mut self.out);
         let Transfer { budget, .. } = &mut self.transfer;
         let mut written = 0;
-        let outcome = self
-            .out
-            .poll_write(&mut self.stream, budget, &mut written, context);
+        let outcome = Outbox::poll_write(out, &mut self.stream, budget, &mut written, context);
         if written > 0 {
             self.port.note_sent(written);
             self.entry.connection.note_bytes();

@@ -250,14 +250,14 @@ impl Coordinator {
         match self.write_queued(key, body, ttl, options).await {
             Ok(done) => {
                 // Another task has stored this node's copy, so the request guard does not know that the reply needs it.
-                if let Some(disk) = self.wal.commit() {
-                    let left = options.deadline.saturating_sub(self.clock.monotonic());
-                    tokio::select! {
-                        biased;
-                        () = disk => {}
-                        () = self.clock.sleep(left) => return Err(RequestError::WriteTimeout { stored: 0, needed: 1 }),
+                let left = || options.deadline.saturating_sub(self.clock.monotonic());
+                let done = tokio::select! {
+                    biased;
+                    logged = self.wal.commit(done) => logged.into_inner(),
+                    () = async { self.clock.sleep(left()).await } => {
+                        return Err(RequestError::WriteTimeout { stored: 0, needed: 1 });
                     }
-                }
+                };
                 Ok(Some(done))
             }
             Err(RequestError::Unknown { .. }) if self.clock.monotonic() < options.deadline => {

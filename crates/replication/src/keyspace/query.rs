@@ -98,7 +98,7 @@ impl Keyspace {
         // This node answers its own part first. The requests to peers are sent when the loop below polls `pending`.
         if let Some((owner, indices, survey)) = own {
             let result = context.replica.survey(&survey, context.clock.now());
-            context.wal.write();
+            let result = context.wal.write(result).into_inner();
             if context.wal.is_enabled() && matches!(subject, SurveyKind::Flush(_)) {
                 // This node counts when it has synced the flush, like its peers.
                 let synced = context.wal.sync().map(|()| Ok(result));

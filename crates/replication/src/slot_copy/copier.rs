@@ -94,9 +94,8 @@ impl SlotCopy {
         limiter: &mut RateLimiter,
         merge: impl FnOnce(Vec<(Key, Record)>, Now) -> MergeResult,
     ) -> Result<CopiedPage, CopyError> {
-        if let Some(disk) = context.wal.commit() {
-            disk.await;
-        }
+        // Backpressure: the next page waits until the disk has taken the previous one.
+        context.wal.commit(()).await.into_inner();
         let clock = &context.clock;
         let asked = *self.asked.get_or_insert_with(|| clock.monotonic());
         let request = PageRequest {

@@ -28,6 +28,7 @@ use crate::{
     clock::{BoxFuture, Clock},
     security::PeerSecurity,
     transport::{MESSAGE_BYTES_MAX, dial::LinkConnection, peer_link::Outgoing, wire::expected},
+    wal::Logged,
 };
 
 /// The first bytes of a link in each direction.
@@ -70,7 +71,8 @@ impl<S> Frames<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
     /// Appends a message to the write buffer.
-    pub fn send(&mut self, message: &impl Message) {
+    pub fn send(&mut self, message: Logged<impl Message>) {
+        let message = message.into_inner();
         self.outgoing.reserve(LENGTH_BYTES + message.encoded_len());
         self.send_frame(|out| message.encode_raw(out));
     }

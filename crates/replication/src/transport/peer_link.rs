@@ -26,7 +26,7 @@ use crate::{
         wire,
     },
     version::HybridClock,
-    wal::Wal,
+    wal::{Logged, Wal},
 };
 
 /// The address of a peer, and the boot id that is expected there.
@@ -68,7 +68,7 @@ pub struct Outgoing {
 /// A batch that has not been encoded yet.
 pub(super) struct NextBatch {
     head: peer::Batch,
-    queued: VecDeque<Queued>,
+    queued: Logged<VecDeque<Queued>>,
     now: Monotonic,
 }
 
@@ -77,7 +77,7 @@ impl NextBatch {
     pub(super) fn put(self, out: &mut BytesMut) {
         let Self { head, queued, now } = self;
         head.encode_raw(out);
-        for queued in queued {
+        for queued in queued.into_inner() {
             wire::put_operation(queued.operation, now, out);
         }
     }
@@ -92,14 +92,15 @@ impl Outgoing {
             Drained::Closed => Poll::Ready(None),
             Drained::Empty => Poll::Pending,
             Drained::Batch(queued) => {
-                if self.wal.has_unwritten()
-                    && queued.iter().any(|it| it.operation.kind.relies_on_sender())
-                {
-                    self.wal.write();
-                }
+                let count = queued.len() as u64;
+                let relies = |it: &Queued| it.operation.kind.relies_on_sender();
+                let queued = match self.wal.has_unwritten() && queued.iter().any(relies) {
+                    true => self.wal.write(queued),
+                    false => Logged::independent(queued),
+                };
                 self.metrics.link_batches.get(Direction::Sent).inc();
                 let operations = self.metrics.link_operations.get(Direction::Sent);
-                operations.inc_by(queued.len() as u64);
+                operations.inc_by(count);
                 Poll::Ready(Some(NextBatch {
                     head: peer::Batch {
                         sender: self.sender,

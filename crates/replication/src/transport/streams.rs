@@ -53,7 +53,7 @@ use crate::{
         wire::{self, Malformed},
     },
     version::{HybridClock, Stamp},
-    wal::Wal,
+    wal::{Logged, Wal},
     workers::{PollOnWake, Workers},
 };
 
@@ -205,10 +205,8 @@ impl StreamTransport {
         let (shared, target) = (Arc::clone(&self.shared), self.target(peer));
         Box::pin(async move {
             let target = target?;
-            let request = request(&shared, target);
-            shared.node.wal.write();
-            let response = shared.call(target.address, |connection| method(connection, request));
-            decode(response.await?)
+            let request = shared.node.wal.write(request(&shared, target));
+            decode(shared.call(target.address, method, request).await?)
         })
     }
 
@@ -380,9 +378,9 @@ impl PeerTransport for StreamTransport {
                 clock: shared.hybrid_now(),
             };
             let sent_at = shared.node.clock.monotonic();
-            let response = shared
-                .call(address, |connection| connection.push_pull(request))
-                .await?;
+            // Membership must not wait for a hung disk. A node that loses an unwritten ring gets it from its peers.
+            let request = Logged::independent(request);
+            let response = shared.call(address, Connection::push_pull, request).await?;
             if !response.ring.is_empty() {
                 let now = shared.node.clock.now();
                 let round_trip = now.monotonic.saturating_sub(sent_at);
@@ -756,12 +754,14 @@ impl Shared {
         node.hybrid.now(node.clock.wall_millis()).raw()
     }
 
-    async fn call<R>(
+    async fn call<Q, R>(
         &self,
         address: SocketAddr,
-        request: impl FnOnce(Box<dyn Connection>) -> BoxFuture<Result<R, Status>>,
+        method: Method<Q, R>,
+        request: Logged<Q>,
     ) -> Result<R, CallError> {
-        self.call_on(self.node.dialer.dial(address), request).await
+        let send = |connection| method(connection, request.into_inner());
+        self.call_on(self.node.dialer.dial(address), send).await
     }
 
     async fn call_on<R>(

@@ -1,8 +1,9 @@
 //! The write-ahead log (WAL) of a node with a data directory. `docs/internals/wal.md` has the rules and the format.
 //!
 //! Each change of the store and of the slots appends an *item* to a buffer. Before the node sends anything that depends on
-//! a change, it *writes* the buffer. Written items survive the end of the process. Once per second or before each
-//! reply, the node *syncs* the WAL. Synced items also survive a power loss. The node reads its WAL only when it starts.
+//! a change, it *writes* the buffer, which [`Logged`] enforces. Written items survive the end of the process. Once per
+//! second or before each reply, the node *syncs* the WAL. Synced items also survive a power loss. The node reads its WAL
+//! only when it starts.
 
 mod aside;
 mod buffer;
@@ -13,6 +14,7 @@ mod files;
 pub mod fuzzing;
 mod items;
 mod load;
+mod logged;
 mod memory_disk;
 mod reader;
 mod resume;
@@ -42,6 +44,7 @@ pub use self::{
     disk::{Disk, File},
     files::{check_access, discard, was_used},
     load::{Ending, Loaded, inspect, load},
+    logged::{Commit, Logged},
     memory_disk::{Contents, DiskFault, MemoryDisk},
     reader::{ReadError, Segments, Tail, last_header},
     schedule::SizeLimit,
@@ -126,15 +129,6 @@ impl Wal {
         workers.spawn("log watch", Box::pin(Arc::clone(shared).watch_syncs()));
     }
 
-    /// Writes all items so far. Call this before you send anything that depends on the store or the slots. Blocks the
-    /// thread during the system call.
-    #[inline]
-    pub fn write(&self) {
-        if let Some(shared) = &self.0 {
-            shared.writer.write();
-        }
-    }
-
     /// The total size of all items since the process started, in bytes.
     #[inline]
     pub fn appended(&self) -> u64 {
@@ -165,13 +159,6 @@ impl Wal {
     #[inline]
     pub fn syncs_before_reads(&self) -> bool {
         (self.0.as_ref()).is_some_and(|it| it.policy == SyncPolicy::Batch)
-    }
-
-    /// Like [`write`](Self::write). If the disk [is behind](Self::is_behind), the reply must also wait for the future.
-    #[inline]
-    pub fn commit(&self) -> Option<BoxFuture<()>> {
-        self.write();
-        self.is_behind().then(|| self.sync())
     }
 
     /// Completes when all items so far are synced, and the WAL has room.

@@ -110,7 +110,7 @@ impl Node {
     /// Stores a value, and writes it as before a reply.
     fn set(&self, number: u64) {
         (self.store).write(&key(number), value(number, vec![b'v'; 20]), NOW);
-        self.wal.write();
+        self.wal.write(()).into_inner();
     }
 
     fn records(&self) -> Vec<(Key, Record)> {
@@ -187,6 +187,16 @@ fn change(store: &Store, step: u64, random: &mut StdRng) {
 }
 
 #[tokio::test]
+async fn a_message_is_logged_only_when_all_earlier_changes_are_written() {
+    let node = Node::new(LIMITS, AMPLE);
+    (node.store).write(&key(1), value(1, vec![b'v']), NOW);
+    assert!(node.wal.try_commit("reply").is_err());
+    assert_eq!(node.wal.write("reply").into_inner(), "reply");
+    assert!(node.wal.try_commit("reply").is_ok());
+    assert_eq!(node.restarted(LIMITS).await.0.records(), node.records());
+}
+
+#[tokio::test]
 async fn after_a_crash_the_store_has_what_it_had() {
     const LOG_BYTES: u64 = 128 << 10;
     for seed in 0..8 {
@@ -200,7 +210,7 @@ async fn after_a_crash_the_store_has_what_it_had() {
         let (mut node, mut rewritten) = (Node::new(limits, LOG_BYTES), 0);
         for step in 1..=4000 {
             change(&node.store, step, random);
-            node.wal.write();
+            node.wal.write(()).into_inner();
             assert_eq!(node.wal.failure(), None, "seed {seed}, step {step}");
             assert!(node.disk.bytes() <= LOG_BYTES);
             if step % 5 == 0 {
@@ -229,7 +239,7 @@ async fn values_that_no_longer_fit_stay_evicted() {
         ..LIMITS
     };
     let (node, _) = node.restarted(small).await;
-    node.wal.write();
+    node.wal.write(()).into_inner();
     assert_eq!((node.records().len(), node.store.ghosts()), (10, 90));
     let (again, _) = node.restarted(LIMITS).await;
     assert_eq!(again.records(), node.records());

@@ -1,5 +1,7 @@
 //! Damaged logs, and disks that fail.
 
+use futures_util::FutureExt as _;
+
 use super::*;
 use crate::ring::roster::GIVEN_UP_MARK_MULTIPLE;
 
@@ -98,7 +100,7 @@ async fn a_failing_disk_ends_the_log_until_a_new_one_is_complete() {
         node.upkeep();
         assert_eq!(node.metrics.persistence_failed.get(), 1, "{fault:?}");
         assert_eq!(node.wal.failure(), Some(format!("{fault:?}")));
-        assert!(!node.wal.is_complete() && node.wal.commit().is_none());
+        assert!(!node.wal.is_complete() && node.wal.commit(()).now_or_never().is_some());
         // If the old log is still there, peers recognise it as stale.
         let left = inspect(&node.disk).unwrap();
         assert_eq!(left.is_some(), fault == DiskFault::ReadOnly);
@@ -154,7 +156,7 @@ fn data_that_outgrows_the_limit_ends_the_log() {
 async fn writes_wait_while_syncs_are_late() {
     let node = Node::new(LIMITS, AMPLE);
     node.set(1);
-    assert!(node.wal.commit().is_none());
+    assert!(node.wal.commit(()).now_or_never().is_some());
     let mut watch = std::pin::pin!(Arc::clone(node.shared()).watch_syncs());
     // Each poll advances the clock by one tick.
     for _ in 0..100 {
@@ -162,10 +164,11 @@ async fn writes_wait_while_syncs_are_late() {
     }
     assert!(node.metrics.persistence_unsynced.get() > 2.0);
     assert!(node.wal.stall().is_some());
-    let mut synced = node.wal.commit().expect("the reply must wait");
+    assert!(node.wal.try_commit(()).is_err());
+    let mut synced = node.wal.commit(());
     assert!(futures_util::poll!(&mut synced).is_pending());
     node.shared().writer.sync();
-    synced.await;
+    synced.await.into_inner();
 }
 
 #[tokio::test]

@@ -1,0 +1,237 @@
+//! The calls of the peer service that have one request and one response.
+
+use std::{collections::VecDeque, time::Duration};
+
+use bytes::Bytes;
+use shard_cache_membership::{identity::BootId, replay::Introduction};
+use shard_cache_proto::peer;
+use tonic::Status;
+
+use super::PeerParts;
+use crate::{
+    clock_skew::Sample,
+    key::Slot,
+    store::{Inventory, SlotSet, ValuesDigest},
+    survey::SurveyKind,
+    transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, records, slots, surveys, wire},
+    version::Stamp,
+    wal::Logged,
+};
+
+/// Most bytes of keys and values in one page of a slot copy. A page is the response to one request for the records of
+/// slots.
+const PAGE_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 4;
+
+type Reply<T> = Result<Logged<T>, Status>;
+
+impl PeerParts {
+    pub(super) async fn operate(&self, request: peer::Batch) -> Reply<peer::ReplyBatch> {
+        let mut ready = VecDeque::new();
+        self.handle_batch(request, &mut ready);
+        let mut logged = self.commit(ready).await;
+        match (logged.pop_front(), logged.pop_front()) {
+            (Some(replies), None) => Ok(replies),
+            // Only a batch with several operations can have replies that do not fit into one message.
+            (None | Some(_), _) => Err(Status::out_of_range(
+                "the replies do not fit into one message",
+            )),
+        }
+    }
+
+    pub(super) async fn push_pull(
+        &self,
+        request: peer::PushPullRequest,
+    ) -> Reply<peer::PushPullResponse> {
+        if request.cluster_id != self.cluster_id {
+            return Err(Status::permission_denied(format!(
+                "cluster id {:?} is not {:?}",
+                request.cluster_id, self.cluster_id
+            )));
+        }
+        if request.parameters != self.parameters {
+            return Err(Status::failed_precondition(format!(
+                "cluster-wide settings {:?} differ from {:?}",
+                request.parameters, self.parameters
+            )));
+        }
+        self.observe(request.clock);
+        // The travel time of the request is unknown, so its timestamp shows the peer's clock only roughly. If the
+        // clocks seem to differ by more than `OFFSET_MAX_MILLIS`, this node ignores the ring in the request. The ring
+        // arrives again in the response when this node starts a push-pull itself. This node then knows the round-trip
+        // time, and can compare the clocks precisely.
+        let peer_millis = Stamp::from_raw(request.clock).millis();
+        let clock = Sample::of_reply(peer_millis, self.clock.now(), Duration::ZERO);
+        let offer = PushPull {
+            members: request.members,
+            ring: if clock.is_off() {
+                Bytes::new()
+            } else {
+                request.ring
+            },
+            commands: request.orders,
+            recovery: request.recovery,
+        };
+        let own = self
+            .queries
+            .push_pull(offer)
+            .await
+            .map_err(Status::invalid_argument)?;
+        Ok(Logged::independent(peer::PushPullResponse {
+            members: own.members,
+            ring: own.ring,
+            orders: own.commands,
+            recovery: own.recovery,
+            clock: self.present_clock(),
+        }))
+    }
+
+    pub(super) async fn pull_slots(
+        &self,
+        request: peer::PullSlotsRequest,
+    ) -> Reply<peer::PullSlotsResponse> {
+        self.expect_boot(request.receiver)?;
+        let slots = SlotSet::from_bytes(&request.slots);
+        let bytes_max = (request.bytes_max as usize).clamp(1, PAGE_BYTES_MAX);
+        let held = Inventory::of_terms(request.held);
+        let now = self.clock.now();
+        let page = self
+            .replica
+            .scan(&slots, request.cursor, bytes_max, &held, now);
+        Ok(self.wal.write(peer::PullSlotsResponse {
+            sender: self.queries.boot(),
+            clock: self.present_clock(),
+            records: records::encode(&page.records),
+            next_cursor: page.next_cursor,
+            ..wire::encode_remnants(&page.remnants)
+        }))
+    }
+
+    pub(super) async fn exchange_slots(
+        &self,
+        request: peer::ExchangeSlotsRequest,
+    ) -> Reply<peer::ExchangeSlotsResponse> {
+        self.expect_boot(request.receiver)?;
+        self.observe(request.clock);
+        let (sender, questions) = slots::decode_questions(request)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let (own, replies) = self.slots.reply_to(sender, &questions);
+        let replies = self.wal.write(replies);
+        self.wal.sync_slots().await;
+        let clocks = (self.present_clock(), self.replica.seal());
+        Ok(replies.map(|replies| slots::encode_replies(own, clocks, &replies)))
+    }
+
+    pub(super) async fn compare_slots(
+        &self,
+        request: peer::CompareSlotsRequest,
+    ) -> Reply<peer::CompareSlotsResponse> {
+        self.expect_boot(request.receiver)?;
+        let is_trusted = self.observe(request.clock);
+        if is_trusted && request.agreed_millis > 0 {
+            let peer = BootId(request.sender);
+            self.queries.note_agreement(peer, request.agreed_millis);
+        }
+        let slots = request.slots.into_iter().take(COMPARED_SLOTS_MAX);
+        let slots = slots.filter_map(|slot| u16::try_from(slot).ok().map(Slot));
+        let roots = request.roots.into_iter().zip(request.digests);
+        let (mut differing, mut digests, mut ghosts) = (Vec::new(), Vec::new(), Vec::new());
+        let mut shares_root = false;
+        let values = request.value_digests.into_iter().zip(request.marked);
+        let mut values = values.map(|(digest, has_mark)| ValuesDigest { digest, has_mark });
+        for (slot, (root, digest)) in slots.zip(roots) {
+            let values = values.next();
+            let ours = self.replica.fingerprint_of(slot, root);
+            shares_root |= ours.is_some();
+            if let Some(ours) = ours.filter(|ours| ours.digest != digest)
+                && !values.is_some_and(|theirs| self.replica.has_same_values(slot, theirs))
+            {
+                differing.push(u32::from(slot.0));
+                digests.push(ours.digest);
+                ghosts.push(ours.ghosts);
+            }
+        }
+        if shares_root {
+            let flushed = wire::decode_flushed(&request.flushed);
+            self.replica.take_flushed(&flushed, self.clock.now());
+        }
+        Ok(self.wal.write(peer::CompareSlotsResponse {
+            sender: self.queries.boot(),
+            clock: self.present_clock(),
+            slots: differing,
+            digests,
+            ghosts,
+        }))
+    }
+
+    pub(super) async fn survey(&self, request: peer::SurveyRequest) -> Reply<peer::SurveyResponse> {
+        self.expect_boot(request.receiver)?;
+        self.observe(request.clock);
+        let survey = surveys::decode(request)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let result = self.replica.survey(&survey, self.clock.now());
+        let result = self.wal.write(result);
+        if matches!(survey.subject, SurveyKind::Flush(_)) {
+            self.wal.sync().await;
+        }
+        Ok(result.map(|result| peer::SurveyResponse {
+            sender: self.queries.boot(),
+            ..surveys::encode_result(result)
+        }))
+    }
+
+    pub(super) async fn deliver(
+        &self,
+        request: peer::DeliverRequest,
+    ) -> Reply<peer::DeliverResponse> {
+        self.check_recovered()?;
+        self.observe(request.clock);
+        let records = records::decode(&request.records)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let root_of = |_slot| Some(request.root);
+        let merged = self.replica.merge(root_of, records, self.clock.now());
+        self.metrics
+            .hlc_rejected
+            .inc_by(merged.refused.len() as u64);
+        // `repair` lists the slots for which the sender has dropped hints. They are marked for repair after the merge,
+        // so that repair does not copy the delivered records again.
+        self.queries
+            .mark_for_repair(&SlotSet::from_bytes(&request.repair));
+        let refused = merged.rejected_indexes();
+        let refused: Vec<u32> = refused
+            .filter_map(|place| u32::try_from(place).ok())
+            .collect();
+        let refused = self.wal.commit(refused).await;
+        Ok(refused.map(|refused| peer::DeliverResponse {
+            sender: self.queries.boot(),
+            clock: self.present_clock(),
+            refused,
+        }))
+    }
+
+    pub(super) async fn notify(&self, request: peer::NotifyRequest) -> Reply<peer::NotifyResponse> {
+        self.expect_boot(request.receiver)?;
+        let response = self.notifications.receive(request);
+        response
+            .map(Logged::independent)
+            .map_err(|refusal| Status::failed_precondition(refusal.to_string()))
+    }
+
+    pub(super) async fn report(&self, request: peer::ReportRequest) -> Reply<peer::ReportResponse> {
+        let report = self.queries.report_to_peer(request);
+        Ok(Logged::independent(report))
+    }
+
+    pub(super) async fn drain(&self, request: peer::DrainRequest) -> Reply<peer::DrainResponse> {
+        self.expect_boot(request.receiver)?;
+        self.queries.drain_for_peer()?;
+        Ok(Logged::independent(peer::DrainResponse {}))
+    }
+
+    pub(super) async fn introduce(&self, request: peer::Introduction) -> Reply<peer::Introduction> {
+        let peer::Introduction { boot, floor } = request;
+        let theirs = Introduction { boot, floor };
+        let ours = self.queries.introduce(theirs).await;
+        let Introduction { boot, floor } = ours.map_err(Status::unavailable)?;
+        Ok(Logged::independent(peer::Introduction { boot, floor }))
+    }
+}
