@@ -25,10 +25,13 @@ import re
 import secrets
 import subprocess
 import sys
-import tempfile
 import time
 import venv
 from collections.abc import Callable, Sequence
+
+sys.dont_write_bytecode = True
+
+import launcher  # noqa: E402
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 CARGO = os.environ.get("CARGO", "cargo")
@@ -187,26 +190,9 @@ def sweep_seeds(kind: str, first: int, count: int, redraws: int = 0) -> Outcome:
 
 def contract() -> Outcome:
     """Starts a local cluster on free ports, and runs the contract check against it."""
-    with tempfile.TemporaryDirectory(prefix="shard-cache-contract-") as folder:
-        environment = {**os.environ, "SHARD_CACHE_LOCAL_DIR": str(pathlib.Path(folder) / "cluster")}
-
-        def local(*arguments: str) -> subprocess.CompletedProcess[str]:
-            return subprocess.run([binary(), "local", *arguments], check=False, capture_output=True, text=True,
-                                  env=environment, timeout=PART_TIMEOUT_SECONDS)
-
-        up = local("up", "-n", str(NODES), "--ports", "auto", "--timeout", "5m")
-        try:
-            if up.returncode != 0:
-                return Outcome(problems=["the local cluster did not start"], output=up.stdout + up.stderr)
-            return contract_of(json.loads(local("status", "-o", "json").stdout))
-        finally:
-            local("down")
-
-
-def contract_of(nodes: list[dict[str, int]]) -> Outcome:
-    """Runs the contract check against running nodes."""
-    arguments = [f"--node=127.0.0.1:{node['grpc_port']}:{node['http_port']}" for node in nodes]
-    return counted(output_of([python_with_packages(), ROOT / "tests" / "contract" / "check.py", *arguments]))
+    with launcher.local_cluster(binary(), NODES) as cluster:
+        arguments = [f"--node=127.0.0.1:{node['grpc_port']}:{node['http_port']}" for node in cluster.ports()]
+        return counted(output_of([python_with_packages(), ROOT / "tests" / "contract" / "check.py", *arguments]))
 
 
 def readme() -> Outcome:

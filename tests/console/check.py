@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
 
+import launcher  # noqa: E402
 import run  # noqa: E402
 
 if TYPE_CHECKING or "--own-python" in sys.argv:
@@ -46,9 +47,8 @@ class Cluster:
     binary: str
     directory: pathlib.Path
     ports: list[dict[str, int]] = dataclasses.field(default_factory=list)
-
-    def local(self, *words: str) -> str:
-        return self.command("local", words[0], "--dir", str(self.directory / "cluster"), *words[1:])
+    # Runs a subcommand of `shard-cache local` on the running nodes.
+    local: Callable[..., str] = dataclasses.field(init=False)
 
     def command(self, *words: str) -> str:
         return subprocess.run([self.binary, *words], check=True, stdout=subprocess.PIPE, text=True).stdout
@@ -67,12 +67,9 @@ class Cluster:
     @contextlib.contextmanager
     def running(self, nodes: int, *settings: str) -> Iterator[None]:
         flags = [f"--set={setting}" for setting in (*SETTINGS, *settings)]
-        try:
-            self.local("up", "-n", str(nodes), "--ports", "auto", "--timeout", "5m", "--", *flags)
-            self.ports = json.loads(self.local("status", "-o", "json"))
+        with launcher.local_cluster(self.binary, nodes, *flags, environment=os.environ) as started:
+            self.local, self.ports = started.local, started.ports()
             yield
-        finally:
-            self.local("down")
 
     @contextlib.contextmanager
     def loaded(self, nodes: int, *options: str) -> Iterator[None]:

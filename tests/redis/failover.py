@@ -30,6 +30,7 @@ from collections.abc import Callable, Iterator
 sys.dont_write_bytecode = True
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
+import launcher  # noqa: E402
 import programs  # noqa: E402
 import run  # noqa: E402
 import servers  # noqa: E402
@@ -92,27 +93,11 @@ class Load:
         return [Event(float(at), kind, number, text) for at, kind, number, text in lines]
 
 
-def start_nodes(stack: contextlib.ExitStack, binary: pathlib.Path, folder: pathlib.Path) -> list[Node]:
-    started = []
-    seed: list[str] = []
-    for number in range(NODES):
-        sentinel = ("127.0.0.1", servers.free_port())
-        log = folder / f"node-{number}"
-        with log.open("w") as written:
-            process = subprocess.Popen(
-                [binary, "serve", "--grpc-port", "0", "--http-port", "0", "--gossip-port", "0", "--print-addresses",
-                 "--min-members", str(NODES), f"--set=server.resp.sentinel_port={sentinel[1]}", *SETTINGS, *seed],
-                cwd=folder, env=servers.without_settings(), stdout=subprocess.PIPE, stderr=written, text=True)
-        stack.callback(kill, process)
-        line = process.stdout.readline() if process.stdout else ""
-        assert line, f"a node did not start:\n{log.read_text()}"
-        addresses = json.loads(line)
-        seed = seed or ["--seed", addresses["peer"]]
-        host, _, port = addresses["grpc"].rpartition(":")
-        started.append((Node(process, (host, int(port)), sentinel), addresses["http"]))
-    for node, http in started:
-        servers.await_ready(node.process, http)
-    return [node for node, _ in started]
+def start_nodes(stack: contextlib.ExitStack, binary: pathlib.Path) -> list[Node]:
+    ports = [servers.free_port() for _ in range(NODES)]
+    flags = [[f"--min-members={NODES}", f"--set=server.resp.sentinel_port={port}", *SETTINGS] for port in ports]
+    started = stack.enter_context(launcher.nodes(binary, *flags))
+    return [Node(node.process, node.client(), ("127.0.0.1", port)) for node, port in zip(started, ports, strict=True)]
 
 
 def kill(process: "subprocess.Popen[bytes] | subprocess.Popen[str]") -> None:
@@ -158,7 +143,7 @@ def fail_over(binary: pathlib.Path, client: programs.Program, kind: str, first: 
     """Runs one client through the loss of its node. The client's list of addresses starts with node `first`."""
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shard-cache-redis-")))
-        nodes = start_nodes(stack, binary, folder)
+        nodes = start_nodes(stack, binary)
         entries = [node.sentinel if kind == "sentinel" else node.client for node in nodes[first:] + nodes[:first]]
         addresses = [f"{host}:{port}" for host, port in entries]
         loads = []

@@ -2,19 +2,20 @@
 
 import argparse
 import contextlib
-import json
 import os
 import pathlib
 import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Iterator, Sequence
 
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+
+import launcher
 import wire
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -114,46 +115,15 @@ def fetch(folder: pathlib.Path, names: Sequence[str], wanted: str) -> None:
 @contextlib.contextmanager
 def node(binary: pathlib.Path, *settings: str) -> Iterator[list[Address]]:
     """Starts one node and waits until it is ready."""
-    with tempfile.TemporaryDirectory(prefix="shard-cache-redis-") as folder:
-        log = pathlib.Path(folder) / "log"
-        with log.open("w") as written:
-            process = subprocess.Popen(
-                [binary, "serve", "--grpc-port", "0", "--http-port", "0", "--gossip-port", "0", "--print-addresses",
-                 "--set=cluster.bootstrap_wait=0s", *PATIENT, *settings],
-                cwd=folder, env=without_settings(), stdout=subprocess.PIPE, stderr=written, text=True)
-        try:
-            line = process.stdout.readline() if process.stdout else ""
-            if not line:
-                raise RuntimeError(f"the node did not start:\n{log.read_text()}")
-            addresses = json.loads(line)
-            await_ready(process, addresses["http"])
-            host, _, port = addresses["grpc"].rpartition(":")
-            yield [(host, int(port))]
-        finally:
-            code = process.poll()
-            end(process)
-            if code is not None:
-                print(f"the node exited unexpectedly with code {code}:\n{log.read_text()[-4000:]}", flush=True)
+    with launcher.nodes(binary, ["--set=cluster.bootstrap_wait=0s", *PATIENT, *settings]) as [started]:
+        yield [started.client()]
 
 
 @contextlib.contextmanager
 def cluster(binary: pathlib.Path, nodes: int) -> Iterator[list[Address]]:
     """Starts a local cluster."""
-    with tempfile.TemporaryDirectory(prefix="shard-cache-redis-") as folder:
-        environment = without_settings() | {"SHARD_CACHE_LOCAL_DIR": f"{folder}/cluster"}
-
-        def local(*arguments: str) -> str:
-            done = subprocess.run([binary, "local", *arguments], check=False, capture_output=True, text=True,
-                                  env=environment, timeout=COMMAND_SECONDS)
-            if done.returncode != 0:
-                raise RuntimeError(f"shard-cache local {' '.join(arguments)}: {done.stdout}{done.stderr}")
-            return done.stdout
-
-        try:
-            local("up", "-n", str(nodes), "--ports", "auto", "--timeout", f"{START_SECONDS}s", "--", *PATIENT)
-            yield [("127.0.0.1", found["grpc_port"]) for found in json.loads(local("status", "-o", "json"))]
-        finally:
-            local("down")
+    with launcher.local_cluster(binary, nodes, *PATIENT) as started:
+        yield [("127.0.0.1", ports["grpc_port"]) for ports in started.ports()]
 
 
 @contextlib.contextmanager
@@ -168,11 +138,6 @@ def chosen(options: argparse.Namespace) -> Iterator[list[Address]]:
         yield nodes
 
 
-def without_settings() -> dict[str, str]:
-    """The environment without variables that configure a node."""
-    return {name: text for name, text in os.environ.items() if not name.startswith(("SHARD_CACHE", "OTEL_"))}
-
-
 def answers(process: "subprocess.Popen[bytes]", address: Address, deadline: float) -> bool:
     """Waits until the Redis server responds. Returns False if it exits before."""
     while process.poll() is None:
@@ -185,23 +150,6 @@ def answers(process: "subprocess.Popen[bytes]", address: Address, deadline: floa
             raise RuntimeError(f"redis-server did not respond within {START_SECONDS} s")
         time.sleep(0.02)
     return False
-
-
-def await_ready(process: "subprocess.Popen[str]", http: str) -> None:
-    deadline = time.monotonic() + START_SECONDS
-    reason = ""
-    while time.monotonic() < deadline:
-        if process.poll() is not None:
-            raise RuntimeError(f"the node exited with code {process.returncode} before it was ready")
-        try:
-            with urllib.request.urlopen(f"http://{http}/readyz", timeout=10):
-                return
-        except urllib.error.HTTPError as error:
-            reason = error.read().decode(errors="replace")
-        except OSError as error:
-            reason = str(error)
-        time.sleep(0.02)
-    raise RuntimeError(f"the node was not ready within {START_SECONDS} s: {reason}")
 
 
 def free_port() -> int:

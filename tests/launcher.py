@@ -1,0 +1,117 @@
+"""Starts nodes on free ports of 127.0.0.1, in a temporary directory. The nodes end when the `with` block ends."""
+
+import contextlib
+import dataclasses
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Iterator, Mapping, Sequence
+
+# Long enough for unoptimised nodes on a busy machine.
+START_SECONDS = 300
+COMMAND_SECONDS = 600
+Binary = str | pathlib.Path
+
+
+def without_settings() -> dict[str, str]:
+    """The environment without variables that configure a node."""
+    return {name: text for name, text in os.environ.items() if not name.startswith(("SHARD_CACHE", "OTEL_"))}
+
+
+@dataclasses.dataclass(frozen=True)
+class Node:
+    """A process of `shard-cache serve`."""
+
+    process: "subprocess.Popen[str]"
+    # HOST:PORT of the ports `grpc`, `http` and `peer`.
+    addresses: dict[str, str]
+
+    def client(self) -> tuple[str, int]:
+        """The address for gRPC and Redis clients."""
+        host, _, port = self.addresses["grpc"].rpartition(":")
+        return host, int(port)
+
+    def await_ready(self) -> None:
+        deadline, reason = time.monotonic() + START_SECONDS, ""
+        while time.monotonic() < deadline:
+            if self.process.poll() is not None:
+                raise ChildProcessError(f"the node exited with code {self.process.returncode} before it was ready")
+            try:
+                with urllib.request.urlopen(f"http://{self.addresses['http']}/readyz", timeout=10):
+                    return
+            except urllib.error.HTTPError as error:
+                reason = error.read().decode(errors="replace")
+            except OSError as error:
+                reason = str(error)
+            time.sleep(0.02)
+        raise TimeoutError(f"the node was not ready within {START_SECONDS} s: {reason}")
+
+
+@contextlib.contextmanager
+def nodes(binary: Binary, *flags_of_each: Sequence[str]) -> Iterator[list[Node]]:
+    """Starts one node for each list of flags, and waits until all are ready. The first one is the seed of the others."""
+    with tempfile.TemporaryDirectory(prefix="shard-cache-") as folder, contextlib.ExitStack() as stack:
+        started: list[Node] = []
+        for number, flags in enumerate(flags_of_each, 1):
+            seed = [f"--seed={node.addresses['peer']}" for node in started[:1]]
+            log = pathlib.Path(folder) / f"node-{number}"
+            with log.open("w") as written:
+                process = subprocess.Popen(
+                    [pathlib.Path(binary).resolve(), "serve", "--grpc-port=0", "--http-port=0", "--gossip-port=0",
+                     "--print-addresses", *flags, *seed],
+                    cwd=folder, env=without_settings(), stdout=subprocess.PIPE, stderr=written, text=True)
+            stack.callback(kill, process, log)
+            line = process.stdout.readline() if process.stdout else ""
+            if not line:
+                raise ChildProcessError(f"a node did not start:\n{log.read_text()}")
+            started.append(Node(process, json.loads(line)))
+        for node in started:
+            node.await_ready()
+        yield started
+
+
+def kill(process: "subprocess.Popen[str]", log: pathlib.Path) -> None:
+    process.kill()
+    if process.wait() != -signal.SIGKILL:
+        print(f"a node exited unexpectedly with code {process.returncode}:\n{log.read_text()[-4000:]}", flush=True)
+
+
+@dataclasses.dataclass(frozen=True)
+class LocalCluster:
+    """A cluster of `shard-cache local`."""
+
+    binary: Binary
+    environment: Mapping[str, str]
+
+    def local(self, *words: str) -> str:
+        """Runs a subcommand of `shard-cache local`, and returns its output."""
+        done = subprocess.run([self.binary, "local", *words], check=False, capture_output=True, text=True,
+                              env=self.environment, timeout=COMMAND_SECONDS)
+        if done.returncode != 0:
+            raise ChildProcessError(f"shard-cache local {' '.join(words)}: {done.stdout}{done.stderr}")
+        return done.stdout
+
+    def ports(self) -> list[dict[str, int]]:
+        """`grpc_port` and `http_port` of each node."""
+        found: list[dict[str, int]] = json.loads(self.local("status", "-o", "json"))
+        return found
+
+
+@contextlib.contextmanager
+def local_cluster(binary: Binary, count: int, *flags: str,
+                  environment: Mapping[str, str] | None = None) -> Iterator[LocalCluster]:
+    """Starts `count` nodes with these flags, and waits until they are ready."""
+    with tempfile.TemporaryDirectory(prefix="shard-cache-") as folder:
+        variables = {**(environment or without_settings()), "SHARD_CACHE_LOCAL_DIR": f"{folder}/cluster"}
+        cluster = LocalCluster(binary, variables)
+        try:
+            cluster.local("up", "-n", str(count), "--ports", "auto", "--timeout", f"{START_SECONDS}s", "--", *flags)
+            yield cluster
+        finally:
+            cluster.local("down")
