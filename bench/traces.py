@@ -1,4 +1,4 @@
-"""The workloads of bench/hits: public cache traces, which docs/performance.md lists and credits, and seeded ones."""
+"""The workloads of bench/hits: public cache traces, which bench/README.md lists and credits, and seeded ones."""
 
 import bisect
 import dataclasses

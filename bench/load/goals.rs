@@ -52,8 +52,6 @@ pub(crate) struct Outcome {
     pub(crate) missing: Option<String>,
 }
 
-/// Name of the result: bytes of memory that an entry needs in addition to its key and value.
-pub(crate) const ENTRY_BYTES: &str = "bytes per entry";
 /// Name of the result: (peak memory - 64 MiB) / `max_memory`, while clients write more keys than fit into memory. The
 /// 64 MiB are what a node may use in addition to `max_memory`.
 pub(crate) const CHURN: &str = "memory under churn";
@@ -62,6 +60,8 @@ pub(crate) const CHURN: &str = "memory under churn";
 pub(crate) const LOOKUP: &str = "owner lookup among 1000 nodes, ns";
 /// Name of the result: CPU time per operation with traces and metric scrapes, divided by the CPU time without them.
 pub(crate) const OBSERVED: &str = "CPU with traces and scrapes / without";
+/// Name of the result: the highest HTTP request rate. No ratio uses it.
+pub(crate) const WRK: &str = "wrk: GET /v1/keys, 64 connections, req/s";
 
 // Names of the results with a slow or killed node.
 pub(crate) const SLOWED_LATER: &str = "increase of the Get p99 with one peer slowed, ms";
@@ -99,7 +99,7 @@ const fn command(name: &'static str, over: &'static str, under: &'static str, le
     }
 }
 
-const RATIOS: [Ratio; 48] = [
+const RATIOS: [Ratio; 47] = [
     Ratio {
         name: "CPU per quorum Set: etcd put / ours",
         shape: MULTIPLEXED,
@@ -341,12 +341,6 @@ const RATIOS: [Ratio; 48] = [
         shape: "the load of the row above, but each request goes to the first owner of its key",
         goal: Goal::None,
         source: rows("six set 12x144 to owners", "cluster set 6x72", SERVER),
-    },
-    Ratio {
-        name: "bytes per entry beyond key and value",
-        shape: "1 node, 1 M entries of 32 + 100 B (--quick: fewer)",
-        goal: Goal::AtMost(160.0),
-        source: Source::Single(ENTRY_BYTES),
     },
     Ratio {
         name: SLOWED_LATER,

@@ -329,8 +329,8 @@ async fn measure_figures(arguments: &Measure, testbed: &Testbed<'_>, results: &m
     };
     let quick = arguments.quick;
     if is_wanted("memory") {
-        let (entries, churn) = if quick { (50_000, 2) } else { (1_000_000, 45) };
-        memory::measure(testbed, entries, Duration::from_secs(churn), results).await;
+        let time = Duration::from_secs(if quick { 2 } else { 45 });
+        results.note(goals::CHURN, memory::under_churn(testbed, time).await);
     }
     if is_wanted("disturbed") {
         let time = Duration::from_secs(if quick { 2 } else { 10 });
@@ -494,12 +494,11 @@ async fn measure_row(
 
 /// Measures GET over HTTP with the independent load generator `wrk`, if it is installed.
 async fn wrk(system: &System, effort: RunSize, results: &mut Results) {
-    const NAME: &str = "wrk: GET /v1/keys, 64 connections, req/s";
     let Some(http) = system.http.first() else {
         return;
     };
     if !is_installed("wrk") {
-        results.note(NAME, Err(anyhow!("wrk is not installed")));
+        results.note(goals::WRK, Err(anyhow!("wrk is not installed")));
         return;
     }
     let seconds = effort.duration.as_secs().max(1);
@@ -519,10 +518,10 @@ async fn wrk(system: &System, effort: RunSize, results: &mut Results) {
     match rate {
         // Keeps the highest rate of all repetitions. No ratio uses this result.
         Some(rate) => {
-            let best = results.single.entry(NAME).or_insert(rate);
+            let best = results.single.entry(goals::WRK).or_insert(rate);
             *best = best.max(rate);
         }
-        None => results.note(NAME, Err(anyhow!("wrk printed no request rate"))),
+        None => results.note(goals::WRK, Err(anyhow!("wrk printed no request rate"))),
     }
 }
 

@@ -6,13 +6,65 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use crate::{
-    goals::Outcome,
+    goals::{Outcome, WRK},
     results::{METRICS, Results},
     rows::{ROWS, Row, RunSize},
 };
 
 /// The heading of the section that explains missed goals. It is the last one, and the only one that is not generated.
 const LIMITS_HEADING: &str = "\n## What limits the ratios that miss their goal\n";
+
+/// The ratios with which the page begins, each with its description there.
+const HEADLINES: [(&str, &str); 12] = [
+    (
+        "quorum SET as redis / redis SET+WAIT 1",
+        "Replicated SETs per second on three nodes, relative to Redis with two replicas and `WAIT 1`",
+    ),
+    (
+        "quorum SET as redis / redis SET+WAIT 1, pipelined",
+        "The same, pipelined",
+    ),
+    (
+        "p50: quorum SET as redis / redis SET+WAIT 1, one at a time",
+        "Median latency of one replicated SET, relative to that Redis",
+    ),
+    (
+        "single SET as redis / redis SET",
+        "SETs per second on one node, relative to Redis",
+    ),
+    (
+        "single SET as redis / redis SET, pipelined",
+        "The same, pipelined",
+    ),
+    (
+        "single GET as redis / redis GET",
+        "GETs per second on one node, relative to Redis",
+    ),
+    (
+        "single GET as redis / redis GET, pipelined",
+        "The same, pipelined",
+    ),
+    (
+        "single Set / redis SET",
+        "Sets per second over gRPC on one node, relative to Redis",
+    ),
+    (
+        "CPU per quorum Set: etcd put / ours",
+        "CPU time of a replicated write in etcd, relative to three nodes",
+    ),
+    (
+        "CPU per quorum Set: 6 nodes / 3 nodes",
+        "CPU time of a replicated write on six nodes, relative to three",
+    ),
+    (
+        "share of requests that fail when one of three nodes is killed",
+        "Share of the requests at the other nodes that fail when one of three is killed",
+    ),
+    (
+        "time until latency is normal after a kill, ms",
+        "Milliseconds until their latency is normal again",
+    ),
+];
 
 #[derive(Debug)]
 pub(crate) struct Document<'a> {
@@ -68,9 +120,10 @@ impl Document<'_> {
     fn markdown(&self) -> String {
         let mut text = String::from(
             "# Results of `make bench-load`\n\n\
-             Generated, except for the last section. Absolute figures depend on the machine and its other load. Compare \
-             **ratios**.\n\
-             [docs/performance.md](../docs/performance.md) describes the measurements and figures.\n\n",
+             This page describes [one run](#conditions), and is generated except for the last section. Absolute figures \
+             depend on the\nmachine and its other load, so compare **ratios**. A ratio is computed within each repetition. \
+             The tables show the median\nand the range of all repetitions. \
+             [README.md](README.md#comparison-with-other-systems) has the method.\n",
         );
         self.ratios(&mut text);
         self.rows(&mut text);
@@ -79,33 +132,24 @@ impl Document<'_> {
     }
 
     fn ratios(&self, text: &mut String) {
-        *text += "## Ratios\n\nA ratio is computed within each repetition. The table shows the median and the range of all \
-                  repetitions. \"single\" is\none shard-cache node. \"as redis\" means that clients use the Redis protocol \
-                  of shard-cache.\n\n\
-                  | ratio | shape | value | range | goal | |\n|---|---|---|---|---|---|\n";
-        for one in self.ratios {
-            let value = match (one.value, &one.missing) {
-                (Some(value), _) => figure(value),
-                (None, reason) => {
-                    format!("not measured: {}", reason.as_deref().unwrap_or("no reason"))
-                }
-            };
-            let range = one
-                .range
-                .map_or_else(String::new, |(least, most)| span(least, most));
-            let verdict = match one.met {
-                Some(true) => "met",
-                Some(false) => "**not met**",
-                None => "",
-            };
-            let goal = one.goal.as_deref().unwrap_or("-");
-            // Writing to a string cannot fail.
-            let _ = writeln!(
-                text,
-                "| {} | {} | {value} | {range} | {goal} | {verdict} |",
-                one.name, one.shape
-            );
+        const HEAD: &str =
+            "| ratio | shape | value | range | goal | |\n|---|---|---|---|---|---|\n";
+        *text += "\n## Summary\n\n";
+        *text += HEAD;
+        for (name, description) in HEADLINES {
+            let named = self.ratios.iter().filter(|one| one.name == name);
+            text.extend(named.map(|one| ratio_line(description, one)));
         }
+        *text += "\n## Other ratios\n\n\"single\" is one shard-cache node. \"as redis\" means that clients use the Redis \
+                  protocol of shard-cache.\n\n";
+        *text += HEAD;
+        let is_other = |one: &&Outcome| HEADLINES.iter().all(|(name, _)| *name != one.name);
+        text.extend(
+            self.ratios
+                .iter()
+                .filter(is_other)
+                .map(|one| ratio_line(one.name, one)),
+        );
     }
 
     fn rows(&self, text: &mut String) {
@@ -148,8 +192,8 @@ impl Document<'_> {
             columns.push(shown(self.results.machine_speed(&row)));
             let _ = writeln!(text, "| {row} | {} |", columns.join(" | "));
         }
-        for (name, value) in &self.results.single {
-            let _ = writeln!(text, "\n{name}: {}", figure(*value));
+        if let Some(rate) = self.results.single.get(WRK) {
+            let _ = writeln!(text, "\n{WRK}: {}", figure(*rate));
         }
     }
 
@@ -173,6 +217,28 @@ impl Document<'_> {
             let _ = writeln!(text, "| {name} | `{command}` |");
         }
     }
+}
+
+fn ratio_line(name: &str, one: &Outcome) -> String {
+    let value = match (one.value, &one.missing) {
+        (Some(value), _) => figure(value),
+        (None, reason) => {
+            format!("not measured: {}", reason.as_deref().unwrap_or("no reason"))
+        }
+    };
+    let range = one
+        .range
+        .map_or_else(String::new, |(least, most)| span(least, most));
+    let verdict = match one.met {
+        Some(true) => "met",
+        Some(false) => "**not met**",
+        None => "",
+    };
+    let goal = one.goal.as_deref().unwrap_or("-");
+    format!(
+        "| {name} | {} | {value} | {range} | {goal} | {verdict} |\n",
+        one.shape
+    )
 }
 
 /// The section of an earlier page that explains missed goals. Empty if the page has none.
@@ -236,6 +302,14 @@ mod tests {
 "#;
         assert_eq!(by_line(&document), expected);
         assert_eq!(serde_json::from_str::<Value>(expected).unwrap(), document);
+    }
+
+    #[test]
+    fn each_headline_is_a_ratio() {
+        let ratios = crate::goals::judge(&Results::default());
+        for (name, _) in HEADLINES {
+            assert!(ratios.iter().any(|one| one.name == name), "{name}");
+        }
     }
 
     #[test]
