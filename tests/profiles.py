@@ -27,8 +27,8 @@ LOAD_SECONDS = 1800
 # What has to be in each profile: names of functions or tasks, and what is measured.
 CPU_SECONDS = 3
 EXPECTED = {
-    f"profile?seconds={CPU_SECONDS}": ("Type: cpu", r"shard_cache::"),
-    "heap": ("Type: inuse_space", r"shard_cache::store::"),
+    f"profile?seconds={CPU_SECONDS}": ("Type: cpu", r"shard_cache\w*::"),
+    "heap": ("Type: inuse_space", r"shard_cache_core::store::"),
     "goroutine": ("Type: tasks", r"client connection"),
 }
 
