@@ -29,11 +29,22 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 .PHONY: help build run-local quick stop-local docker deb deb-installed kubernetes installed containers chaos-smoke chaos \
 	compose-variants chaos-pods chaos-mutants planted soak chaos-soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
 	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-mutants model bench \
-	bench-memory bench-hits bench-restart bench-console steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
+	bench-memory bench-hits bench-restart bench-console build-times steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
 	profiles prometheus redis external engine ci clean
 
+# The groups of `make help`. A target with a description that is in no group appears at the end.
+define GROUPS
+Start here: run-local stop-local build test docker chaos-smoke fmt ci
+Develop: full lint verify external proto readme cover clean help
+Simulate: sim sim-disks sim-blackouts sim-mutants sim-scale model race fuzz test-long
+Inject faults: soak chaos chaos-soak chaos-processes chaos-mutants chaos-scripts chaos-views chaos-interrupted power-cuts upgrade
+Package and integrate: deb deb-installed containers compose-variants kubernetes engine installed redis prometheus profiles test-profiling
+Measure: bench-load bench bench-memory bench-hits bench-restart bench-console build-times steady cost observed timings figures pgo
+endef
+
+help: export HELP_GROUPS = $(GROUPS)
 help: ## Show this help
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -f scripts/help.awk $(MAKEFILE_LIST)
 
 build: ## Build the optimised binary ./shard-cache
 	@[ -e "$(PROFILE)" ] || echo "No PGO profile $(notdir $(PROFILE)): the node will be slower. Run \`make pgo\` to record one."
@@ -243,6 +254,10 @@ pgo: ## Record the PGO profile after a change of compiler, dependencies or featu
 	RUSTFLAGS="$(LINKED_RUSTFLAGS) -C profile-generate" $(CARGO) build --release --locked --target $(HOST) \
 		--target-dir "$(COUNTING)" --package shard-cache --bin shard-cache
 	bench/pgo/record --binary "$(COUNTING)/$(HOST)/release/shard-cache" --output "$(PROFILE)"
+
+BEFORE ?= 21aaf0c5
+build-times: ## Time `run-local` and `build` in fresh clones, relative to an earlier commit (BEFORE=21aaf0c5)
+	$(PYTHON) bench/build-times $(BEFORE)
 
 pgo-fits: build # Check that the PGO profile matches the current dependencies and features
 	$(PYTHON) bench/pgo/fits "$(PROFILE)" shard-cache
