@@ -54,6 +54,7 @@ TARGETS_NOT_RUN = {"sim", "test"}
 # Commands that clone the repository. They are skipped.
 LINES_DONE = re.compile(r"^(git clone .*|cd shard-cache)$", re.MULTILINE)
 SERVER = re.compile(r"^(\w+=\S+ )*\./shard-cache( serve)?( -.*)?$")
+JOINS = "--seed localhost:7946"
 NEEDS_CLUSTER = re.compile(r"localhost:|redis-cli |\./shard-cache (get|set|del|cluster|ring|healthcheck|local) ")
 BLOCK = re.compile(r"^( *)```(\w+)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 NEEDS_PROFILER = re.compile(r"/debug/pprof/(profile|heap)")
@@ -262,18 +263,27 @@ def check_bash(stage: Stage, text: str) -> str | None:
 
 
 def check_server(stage: Stage, command: str) -> str | None:
-    """Starts a separate node, waits until it responds, and stops it gracefully."""
+    """Starts a node, waits until it responds, and stops it gracefully. If its seed is the local cluster, it must join."""
+    joins = JOINS in command
+    if joins:
+        stage.start_cluster()
     grpc, gossip = choose_ports()
+    if joins:
+        own = {"grpc": grpc, "http": grpc + 1, "gossip": gossip}
+        command = re.sub(r"--(\w+)-port \d+", lambda flag: f"--{flag[1]}-port {own[flag[1]]}", command)
+        command = command.replace(JOINS, f"--seed localhost:{stage.gossip}")
+    else:
+        command = stage.with_ports(command, grpc, gossip)
     environment = {**stage.environment, "SHARD_CACHE_GRPC_PORT": str(grpc), "SHARD_CACHE_HTTP_PORT": str(grpc + 1),
                    "SHARD_CACHE_GOSSIP_PORT": str(gossip)}
     # The command may start with variable assignments, which `exec` needs `env` for.
-    script = f"exec env {stage.with_ports(command, grpc, gossip)}"
+    script = f"exec env {command}"
     with tempfile.TemporaryFile("w+") as log:
         server = subprocess.Popen(["bash", "-c", script], cwd=stage.folder, env=environment, stdout=log,
                                   stderr=subprocess.STDOUT)
         try:
             deadline = time.monotonic() + SERVER_TIMEOUT_SECONDS
-            while not is_healthy(grpc + 1):
+            while not is_healthy(grpc + 1, NODES + 1 if joins else 1):
                 if server.poll() is not None or time.monotonic() > deadline:
                     log.seek(0)
                     return f"the node does not respond:\n{log.read()}"
@@ -287,10 +297,10 @@ def check_server(stage: Stage, command: str) -> str | None:
                 server.wait()
 
 
-def is_healthy(port: int) -> bool:
+def is_healthy(port: int, members: int) -> bool:
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/health", timeout=2) as answer:
-            return bool(answer.status == 200)
+            return bool(answer.status == 200 and json.load(answer)["members_alive"] >= members)
     except OSError:
         return False
 
