@@ -15,7 +15,7 @@ set -euo pipefail
 # shellcheck source=chaos/lib.sh
 . "$(dirname "$0")/lib.sh"
 
-# Lines "BUG CASE". src/planted.rs describes the bugs. Each case is one that can detect its bug.
+# Lines "BUG CASE". crates/core/src/planted.rs describes the bugs. Each case is one that can detect its bug.
 readonly BUGS="
 ack_before_store kill
 deletes_forgotten pause-long

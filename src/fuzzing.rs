@@ -1,7 +1,7 @@
 //! Fuzz targets: a node must accept or reject any received bytes without a panic.
 //!
-//! `make fuzz` runs them with a fuzzer. The test below only mutates the *seeds*, the sample inputs in `tests/fuzz/seeds`.
-//! This is fast and, unlike the fuzzer, needs no C++ compiler.
+//! `make fuzz` runs them with a fuzzer. The test below only mutates the *seeds*, the sample inputs in
+//! `tests/fuzz/seeds`. This is fast and, unlike the fuzzer, needs no C++ compiler.
 
 use std::{
     io::Cursor,

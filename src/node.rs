@@ -1,5 +1,5 @@
 //! Starts a node on its ports, and shuts it down. This is the only module that knows all components; `build` creates
-//! them. The glossary in `docs/internals/architecture.md` defines terms such as boot id, slot configuration and ring.
+//! them. `docs/glossary.md` defines terms such as boot id, slot configuration and ring.
 
 mod addresses;
 mod admin;

@@ -1,6 +1,6 @@
-//! Enforces the parts of `docs/internals/architecture.md` that the compiler does not: which module may import which, and
-//! where code may use clocks, randomness, tasks and the environment. Reads the sources as text, so that errors name file
-//! and line.
+//! Enforces the parts of `docs/internals/architecture.md` that the compiler does not: which module may import which,
+//! and where code may use clocks, randomness, tasks and the environment. Reads the sources as text, so that errors name
+//! file and line.
 
 #[path = "architecture/cycles.rs"]
 mod cycles;

@@ -117,7 +117,7 @@ def check_clients(checks: Checks, on: Folder) -> None:
 
 
 def check_observability(checks: Checks, on: Folder) -> None:
-    start = block("operations.md", "bash", "--profile observability").strip()
+    start = block("observability.md", "bash", "--profile observability").strip()
     checks(on, "the nodes of the profile observability start and trace requests",
            f"{start} shardcache-node1 shardcache-node2 shardcache-node3; {HEALTHY}; "
            "curl -fsS -X PUT --data value localhost:8081/v1/keys/key; "

@@ -1,5 +1,5 @@
 //! Applies access control to client connections and requests, and records rejections in metrics and logs. The rules
-//! themselves (users, tokens and permissions) are in `src/security/access.rs`.
+//! themselves (users, tokens and permissions) are in `crates/runtime/src/security/access.rs`.
 
 use http::HeaderMap;
 use tokio::net::TcpStream;

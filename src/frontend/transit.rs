@@ -73,8 +73,8 @@ pub struct Transit {
     /// The part of the budget that one connection may use. `None` if this is not the budget of a connection.
     connection: Option<ConnectionShare>,
     waiting: Arc<AtomicUsize>,
-    /// Bytes of responses that Redis clients have not read. They are not part of this budget: `src/resp/unread.rs`
-    /// limits them.
+    /// Bytes of responses that Redis clients have not read. They are not part of this budget:
+    /// `src/resp/connection/unread.rs` limits them.
     unread_bytes: Gauge,
     clock: Arc<dyn Clock>,
     waits: Counter,

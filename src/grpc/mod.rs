@@ -1,9 +1,9 @@
 //! The gRPC services of the client port.
 //!
-//! - [`serve`]: the client port; `router`: dispatch of calls by their path; [`cache`]: the cache service; `services`: all
-//!   other services.
-//! - `call`, `receive`, `encoding`: headers, request messages and compression of calls; `respond`: encoding of responses;
-//!   `large_responses`: responses that reserve memory in the transit budget.
+//! - [`serve`]: the client port; `router`: dispatch of calls by their path; [`cache`]: the cache service; `services`:
+//!   all other services.
+//! - `call`, `receive`, `encoding`: headers, request messages and compression of calls; `respond`: encoding of
+//!   responses; `large_responses`: responses that reserve memory in the transit budget.
 //! - `health`, `reflection`, `descriptors`: standard gRPC services.
 
 pub mod cache;

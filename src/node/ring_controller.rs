@@ -1,6 +1,6 @@
 //! Maintains the ring of this node: follows the membership view, forms or adopts the first ring, copies this node's
 //! slots before it enters the ring, and announces its phase (joining, active or leaving). One task owns the roster,
-//! which decides which members are in the ring. The glossary in `docs/internals/architecture.md` defines terms such as
+//! which decides which members are in the ring. `docs/glossary.md` defines terms such as
 //! boot id and slot configuration.
 
 mod recovery;

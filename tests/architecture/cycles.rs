@@ -1,6 +1,6 @@
-//! Finds import cycles between the entries of a folder: cycles of any length that pass through a subfolder, and pairs of
-//! files that import each other. A folder imports whatever its files import. A module and its submodules may import each
-//! other.
+//! Finds import cycles between the entries of a folder: cycles of any length that pass through a subfolder, and pairs
+//! of files that import each other. A folder imports whatever its files import. A module and its submodules may import
+//! each other.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -98,7 +98,8 @@ impl Crate {
     }
 }
 
-/// Returns the imports of a source, and whether each one is a re-export. Paths in expressions and types count as imports.
+/// Returns the imports of a source, and whether each one is a re-export. Paths in expressions and types count as
+/// imports.
 fn imports(text: &str) -> Vec<(bool, Vec<String>)> {
     let mut found = Vec::new();
     for statement in text.split(';') {

@@ -1,7 +1,7 @@
 //! The operations that a coordinator sends to the owners of a slot, and their answers.
 //!
 //! Plain values, shared by the coordinator, the transport and the replica. The glossary in
-//! `docs/internals/architecture.md` defines the project's terms, such as configuration, full owner, ballot and promise.
+//! `docs/glossary.md` defines the project's terms, such as configuration, full owner, ballot and promise.
 //!
 //! An atomic update has two rounds, as in Paxos. In the *prepare round*, owners return their records and make promises.
 //! In the *accept round*, they store the new record.

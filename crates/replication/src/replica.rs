@@ -4,7 +4,7 @@
 //! Synchronous, so that the task of a peer connection can answer a batch of operations without waiting.
 //!
 //! A slot's *root* identifies the origin of its data. It changes when the slot is declared lost. Nodes reject records
-//! of another root than their own. The glossary in `docs/internals/architecture.md` defines the other terms, such as
+//! of another root than their own. `docs/glossary.md` defines the other terms, such as
 //! full owner, ghost and promise.
 
 mod survey;

@@ -7,8 +7,8 @@ use super::{
 };
 use crate::resp::wire::parser::Arguments;
 
-/// Parses GET, SET, DEL, UNLINK, EXISTS, MGET and MSET. `None` for all other commands, for a SET whose options depend on
-/// the stored value, and for invalid commands.
+/// Parses GET, SET, DEL, UNLINK, EXISTS, MGET and MSET. `None` for all other commands, for a SET whose options depend
+/// on the stored value, and for invalid commands.
 pub(in crate::resp) fn plain(command: &Arguments) -> Option<ParsedCommand> {
     let (name, count) = (command.get(0), command.len());
     let is = |other: &[u8]| name.eq_ignore_ascii_case(other);

@@ -4,9 +4,9 @@
 //! sends commands without reading the replies. The node first executes such commands and buffers the replies. When the
 //! replies reach their memory limit, it buffers the commands instead, and executes them when the client reads.
 //!
-//! A large argument or reply needs a *reservation* in the node's memory budget for data in transit (`frontend::transit`). If
-//! a read gets no reservation for its value, it drops the value. The connection reads the key again when the reply to
-//! that read is the next one to send.
+//! A large argument or reply needs a *reservation* in the node's memory budget for data in transit
+//! (`frontend::transit`). If a read gets no reservation for its value, it drops the value. The connection reads the key
+//! again when the reply to that read is the next one to send.
 
 pub(super) mod in_process;
 mod inline;

@@ -16,8 +16,8 @@ use thiserror::Error;
 
 const MIB: usize = 1024 * 1024;
 /// The limit per node is `server.cache.max_memory` divided by this number, plus the lesser of [`EXTRA_BYTES_MAX`] and
-/// `max_memory` / [`EXTRA_SHARE`]. This limit and the budget for large values in transit ([`crate::frontend::transit`]) fit
-/// into the memory that a node may use in addition to its entries.
+/// `max_memory` / [`EXTRA_SHARE`]. This limit and the budget for large values in transit ([`crate::frontend::transit`])
+/// fit into the memory that a node may use in addition to its entries.
 const NODE_SHARE: usize = 40;
 const EXTRA_BYTES_MAX: usize = 24 * MIB;
 const EXTRA_SHARE: usize = 16;

@@ -62,8 +62,8 @@ impl Window {
         self.commands.len()
     }
 
-    /// Whether a command or its reply holds memory of the `frontend::transit` budget, which values above `SMALL_BYTES` must
-    /// reserve.
+    /// Whether a command or its reply holds memory of the `frontend::transit` budget, which values above `SMALL_BYTES`
+    /// must reserve.
     pub(in crate::resp) fn holds_reservation(&self) -> bool {
         self.commands.iter().any(|command| {
             let has_large =

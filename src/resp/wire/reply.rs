@@ -93,8 +93,8 @@ impl Reply {
         Self::Array(items.map(Self::Bytes).collect())
     }
 
-    /// Total size of the strings in the reply, in bytes. Large replies must reserve this much memory in `frontend::transit`,
-    /// the node's budget for large requests and responses.
+    /// Total size of the strings in the reply, in bytes. Large replies must reserve this much memory in
+    /// `frontend::transit`, the node's budget for large requests and responses.
     pub(in crate::resp) fn value_bytes(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),

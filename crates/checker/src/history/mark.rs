@@ -1,5 +1,5 @@
 //! The events and samples in a history: everything that is recorded about the cluster, except requests. The glossary in
-//! `docs/internals/architecture.md` defines terms such as *ring*, *slot* and *hint*.
+//! `docs/glossary.md` defines terms such as *ring*, *slot* and *hint*.
 
 use serde::{Deserialize, Serialize};
 

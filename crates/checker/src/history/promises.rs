@@ -36,10 +36,10 @@ pub enum Guarantee {
 
 /// An invariant.
 ///
-/// `crates/checker/src/check` checks most invariants in a history, with one module for each. The first comment of a module
-/// says exactly what violates the invariant, and which exceptions apply. Five invariants need data that histories lack,
-/// so the simulator checks them while it runs. `sim/src/invariants` checks the three about slot configurations, and
-/// `sim/src/keyspace.rs` checks the two about flushes and scans.
+/// `crates/checker/src/check` checks most invariants in a history, with one module for each. The first comment of a
+/// module says exactly what violates the invariant, and which exceptions apply. Five invariants need data that
+/// histories lack, so the simulator checks them while it runs. `sim/src/invariants` checks the three about slot
+/// configurations, and `sim/src/keyspace.rs` checks the two about flushes and scans.
 ///
 /// An *owner* of a key is a node that stores it. A *configuration* is a numbered list of the owners of a slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]

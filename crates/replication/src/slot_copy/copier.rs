@@ -9,7 +9,7 @@
 //! this page is requested again.
 //!
 //! *Ghosts*, *floors* and *marks* are versions that a node keeps of removed values, without their data. With them, the
-//! node rejects outdated records of the same keys (see the glossary in `docs/internals/architecture.md`).
+//! node rejects outdated records of the same keys (see `docs/glossary.md`).
 
 use std::time::Duration;
 

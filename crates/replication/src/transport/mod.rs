@@ -15,7 +15,7 @@
 //! - [`inquiry`]: push-pull for a node that has not joined yet.
 //! - `wire`, `slots`, `surveys`, [`records`]: encoding of messages.
 //!
-//! The glossary in `docs/internals/architecture.md` defines the project's terms, such as root, full owner, ghost,
+//! `docs/glossary.md` defines the project's terms, such as root, full owner, ghost,
 //! floor, mark and promise.
 
 mod connection_cache;

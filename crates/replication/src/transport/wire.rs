@@ -227,7 +227,7 @@ pub(super) fn encode_carry(carry: Carry) -> peer::Carry {
 }
 
 /// Decodes the earlier configuration that an owner carries (see "carry" in the glossary of
-/// `docs/internals/architecture.md`). Returns `None` if it is invalid.
+/// `docs/glossary.md`). Returns `None` if it is invalid.
 ///
 /// Ignoring it is safe. A carried configuration can only help to complete a quorum, so at worst the request waits for
 /// another owner or fails.

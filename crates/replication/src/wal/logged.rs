@@ -1,8 +1,8 @@
 //! "Log before reply": a node sends nothing that depends on a change before the change is written.
 //!
 //! Code outside the WAL can write it only by passing a finished message to [`Wal::write`] or [`Wal::commit`], which
-//! return the message as [`Logged`]. Links, calls between peers and Redis connections send only `Logged` messages. A path
-//! that skips the WAL, or that computes its message after the write, therefore does not compile.
+//! return the message as [`Logged`]. Links, calls between peers and Redis connections send only `Logged` messages. A
+//! path that skips the WAL, or that computes its message after the write, therefore does not compile.
 
 use std::{
     collections::VecDeque,
@@ -18,8 +18,8 @@ use crate::clock::BoxFuture;
 pub struct Logged<T>(T);
 
 impl<T> Logged<T> {
-    /// A message that depends on no unwritten change of the store or the slots, such as a status report. It does not wait
-    /// for a hung disk.
+    /// A message that depends on no unwritten change of the store or the slots, such as a status report. It does not
+    /// wait for a hung disk.
     #[inline]
     pub const fn independent(message: T) -> Self {
         Self(message)
@@ -56,8 +56,8 @@ impl Wal {
         Logged(message)
     }
 
-    /// Like [`write`](Self::write), for a message that acknowledges changes. If the disk [is behind](Self::is_behind), the
-    /// future also waits for a sync.
+    /// Like [`write`](Self::write), for a message that acknowledges changes. If the disk [is behind](Self::is_behind),
+    /// the future also waits for a sync.
     #[inline]
     pub fn commit<T>(&self, message: T) -> Commit<T> {
         Commit {

@@ -2,8 +2,8 @@
 //!
 //! Each change of the store and of the slots appends an *item* to a buffer. Before the node sends anything that depends on
 //! a change, it *writes* the buffer, which [`Logged`] enforces. Written items survive the end of the process. Once per
-//! second or before each reply, the node *syncs* the WAL. Synced items also survive a power loss. The node reads its WAL
-//! only when it starts.
+//! second or before each reply, the node *syncs* the WAL. Synced items also survive a power loss. The node reads its
+//! WAL only when it starts.
 
 mod aside;
 mod buffer;

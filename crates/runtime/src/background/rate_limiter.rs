@@ -1,6 +1,6 @@
 //! Limits the bytes per second that slot copies, repair and hint delivery transfer, and reduces these rates under load.
-//! The caller passes in the time. In contrast, `src/pacer.rs` limits operations per second, such as TLS handshakes, and
-//! does not adapt to load.
+//! The caller passes in the time. In contrast, `crates/runtime/src/pacer.rs` limits operations per second, such as TLS
+//! handshakes, and does not adapt to load.
 //!
 //! A transfer is a page of a slot copy or of a repair, or a batch of hints. The load of the other node and of the
 //! network is estimated from the time that transfers take, so the other node need not report it. The expected duration

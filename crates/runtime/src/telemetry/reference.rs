@@ -64,23 +64,11 @@ Each node serves its metrics at `/metrics` of the HTTP port. The format depends 
   while they have a current value.
 - **Cardinality.** No label contains data from clients, except for hashes of at most ten hot keys.
 - **Exemplars.** In OpenMetrics, each bucket of `shardcache_request_duration_seconds` has the `trace_id` of its latest
-  sampled request: see [traces](operations.md#traces). Prometheus stores exemplars only with
+  sampled request: see [traces](observability.md#traces). Prometheus stores exemplars only with
   `--enable-feature=exemplar-storage`.
-- **Alerts** are in [`deploy/prometheus/rules.yml`](../deploy/prometheus/rules.yml). The [runbooks](runbooks.md) have a
-  section for each.
-- **Dashboards** for Grafana are in [`deploy/grafana/dashboards`](../deploy/grafana/dashboards).
 
-`shard-cache metrics` generates this page.
-
-All values are for the node that serves them. The table uses these terms, which the
-[glossary](internals/architecture.md#glossary) explains in detail:
-
-- **Peer:** another node of the cluster.
-- **Slot:** one of the fixed parts of the key space. The **owners** of a slot are the nodes that store its keys.
-- **Ring:** the members of the cluster that store data.
-- **Coordinator:** the node that receives a request from a client, and sends it to the owners of the key.
-- **Hint:** a write that a node keeps for an owner that missed it, and delivers later.
-- **Anti-entropy:** the owners of a slot regularly compare their data, and copy what they lack.
+[Observability](observability.md) describes the alerts and dashboards, and the [glossary](glossary.md) the terms. All
+values are for the node that serves them. `shard-cache metrics` generates this page.
 
 ";
 

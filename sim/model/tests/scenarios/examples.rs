@@ -1,5 +1,6 @@
-//! Examples of how configurations change, with three owners and write and read quorums of two. `src/ring/slot/tests.rs`
-//! has shorter ones. Letters name nodes, and `2 ABD` is configuration 2 with the owners A, B and D.
+//! Examples of how configurations change, with three owners and write and read quorums of two.
+//! `crates/core/src/ring/slot/tests.rs` has shorter ones. Letters name nodes, and `2 ABD` is configuration 2 with the
+//! owners A, B and D.
 
 use crate::cluster::{
     A, B, C, Cluster, D, E, K1, K2,

@@ -1,4 +1,4 @@
-//! The life cycle of an entry. `tests/race/pending.rs` explores interleavings of threads.
+//! The life cycle of an entry. `crates/replication/tests/race/pending.rs` explores interleavings of threads.
 
 use std::{
     pin::pin,

@@ -1,5 +1,5 @@
 //! Encodes *remnants*, which are what slot copies contain besides records: database flushes, ghosts, floors, marks,
-//! cutoffs and promises. The glossary in `docs/internals/architecture.md` defines the last five.
+//! cutoffs and promises. `docs/glossary.md` defines the last five.
 
 use shard_cache_proto::peer::{
     self,
