@@ -86,7 +86,7 @@ pub struct Write {
     #[prost(bool, tag = "4")]
     pub update: bool,
     /// Only in a patch: the version of the value to which it applies. The value of the record then contains the patch, in
-    /// the encoding of src/patch.rs.
+    /// the encoding of crates/core/src/patch.rs.
     #[prost(message, optional, tag = "5")]
     pub base: ::core::option::Option<Ballot>,
 }
@@ -712,7 +712,7 @@ pub struct PullSlotsResponse {
     pub sender: u64,
     #[prost(fixed64, tag = "2")]
     pub clock: u64,
-    /// Records in the encoding of src/transport/records.rs.
+    /// Records in the encoding of crates/replication/src/transport/records.rs.
     #[prost(bytes = "bytes", tag = "3")]
     pub records: ::prost::bytes::Bytes,
     /// Absent on the last page.
@@ -1052,7 +1052,7 @@ pub struct DeliverRequest {
     /// The root of the configurations in which the records were written. Records are never merged across roots.
     #[prost(fixed64, tag = "4")]
     pub root: u64,
-    /// Records in the encoding of src/transport/records.rs.
+    /// Records in the encoding of crates/replication/src/transport/records.rs.
     #[prost(bytes = "bytes", tag = "5")]
     pub records: ::prost::bytes::Bytes,
     /// Slots for which the sender has dropped hints, so that the receiver lacks records. A bitmap as in PullSlotsRequest.
