@@ -695,8 +695,8 @@ pub struct TestCluster {
     pub peers: Arc<Peers>,
 }
 
-impl TestCluster {
-    pub fn new() -> Self {
+impl Default for TestCluster {
+    fn default() -> Self {
         let clock = Arc::new(LeapClock::default());
         let peers = Peers::new(SLOTS, &NODES, Arc::clone(&clock), Tracer::off());
         let ring = ring_of(&[OWN, PEER, OTHER]);
@@ -711,7 +711,9 @@ impl TestCluster {
             peers,
         }
     }
+}
 
+impl TestCluster {
     /// Creates the slot state of the node under test. All slots are settled, except for those in `unsettled`.
     pub fn slots(&self, unsettled: &SlotSet) -> Arc<Slots> {
         let mut table = SlotTable::new(SLOTS, member(OWN), QUORUMS);

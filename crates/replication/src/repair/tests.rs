@@ -38,7 +38,7 @@ async fn run_for(world: &TestCluster, repair: &mut Repair, time: Duration) {
 
 #[tokio::test]
 async fn differing_owners_agree_soon_after_they_reach_each_other() {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     let (own, peer) = (world.peers.store(OWN), world.peers.store(PEER));
     peer.merge(&key("lacking"), record(Duration::ZERO), 0);
     own.merge(&key("deleted"), record(Duration::ZERO), 0);
@@ -58,7 +58,7 @@ async fn differing_owners_agree_soon_after_they_reach_each_other() {
 #[tokio::test]
 async fn removed_values_and_older_ones_are_not_copied_back_or_requested_again() {
     for age in [Duration::ZERO, Duration::from_millis(100)] {
-        let world = TestCluster::new();
+        let world = TestCluster::default();
         let (own, peer) = (world.peers.store(OWN), world.peers.store(PEER));
         peer.merge(&key("a"), record(Duration::ZERO), 0);
         // The node had this value or a newer one, and it has expired.
@@ -83,7 +83,7 @@ async fn removed_values_and_older_ones_are_not_copied_back_or_requested_again() 
 
 #[tokio::test]
 async fn an_owner_with_an_older_value_learns_of_a_newer_one_that_expired_at_once() {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     let (own, peer) = (world.peers.store(OWN), world.peers.store(PEER));
     own.merge(&key("a"), record(Duration::ZERO), 0);
     let mortal = |record| Record {
@@ -107,7 +107,7 @@ async fn an_owner_with_an_older_value_learns_of_a_newer_one_that_expired_at_once
 
 #[tokio::test]
 async fn records_with_timestamps_too_far_ahead_are_merged_later() {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     // Every sleep advances the test clock, even if the sleep is cancelled. The record must be far ahead, so that the
     // clock does not catch up with it too early.
     let ahead = Duration::from_secs(400);
@@ -124,7 +124,7 @@ async fn records_with_timestamps_too_far_ahead_are_merged_later() {
 
 #[tokio::test]
 async fn marked_slots_are_compared_at_once_and_failures_are_retried() {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     let mut repair = repair(&world);
     run_for(&world, &mut repair, Duration::from_secs(10)).await;
     world
@@ -150,7 +150,7 @@ async fn marked_slots_are_compared_at_once_and_failures_are_retried() {
 
 #[tokio::test]
 async fn a_completed_comparison_is_reported_to_the_peer() {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     let peer = world.peers.store(PEER);
     peer.merge(&key("a"), record(Duration::ZERO), 0);
     world.peers.set_broken(&[OTHER]);
@@ -177,7 +177,7 @@ async fn a_completed_comparison_is_reported_to_the_peer() {
 
 #[tokio::test]
 async fn no_comparison_is_reported_with_unsettled_slots_or_refused_records() {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     let mut moving = repair_with(&world, &[Slot(3)].into_iter().collect());
     run_for(&world, &mut moving, Duration::from_secs(70)).await;
     assert!(world.peers.agreed().is_empty());
@@ -207,7 +207,7 @@ fn agreed_with(world: &TestCluster, peer: NodeId) -> Vec<u64> {
 
 #[tokio::test]
 async fn a_node_that_missed_a_flush_learns_of_it() {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     let (own, peer) = (world.peers.store(OWN), world.peers.store(PEER));
     peer.merge(&key("a"), record(Duration::ZERO), 0);
     let version = record(Duration::from_millis(100)).version;

@@ -21,7 +21,7 @@ const NONE: Duration = Duration::ZERO;
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
 
 fn begin() -> (TestCluster, HintDelivery) {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     let (context, hints) = (world.context.clone(), Arc::clone(&world.hints));
     let delivery = HintDelivery::new(context, hints, StdRng::seed_from_u64(1));
     (world, delivery)

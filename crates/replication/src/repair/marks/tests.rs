@@ -11,7 +11,7 @@ use crate::{
 
 /// Three owners. The node under test has enough tombstones for low pressure, and its clock is past their lags.
 async fn under_pressure() -> (TestCluster, Marks) {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     world.peers.set_protocol(NEWEST);
     let tombstone = Record {
         body: Body::Tombstone,

@@ -28,7 +28,7 @@ fn retries(world: &TestCluster, reason: RetryReason) -> u64 {
 
 #[tokio::test]
 async fn refused_records_of_a_page_are_merged_when_the_clock_has_caught_up() {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     for (name, ahead) in [("old", Duration::ZERO), ("ahead", HALF_A_MINUTE)] {
         let store = world.peers.store(PEER);
         store.merge(&key(name), record(ahead), 0);
@@ -52,7 +52,7 @@ async fn refused_records_of_a_page_are_merged_when_the_clock_has_caught_up() {
 
 #[tokio::test]
 async fn a_failed_page_is_requested_again_after_growing_pauses() {
-    let world = TestCluster::new();
+    let world = TestCluster::default();
     world
         .peers
         .store(OTHER)
