@@ -52,6 +52,16 @@ def client_providers(cargo: str) -> list[str]:
     return sorted({"ring", "aws_lc_rs"} & set(features.split(",")))
 
 
+def compiled_twice(cargo: str) -> list[str]:
+    """The crates that `make run-local` and `make test` compile with different features, and thus twice."""
+    def crates(*selection: str) -> set[str]:
+        command = [cargo, "tree", *selection, "--no-default-features", "--prefix", "none", "--locked", "--format", "{p} {f}"]
+        tree = subprocess.run(command, check=True, capture_output=True, text=True).stdout
+        return {line.removesuffix(" (*)") for line in tree.splitlines()}
+
+    return sorted(crates("--package", "shard-cache", "--edges", "no-dev") - crates("--workspace"))
+
+
 def main() -> int:
     cargo = os.environ.get("CARGO", "cargo")
     command = [cargo, "metadata", "--format-version", "1", "--locked", "--all-features"]
@@ -77,6 +87,7 @@ def main() -> int:
             problems.append(f"{name} {version}: is not used any more, remove its exception ({reason})")
     if providers := client_providers(cargo):
         problems.append(f"shard-cache-client enables {' and '.join(providers)} in rustls: see client/src/tls/mod.rs")
+    problems += [f"{crate}: the tests enable further features; enable them for the node too" for crate in compiled_twice(cargo)]
     for problem in problems:
         print(problem, file=sys.stderr)
     print(f"dependencies: {len(external)} checked, {len(problems)} problems, {len(ADVISORIES)} accepted advisory")

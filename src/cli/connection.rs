@@ -3,7 +3,9 @@
 use std::{
     fs,
     future::Future,
+    io,
     path::{Path, PathBuf},
+    pin::{Pin, pin},
     time::Duration,
 };
 
@@ -208,9 +210,14 @@ impl ConsistencyArguments {
 
 /// Runs a client command on a new runtime.
 pub(super) fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::system("cannot start the runtime", &error))?
-        .block_on(command)
+    /// Not generic, so that the runtime's code is compiled once instead of once per command.
+    fn run(command: Pin<&mut dyn Future<Output = ()>>) -> io::Result<()> {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_all().build()?.block_on(command);
+        Ok(())
+    }
+    let mut result = None;
+    run(pin!(async { result = Some(command.await) }))
+        .map_err(|error| Failure::system("cannot start the runtime", &error))?;
+    result.expect("the command has ended")
 }

@@ -302,6 +302,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn international_names_become_punycode() {
+        let ascii = name("Bücher.example.").map(|name| name.to_ascii());
+        assert_eq!(ascii.as_deref(), Some("xn--bcher-kva.example."));
+    }
+
+    #[test]
     fn comments_can_have_any_encoding() {
         let dns = Dns::new(b"nameserver 192.0.2.1 # B\xfcro\n", 53, None);
         let servers = dns.servers.iter().map(|server| server.address.to_string());

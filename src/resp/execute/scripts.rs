@@ -10,7 +10,6 @@ mod work;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use sha1::{Digest as _, Sha1};
 
 pub(in crate::resp) use self::host::{Missing, TransactionState};
 use self::{
@@ -246,7 +245,7 @@ pub(in crate::resp) fn decode(call: ScriptCall, command: &Arguments) -> Result<C
     let (ScriptName::Text(text), [name]) = (call.script, &call.keys[..]) else {
         return Err(Fault::Syntax);
     };
-    let digest = format!("{:x}", Sha1::digest(&text));
+    let digest = lua::digest(&text);
     let script = Arc::new(Script { digest, text });
     Ok(call_on_one_key(
         script,

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use lru::LruCache;
 use prometheus_client::metrics::gauge::Gauge;
-use sha1::{Digest as _, Sha1};
 
 use crate::resp::{
     scripts::lua::{self, Script},
@@ -91,7 +90,7 @@ impl Scripts {
         }
         lua::check(text).map_err(|error| Fault::Script(error.0))?;
         let script = Arc::new(Script {
-            digest: format!("{:x}", Sha1::digest(text)),
+            digest: lua::digest(text),
             // Copies the text. A slice would keep the whole command in memory, including its possibly large arguments.
             text: Bytes::copy_from_slice(text),
         });

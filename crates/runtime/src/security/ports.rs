@@ -11,6 +11,10 @@
 use std::{fs, io, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
+use der::{
+    Decode as _, Reader as _, SliceReader, Tag, Tagged as _,
+    asn1::{AnyRef, GeneralizedTime, UtcTime},
+};
 use rustls::{
     RootCertStore, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
@@ -19,10 +23,6 @@ use rustls::{
 };
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsStream};
-use x509_cert::{
-    Certificate,
-    der::{self, Decode as _},
-};
 
 use super::{
     SecurityError,
@@ -196,9 +196,25 @@ fn malformed(file: &Path, wanted: &str, problem: String) -> SecurityError {
 
 /// Expiry of a certificate, as time since the Unix epoch.
 fn expiry(certificate: &CertificateDer<'_>) -> der::Result<Duration> {
-    let certificate = Certificate::from_der(certificate)?;
-    let validity = certificate.tbs_certificate().validity();
-    Ok(validity.not_after.to_unix_duration())
+    // The structure is that of RFC 5280, section 4.1.
+    let signed = element(AnyRef::from_der(certificate)?, 0)?;
+    let has_version = element(signed, 0)?.tag().is_context_specific();
+    let validity = element(signed, 3 + usize::from(has_version))?;
+    let not_after = element(validity, 1)?;
+    Ok(match not_after.tag() {
+        Tag::UtcTime => not_after.decode_as::<UtcTime>()?.to_unix_duration(),
+        _ => not_after.decode_as::<GeneralizedTime>()?.to_unix_duration(),
+    })
+}
+
+/// The element of an ASN.1 sequence at this index.
+fn element(sequence: AnyRef<'_>, index: usize) -> der::Result<AnyRef<'_>> {
+    sequence.tag().assert_eq(Tag::Sequence)?;
+    let mut reader = SliceReader::new(sequence.value())?;
+    for _ in 0..index {
+        reader.tlv_bytes()?;
+    }
+    reader.decode()
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, SecurityError> {
@@ -234,12 +250,16 @@ mod tests {
 
     #[test]
     fn expiry_is_read_from_the_certificate() {
-        let mut parameters = rcgen::CertificateParams::default();
-        parameters.not_after = rcgen::date_time_ymd(2033, 5, 18);
-        let key = rcgen::KeyPair::generate().unwrap();
-        let certificate = parameters.self_signed(&key).unwrap();
-        let day = Duration::from_secs(24 * 60 * 60);
-        assert_eq!(expiry(certificate.der()), Ok(23_148 * day));
+        // Certificates encode years from 2050 in another format.
+        for (year, days) in [(2033, 23_148), (2051, 29_722)] {
+            let mut parameters = rcgen::CertificateParams::default();
+            parameters.not_after = rcgen::date_time_ymd(year, 5, 18);
+            let key = rcgen::KeyPair::generate().unwrap();
+            let certificate = parameters.self_signed(&key).unwrap();
+            let day = Duration::from_secs(24 * 60 * 60);
+            assert_eq!(expiry(certificate.der()), Ok(days * day));
+            assert!(expiry(&certificate.der()[..100].into()).is_err());
+        }
     }
 
     #[test]

@@ -70,6 +70,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use sha1::{Digest as _, Sha1};
 
 use self::interpreter::Interpreter;
 use crate::resp::wire::{parser::Arguments, reply::Reply};
@@ -103,6 +104,16 @@ pub(in crate::resp) trait Host: 'static {
 
     /// The seed of `math.random`. It differs between the calls of a script, and is the same if one call is retried.
     fn seed(&self) -> u64;
+}
+
+/// The SHA-1 of a text in lower-case hexadecimal digits.
+pub(in crate::resp) fn digest(text: &[u8]) -> String {
+    let nibbles = Sha1::digest(text)
+        .into_iter()
+        .flat_map(|byte| [byte >> 4, byte & 0xf]);
+    nibbles
+        .filter_map(|nibble| char::from_digit(nibble.into(), 16))
+        .collect()
 }
 
 pub(in crate::resp) struct Script {

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use mlua::{BorrowedBytes, FromLua, Lua, Table, Value, Variadic};
-use sha1::{Digest as _, Sha1};
 
 use super::{
     call::{Call, function},
@@ -177,8 +176,10 @@ fn sha1hex(call: &Call<'_>) -> Result<String, Failure> {
         return Err(error("wrong number of arguments"));
     }
     let text = call.lua.coerce_string(call.value(1).clone())?;
-    let digest = text.map_or_else(Sha1::new, |text| Sha1::new_with_prefix(text.as_bytes()));
-    Ok(format!("{:x}", digest.finalize()))
+    Ok(text.map_or_else(
+        || super::digest(b""),
+        |text| super::digest(&text.as_bytes()),
+    ))
 }
 
 /// `redis.log`. It writes nothing.
