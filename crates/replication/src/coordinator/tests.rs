@@ -211,7 +211,7 @@ fn value_of(read: &CommandResult) -> Option<&[u8]> {
 
 #[tokio::test]
 async fn a_write_is_on_all_owners_and_reads_back() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let written = world.set("one").await.unwrap();
     assert!(written.stored >= 2);
     assert!(!written.found);
@@ -227,7 +227,7 @@ async fn a_write_is_on_all_owners_and_reads_back() {
 
 #[tokio::test]
 async fn only_copies_beyond_the_quorum_are_deferrable() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let deferrable = || std::mem::take(&mut *crate::sync::lock(&world.peers.deferrable));
     world.set("one").await.unwrap();
     assert_eq!(deferrable().len(), 1, "a quorum of two is sent at once");
@@ -251,7 +251,7 @@ async fn only_copies_beyond_the_quorum_are_deferrable() {
 
 #[tokio::test]
 async fn unreachable_owners_get_a_hint() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(2, Behaviour::Unreachable);
     world.set("one").await.unwrap();
     assert_eq!(world.hints.targets(), [NODES[2]]);
@@ -260,7 +260,7 @@ async fn unreachable_owners_get_a_hint() {
 
 #[tokio::test]
 async fn a_silent_owner_does_not_delay_writes_and_gets_a_hint_at_the_deadline() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(1, Behaviour::Silent);
     let before = world.clock.monotonic();
     world.set("one").await.unwrap();
@@ -277,7 +277,7 @@ async fn a_silent_owner_does_not_delay_writes_and_gets_a_hint_at_the_deadline() 
 
 #[tokio::test]
 async fn a_silent_owner_does_not_delay_reads() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("one").await.unwrap();
     world.set_behaviour(1, Behaviour::Silent);
     world.set_behaviour(2, Behaviour::Answers);
@@ -290,7 +290,7 @@ async fn a_silent_owner_does_not_delay_reads() {
 
 #[tokio::test]
 async fn write_backs_leave_no_hints() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let found = record(&world.clock, 0, "one");
     world.put(0, found.clone());
     world.set_behaviour(2, Behaviour::Unreachable);
@@ -302,7 +302,7 @@ async fn write_backs_leave_no_hints() {
 
 #[tokio::test]
 async fn requests_without_a_reachable_quorum_are_rejected_before_anything_is_sent() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(1, Behaviour::Unreachable);
     world.set_behaviour(2, Behaviour::Unreachable);
     assert_eq!(world.set("one").await.unwrap_err(), NO_QUORUM);
@@ -317,7 +317,7 @@ async fn requests_without_a_reachable_quorum_are_rejected_before_anything_is_sen
 
 #[tokio::test]
 async fn requests_wait_for_links_to_reconnect() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let break_links = |returns| {
         let until = world.clock.monotonic() + Duration::from_millis(50);
         for peer in [1, 2] {
@@ -335,7 +335,7 @@ async fn requests_wait_for_links_to_reconnect() {
 
 #[tokio::test]
 async fn broken_links_leave_the_outcome_of_a_write_unknown() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(1, Behaviour::Breaks);
     world.set_behaviour(2, Behaviour::Breaks);
     let error = world.set("one").await.unwrap_err();
@@ -360,7 +360,7 @@ async fn broken_links_leave_the_outcome_of_a_write_unknown() {
 
 #[tokio::test]
 async fn owners_with_a_version_too_far_ahead_do_not_count_and_get_no_hint() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let ahead = record(&world.clock, 60_000, "ahead");
     world.put(2, ahead.clone());
     let written = world.set("one").await.unwrap();
@@ -372,7 +372,7 @@ async fn owners_with_a_version_too_far_ahead_do_not_count_and_get_no_hint() {
 
 #[tokio::test]
 async fn a_write_gets_a_version_above_those_of_all_owners() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let ahead = record(&world.clock, 300, "ahead");
     world.put(1, ahead.clone());
     world.put(2, ahead.clone());
@@ -385,7 +385,7 @@ async fn a_write_gets_a_version_above_those_of_all_owners() {
 
 #[tokio::test]
 async fn a_read_writes_the_newest_version_back_before_it_returns() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("old").await.unwrap();
     let newest = record(&world.clock, 100, "new");
     world.put(0, newest.clone());
@@ -398,7 +398,7 @@ async fn a_read_writes_the_newest_version_back_before_it_returns() {
 
 #[tokio::test]
 async fn a_read_writes_ghosts_back_before_it_returns() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("old").await.unwrap();
     let expired = Record {
         expires_at: Some(1),
@@ -419,7 +419,7 @@ async fn a_read_writes_ghosts_back_before_it_returns() {
 
 #[tokio::test]
 async fn a_read_fetches_the_value_from_an_owner_that_returned_only_its_version() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("old").await.unwrap();
     // Both peers hold the newest record. The read asks one of them, and only for its version.
     let newest = record(&world.clock, 100, "new");
@@ -430,7 +430,7 @@ async fn a_read_fetches_the_value_from_an_owner_that_returned_only_its_version()
 
 #[tokio::test]
 async fn concurrent_fetches_of_large_values_are_limited() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let large = PROMPT_VALUE_BYTES_MAX as usize + 1;
     let newest = Record {
         body: crate::store::Body::Value(Value {
@@ -459,7 +459,7 @@ async fn concurrent_fetches_of_large_values_are_limited() {
 
 #[tokio::test]
 async fn a_conditional_delete_removes_a_value_that_two_owners_have_evicted() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let evicted = record(&world.clock, 0, "one");
     (0..2).for_each(|node| world.put(node, Record::ghost(evicted.version)));
     world.put(2, evicted);
@@ -484,7 +484,7 @@ async fn a_conditional_delete_removes_a_value_that_two_owners_have_evicted() {
 
 #[tokio::test]
 async fn a_deleted_key_is_a_miss_even_if_an_owner_missed_the_delete() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("one").await.unwrap();
     world.set_behaviour(2, Behaviour::Unreachable);
     let deleted = world.ask(Command::Delete, world.options(100)).await;
@@ -503,7 +503,7 @@ async fn a_deleted_key_is_a_miss_even_if_an_owner_missed_the_delete() {
 
 #[tokio::test]
 async fn exists_transfers_no_values() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let exists = async || {
         let outcome = world.ask(Command::Exists, world.options(100)).await;
         outcome.result.unwrap()
@@ -531,7 +531,7 @@ async fn exists_transfers_no_values() {
 
 #[tokio::test]
 async fn owners_in_another_configuration_do_not_count() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     // The third node has restarted. Its peers know its new boot id, but it still answers for the old configuration.
     world.use_ring(0, ring([11, 12, 99]));
     world.use_ring(1, ring([11, 12, 99]));
@@ -556,7 +556,7 @@ async fn owners_in_another_configuration_do_not_count() {
 
 #[tokio::test]
 async fn a_restarted_node_does_not_answer_under_its_old_boot_id() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     // The second node has the boot id 12, but all rings list it with the boot id 77, as if it had restarted since they
     // were built.
     (0..3).for_each(|node| world.use_ring(node, ring([11, 77, 13])));
@@ -576,7 +576,7 @@ async fn a_restarted_node_does_not_answer_under_its_old_boot_id() {
 
 #[tokio::test]
 async fn admitted_requests_are_retried_after_a_new_ring_even_while_the_node_leaves() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let new = ring([11, 12, 99]);
     world.use_ring(1, Arc::clone(&new));
     world.set_behaviour(2, Behaviour::Unreachable);
@@ -598,7 +598,7 @@ async fn admitted_requests_are_retried_after_a_new_ring_even_while_the_node_leav
 
 #[tokio::test]
 async fn a_node_with_a_wrong_clock_rejects_requests() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let mut now = world.clock.monotonic();
     let off = Sample {
         ahead_millis: -612,
@@ -621,7 +621,7 @@ async fn a_node_with_a_wrong_clock_rejects_requests() {
 
 #[tokio::test]
 async fn an_operation_whose_deadline_has_passed_is_not_applied() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let now = world.clock.now();
     let placement = world.nodes[1].map.ring.load_full().unwrap();
     let slot = placement.slot(&key());
@@ -649,7 +649,7 @@ async fn an_operation_whose_deadline_has_passed_is_not_applied() {
 
 #[tokio::test]
 async fn degraded_results_are_opt_in_and_marked() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(1, Behaviour::Unreachable);
     world.set_behaviour(2, Behaviour::Unreachable);
     let options = RequestOptions {
@@ -666,7 +666,7 @@ async fn degraded_results_are_opt_in_and_marked() {
 
 #[tokio::test]
 async fn a_dropped_write_still_leaves_hints() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(1, Behaviour::Silent);
     world.set_behaviour(2, Behaviour::Silent);
     {
@@ -685,7 +685,7 @@ async fn a_dropped_write_still_leaves_hints() {
 
 #[tokio::test]
 async fn a_joining_node_rejects_requests_before_anything_is_sent() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.nodes[0]
         .map
         .snapshot

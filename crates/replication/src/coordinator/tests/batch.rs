@@ -70,7 +70,7 @@ fn outcome(result: &Result<CommandResult, RequestError>) -> Result<(bool, bool),
 async fn batched_and_single_sets_have_the_same_results() {
     for first in BEHAVIOURS {
         for second in BEHAVIOURS {
-            let worlds = [TestCluster::default(), TestCluster::default()];
+            let worlds = [TestCluster::new(), TestCluster::new()];
             for world in &worlds {
                 let before = world.set_each("before").await;
                 assert!(before.iter().all(Result::is_ok));
@@ -104,7 +104,7 @@ async fn batched_and_single_sets_have_the_same_results() {
 
 #[tokio::test]
 async fn batching_pauses_after_a_failure() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let may = || world.coordinator.may_batch(world.clock.monotonic());
     world.set_batch("one").await;
     assert!(may());
@@ -118,7 +118,7 @@ async fn batching_pauses_after_a_failure() {
 
 #[tokio::test]
 async fn a_set_with_a_newer_version_is_retried_alone() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let newer = record(&world.clock, 300, "newer");
     let key = keys().nth(2).expect("there are five");
     for node in [1, 2] {
@@ -136,7 +136,7 @@ async fn a_set_with_a_newer_version_is_retried_alone() {
 
 #[tokio::test]
 async fn sets_are_retried_after_their_slots_have_moved() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let new = ring([11, 12, 99]);
     world.use_ring(1, Arc::clone(&new));
     world.set_behaviour(2, Behaviour::Unreachable);
@@ -152,7 +152,7 @@ async fn sets_are_retried_after_their_slots_have_moved() {
 
 #[tokio::test]
 async fn a_dropped_batch_still_leaves_hints() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(1, Behaviour::Silent);
     world.set_behaviour(2, Behaviour::Silent);
     let options = world.options(50);

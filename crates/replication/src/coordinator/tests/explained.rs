@@ -26,7 +26,7 @@ fn stages(world: &TestCluster, explanation: &Explanation) -> Vec<Stage> {
 
 #[tokio::test]
 async fn a_write_is_explained_with_every_owner_and_hint() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(2, Behaviour::Unreachable);
     let explanation = explained(&world, set_to("one")).await;
     assert_eq!(
@@ -69,7 +69,7 @@ async fn a_write_is_explained_with_every_owner_and_hint() {
 
 #[tokio::test]
 async fn a_hint_for_a_silent_owner_is_due_but_not_kept_yet() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(1, Behaviour::Silent);
     let explanation = explained(&world, set_to("one")).await;
     let silent = to(&explanation, 1)[0];
@@ -82,7 +82,7 @@ async fn a_hint_for_a_silent_owner_is_due_but_not_kept_yet() {
 
 #[tokio::test]
 async fn a_write_with_a_second_version_is_explained_with_both_attempts() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let ahead = record(&world.clock, 300, "ahead");
     world.put(1, ahead.clone());
     world.put(2, ahead.clone());
@@ -105,7 +105,7 @@ async fn a_write_with_a_second_version_is_explained_with_both_attempts() {
 
 #[tokio::test]
 async fn a_read_is_explained_with_the_reason_for_asking_another_owner() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("one").await.unwrap();
     let mut choices = Vec::new();
     for (behaviour, expected) in [
@@ -136,7 +136,7 @@ async fn a_read_is_explained_with_the_reason_for_asking_another_owner() {
 
 #[tokio::test]
 async fn a_read_is_explained_with_its_write_back() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("old").await.unwrap();
     world.put(0, record(&world.clock, 100, "new"));
     let explanation = explained(&world, Command::Get).await;
@@ -157,7 +157,7 @@ async fn a_read_is_explained_with_its_write_back() {
 
 #[tokio::test]
 async fn a_miss_has_a_cause_at_every_owner_that_answered() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let causes = |explanation: &Explanation| -> Vec<_> {
         let requests = explanation.requests.iter();
         let read = requests.filter(|request| request.purpose == Purpose::Read);
@@ -187,7 +187,7 @@ async fn a_miss_has_a_cause_at_every_owner_that_answered() {
 
 #[tokio::test]
 async fn failed_requests_are_explained() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(1, Behaviour::Silent);
     world.set_behaviour(2, Behaviour::Breaks);
     let failed = world.ask(Command::Get, world.options(50)).await;
@@ -221,7 +221,7 @@ async fn failed_requests_are_explained() {
 
 #[tokio::test]
 async fn requests_are_not_explained_by_default() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let options = RequestOptions {
         detail: Detail::ResultOnly,
         ..world.options(100)

@@ -68,7 +68,7 @@ async fn reads_and_sets_run_inline_and_other_commands_are_declined() {
     drop(inline);
     let hit = world.get().await.expect("it is read").hit;
     assert_eq!(hit.map(|hit| hit.value), Some(text("two")));
-    let shared = TestCluster::default();
+    let shared = TestCluster::new();
     assert!(shared.coordinator.single_owner(&key(), options).is_none());
 }
 

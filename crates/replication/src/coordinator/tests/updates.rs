@@ -67,7 +67,7 @@ fn updated(done: &CommandResult) -> UpdateReply {
 
 #[tokio::test]
 async fn only_one_of_two_conditional_sets_succeeds() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let take = |client| world.update(Condition::Absent, Change::Set(text(client)));
     let first = take("first").await.unwrap();
     assert_eq!((updated(&first).unmet, first.found), (None, false));
@@ -83,7 +83,7 @@ async fn only_one_of_two_conditional_sets_succeeds() {
 
 #[tokio::test]
 async fn concurrent_additions_all_count_and_have_increasing_versions() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let added = world.add_at_once(8).await;
     let added: Vec<CommandResult> = added.into_iter().map(Result::unwrap).collect();
     let sums: Vec<_> = added.iter().map(|done| updated(done).number).collect();
@@ -97,7 +97,7 @@ async fn concurrent_additions_all_count_and_have_increasing_versions() {
 
 #[tokio::test]
 async fn adding_to_a_value_that_is_no_number_changes_nothing() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let set = world.update(Condition::Always, Change::Set(text("word")));
     let version = set.await.unwrap().version;
     let added = world.update(Condition::Always, Change::Add(1)).await;
@@ -110,7 +110,7 @@ async fn adding_to_a_value_that_is_no_number_changes_nothing() {
 
 #[tokio::test]
 async fn a_set_gets_a_version_above_existing_promises() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let ballot = record(&world.clock, 400, "").version;
     for node in &world.nodes {
         let promised = node
@@ -126,7 +126,7 @@ async fn a_set_gets_a_version_above_existing_promises() {
 /// Simulates an update whose coordinator failed after one of three owners had stored the new value.
 #[tokio::test]
 async fn a_read_settles_an_unfinished_update() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("before").await.unwrap();
     let after = record(&world.clock, 300, "after");
     for node in &world.nodes {
@@ -143,7 +143,7 @@ async fn a_read_settles_an_unfinished_update() {
 /// Only one owner holds the value, and the coordinator is an owner without it.
 #[tokio::test]
 async fn a_failed_condition_is_reported_after_a_quorum_holds_the_value() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.put(1, record(&world.clock, 0, "first"));
     world.set_behaviour(2, Behaviour::Unreachable);
     let taken = world.update(Condition::Absent, Change::Set(text("second")));
@@ -157,7 +157,7 @@ async fn a_failed_condition_is_reported_after_a_quorum_holds_the_value() {
 /// without seeing this update.
 #[tokio::test]
 async fn an_owner_in_another_configuration_stores_writes_but_no_update() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let node = &world.nodes[1];
     let snapshot = node.map.snapshot.load();
     let slot = snapshot.slot(&key());
@@ -188,7 +188,7 @@ async fn an_owner_in_another_configuration_stores_writes_but_no_update() {
 
 #[tokio::test]
 async fn a_key_in_doubt_is_settled_before_it_is_read() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("value").await.unwrap();
     let ballot = record(&world.clock, 300, "").version;
     for node in &world.nodes[..2] {
@@ -206,7 +206,7 @@ async fn a_key_in_doubt_is_settled_before_it_is_read() {
 
 #[tokio::test]
 async fn an_update_superseded_by_plain_writes_took_effect_before_them() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("40").await.unwrap();
     let newer = record(&world.clock, 300, "7");
     let added = world.add_while(|store| {
@@ -219,7 +219,7 @@ async fn an_update_superseded_by_plain_writes_took_effect_before_them() {
 /// The outcome is unknown, because the competing update may have computed its value without seeing the addition.
 #[tokio::test]
 async fn the_outcome_of_an_update_superseded_by_another_update_is_unknown() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set("40").await.unwrap();
     let ballot = record(&world.clock, 300, "").version;
     let added = world.add_while(|store| {
@@ -235,7 +235,7 @@ async fn the_outcome_of_an_update_superseded_by_another_update_is_unknown() {
 
 #[tokio::test]
 async fn an_update_without_a_quorum_changes_nothing() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     (1..3).for_each(|node| world.set_behaviour(node, Behaviour::Unreachable));
     let refused = world.update(Condition::Always, Change::Add(1)).await;
     assert!(
@@ -248,7 +248,7 @@ async fn an_update_without_a_quorum_changes_nothing() {
 
 #[tokio::test]
 async fn an_update_is_executed_if_the_other_clients_send_no_more() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.add_at_once(3).await;
     let added = world.update(Condition::Always, Change::Add(1)).await;
     assert_eq!(updated(&added.unwrap()).number, Some(4));
@@ -256,7 +256,7 @@ async fn an_update_is_executed_if_the_other_clients_send_no_more() {
 
 #[tokio::test]
 async fn a_full_queue_rejects_updates() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     (1..3).for_each(|node| world.set_behaviour(node, Behaviour::Silent));
     let outcomes = world.add_at_once(20).await;
     let full = RequestError::from(Unavailable::Update(NotUpdated::QueueFull { max: 10 }));
@@ -269,7 +269,7 @@ async fn a_full_queue_rejects_updates() {
 
 #[tokio::test]
 async fn updates_are_rejected_while_a_member_does_not_support_them() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.peers.set_protocol(2);
     let refused = world
         .update(Condition::Always, Change::Add(1))
@@ -281,7 +281,7 @@ async fn updates_are_rejected_while_a_member_does_not_support_them() {
 
 #[tokio::test]
 async fn both_rounds_are_deferrable_for_the_owner_beyond_the_quorum() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set_behaviour(2, Behaviour::Unreachable);
     let added = world.update(Condition::Always, Change::Add(1)).await;
     added.unwrap();
