@@ -95,7 +95,7 @@ pub(in crate::resp) const HASHES: Group = Group {
         })
         .options("MATCH COUNT"),
     ],
-    differences: "`HSCAN` returns all fields in one reply. Its pattern can have at most 256 bytes if it contains `*`. `HRANDFIELD` accepts negative counts down to -16,384. If an `HMGET` or `HRANDFIELD` returns a field more than once, its reply can have at most 8 MiB. `HINCRBYFLOAT` computes with 64-bit floats. Those of Redis are more precise.",
+    differences: "`HSCAN` returns all fields in one reply. Its pattern can have at most 256 bytes if it contains `*`. `HRANDFIELD` accepts negative counts down to -16,384. A reply of `HMGET` or `HRANDFIELD` with repeated fields can have at most 8 MiB. `HINCRBYFLOAT` has the precision of `INCRBYFLOAT`.",
 };
 
 /// A command that only reads a hash.

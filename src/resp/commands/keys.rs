@@ -55,7 +55,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
                 Ok(ParsedCommand::Cluster(Question::RandomKey))
             }),
         ],
-        differences: "These commands cover the keys of all nodes. They are faster if the pattern does not begin with a wildcard. A pattern with `*` can have at most 256 bytes. `KEYS` fails if the names of the matching keys total more than 8 MiB. `DBSIZE` is exact if the database has at most 10,000 keys in the whole cluster, and the node that receives the command stores at most 200,000 entries of all databases. Otherwise it is an estimate. Cursors are below 2^53, so that JavaScript clients can store them as numbers.",
+        differences: "These commands [cover the keys of all nodes](#scans-and-counts).",
     },
     Group {
         commands: &[

@@ -27,7 +27,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[Group {
         }),
         other("script", -2, script).options("EXISTS FLUSH KILL LOAD"),
     ],
-    differences: "If a script fails, none of its changes is stored. After `SCRIPT LOAD`, all nodes know the script, until it is evicted or `FLUSHALL` deletes it. After `SCRIPT FLUSH`, other nodes may still know scripts that they have run. `SCRIPT KILL` always replies that no script is running. `EVALSHA` also works without `SCRIPT LOAD` for the scripts of some lock, counter and cache libraries. Scripts may use keys that the command does not name. They cannot run `FLUSHALL` and `FLUSHDB`.",
+    differences: "If a [script](#scripts) fails, none of its changes is stored. Scripts may use keys that the command does not name. They cannot run `FLUSHALL` and `FLUSHDB`. `SCRIPT KILL` always replies that no script is running.",
 }];
 
 fn digest(command: &Arguments) -> ScriptName {

@@ -107,7 +107,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
             })
             .keys(1, -1, 2),
         ],
-        differences: "Outside transactions and scripts, nodes handle each key of an `MGET` or `MSET` as a separate request. Another client can therefore see some of the new values of an `MSET` before the others. In transactions and scripts, the values that one `MGET` returns can have at most 8 MiB in all. The keys and values of one `MSET` can have at most 8 MiB in all, inside and outside of transactions and scripts.",
+        differences: "Outside transactions and scripts, each key of an `MGET` or `MSET` is a separate request, so other clients can see part of an `MSET`. An `MSET` can have at most 8 MiB of keys and values. In transactions and scripts, an `MGET` can return at most 8 MiB.",
     },
 ];
 

@@ -1,4 +1,4 @@
-//! A Redis client in the process of the node. The simulator uses it, because a real connection (module `connection`)
+//! A Redis client in the process of the node. The simulator uses it, because a real connection
 //! needs a socket.
 //!
 //! It executes one command at a time. The parser, pipelines and the limits of a connection are not involved.

@@ -4,7 +4,7 @@
 //! only after they have sent all of it. If the node stopped reading, both sides would wait for each other.
 //!
 //! Two memory budgets apply. One limits unread replies and waiting commands, per connection and per node
-//! (`resp::unread`). In the other, large values in transit need a *reservation* (`frontend::transit`).
+//! (`unread`). In the other, large values in transit need a *reservation* (`frontend::transit`).
 
 use std::{
     collections::VecDeque,
