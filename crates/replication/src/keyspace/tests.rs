@@ -165,7 +165,7 @@ fn names(keys: impl IntoIterator<Item = Bytes>) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn scans_return_every_key_that_a_quorum_has_stored() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let other = Database::new(5).unwrap();
     let mut expected = BTreeSet::new();
     for number in 0..200 {
@@ -198,7 +198,7 @@ async fn scans_return_every_key_that_a_quorum_has_stored() {
 
 #[tokio::test]
 async fn cursors_fit_into_floats_once_all_members_support_it() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     let expected: BTreeSet<String> = (0..200).map(|number| format!("key-{number}")).collect();
     for name in &expected {
         world.set(key(name)).await;
@@ -220,7 +220,7 @@ async fn cursors_fit_into_floats_once_all_members_support_it() {
 
 #[tokio::test]
 async fn a_deleted_key_is_not_listed_even_if_an_owner_still_has_it() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set(key("a")).await;
     world.set(key("b")).await;
     // The peer that the coordinator queries first misses the delete.
@@ -233,7 +233,7 @@ async fn a_deleted_key_is_not_listed_even_if_an_owner_still_has_it() {
 
 #[tokio::test]
 async fn scans_work_with_one_owner_offline_but_not_with_two() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set(key("a")).await;
     for behaviour in [Behaviour::Unreachable, Behaviour::Breaks, Behaviour::Silent] {
         for offline in [PEER, OTHER] {
@@ -262,7 +262,7 @@ async fn scans_work_with_one_owner_offline_but_not_with_two() {
 
 #[tokio::test]
 async fn a_flush_holds_for_owners_that_were_offline() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     for name in ["a", "b", "c"] {
         world.set(key(name)).await;
     }
@@ -285,7 +285,7 @@ async fn a_flush_holds_for_owners_that_were_offline() {
 
 #[tokio::test]
 async fn a_flush_with_an_unknown_outcome_is_an_error() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.set(key("a")).await;
     for offline in [PEER, OTHER] {
         world.peers.set_behaviour(offline, Behaviour::BreaksFlushes);
@@ -353,7 +353,7 @@ async fn an_update_that_read_before_a_flush_fails_after_it() {
 
 #[tokio::test]
 async fn flushes_are_rejected_while_an_older_member_is_present() {
-    let world = TestCluster::default();
+    let world = TestCluster::new();
     world.peers.set_protocol(3);
     let refused = world.flush().await.unwrap_err();
     assert_eq!(refused, Unavailable::OldMember.into());
