@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicI64, AtomicU64, Ordering},
     },
     time::Duration,
@@ -40,7 +40,7 @@ use crate::{
     slot_set::SlotSet,
     store::{Body, Eviction, Fingerprint, Form, Limits, Lookup, Record, Store, Value},
     survey::{Survey, SurveyKind, SurveyResult},
-    sync::lock,
+    sync::{Mutex, lock},
     telemetry::{Metrics, traces::Tracer},
     transport::records,
     transport::{
