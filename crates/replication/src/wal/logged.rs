@@ -2,7 +2,7 @@
 //!
 //! Code outside the WAL can write it only by passing a finished message to [`Wal::write`] or [`Wal::commit`], which
 //! return the message as [`Logged`]. Links, calls between peers and Redis connections send only `Logged` messages. A
-//! path that skips the WAL, or that computes its message after the write, therefore does not compile.
+//! path that skips the WAL must therefore call [`Logged::independent`], or it does not compile.
 
 use std::{
     collections::VecDeque,
