@@ -87,7 +87,7 @@ impl Driver {
         let record = Record {
             version: Version::new(Stamp::from_raw(self.writes), 1),
             expires_at: Some(EXPIRY_MILLIS + self.writes),
-            body: Body::Value(Value {
+            body: Body::Value(Value::Flat {
                 bytes: self.value.clone(),
                 form: Form::Bytes,
             }),

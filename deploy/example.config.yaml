@@ -54,6 +54,11 @@ server:
     # estimates this time from the work of the script. While a script runs, its
     # thread serves no other connection.
     script_timeout: 100ms
+    # Largest string or collection that Redis commands can create, at most
+    # 512MiB. One argument can have at most 64MiB. Not set: a quarter of
+    # server.cache.max_memory, at most 512MiB, or server.cache.max_value_size if
+    # that is larger or was set below 1MiB.
+    # max_value_size: 128MiB
   # Gossip between nodes, which detects failed members.
   gossip:
     # UDP port for gossip and TCP port for peer links, 0 to 65535. 0 selects a
@@ -102,8 +107,8 @@ server:
     # drops the oldest ghosts. Not set: as many as fit into a sixteenth of
     # max_memory, at most twice the capacity, at least 65536.
     # ghosts_max: 100000
-    # Largest value. The node rejects larger ones. max_value_size + max_key_size
-    # must be at most 8MiB.
+    # Largest value that gRPC and HTTP clients can write or read, at most 64MiB.
+    # For Redis clients, see server.resp.max_value_size.
     max_value_size: 1MiB
     # Largest key. The node rejects longer ones.
     max_key_size: 1KiB
@@ -324,7 +329,7 @@ updates:
   # unfinished update, 1 to 100000000. Each takes 150 bytes and the size of the
   # key. At the limit, updates of further keys fail with UNAVAILABLE.
   promises_max: 65536
-  # Values above this size stay on their owners: an update sends only the bytes
+  # Values above this size stay on their owners: an update sends only the parts
   # that have changed, and an owner executes Redis commands that read a part of
   # the value.
   large_value_size: 4KiB

@@ -162,6 +162,7 @@ fn request<M: KeyMessage + Message + Default>(bytes: &Bytes) {
     let limits = Limits {
         max_key_size: 16,
         max_value_size: 64,
+        max_resp_value_size: None,
         request_timeout: Duration::from_secs(1),
         max_request_timeout: Duration::from_secs(1),
         degrade: Degrade::Refuse,

@@ -29,12 +29,12 @@ pub mod resp;
 pub use shard_cache_core::planted;
 pub use shard_cache_core::{
     collections, key, operation, patch, protocol, quorum, ring, slot_set, store, survey, trace,
-    update, version,
+    tree, update, value, version,
 };
 use shard_cache_core::{pattern, sync};
 pub use shard_cache_replication::{
-    cluster_map, context, coordinator, hints, keyspace, notifications, repair, replica, slot_copy,
-    transport, wal,
+    cluster_map, context, coordinator, fetch, hints, keyspace, notifications, repair, replica,
+    slot_copy, staging, transport, wal,
 };
 pub use shard_cache_runtime::{
     background, clock, clock_skew, config, overload, security, telemetry, workers,

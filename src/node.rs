@@ -82,6 +82,7 @@ use crate::{
     protocol, resp,
     ring::{Ring, slot_snapshot::SlotSnapshot, table::SlotCounts},
     security::{Security, SecurityError},
+    staging::{Staging, StagingLimits},
     store::Store,
     telemetry::{Allocator, LogLimiter, Machine, Metrics},
     transport::{DialingIntroducer, GrpcDialer, dial::Dialer, inquiry::ClusterIdentity},
@@ -139,6 +140,7 @@ pub struct CoreDependencies {
     pub machine: Machine,
     /// `None` if the node keeps its data only in memory.
     pub directory: Option<DataDirectory>,
+    pub staging: StagingLimits,
 }
 
 /// The handle of the running membership protocol, and a channel with the addresses of the peers that the protocol
@@ -243,6 +245,7 @@ impl Node {
             }),
         };
         let core_dependencies = CoreDependencies {
+            staging: StagingLimits::default(),
             clock: dependencies.clock,
             entropy: dependencies.entropy,
             workers: Arc::new(workers),
@@ -414,6 +417,10 @@ impl Node {
         &self.context.store
     }
 
+    pub fn staging(&self) -> &Staging {
+        self.context.replica.staging()
+    }
+
     pub const fn wal(&self) -> &Wal {
         &self.context.wal
     }
@@ -469,6 +476,7 @@ impl Node {
     /// The components that handle requests of clients.
     pub fn guard(&self) -> Arc<RequestGuard> {
         Arc::new(RequestGuard {
+            too_large_log: LogLimiter::default(),
             coordinator: Arc::clone(&self.status.coordinator),
             notifications: Arc::clone(&self.notifications),
             keyspace: self.keyspace(),
@@ -584,6 +592,7 @@ fn limits(config: &Config) -> Limits {
     Limits {
         max_key_size: cache.max_key_size,
         max_value_size: cache.max_value_size,
+        max_resp_value_size: config.resp_value_bytes_max(config.memory_limit_bytes()),
         request_timeout: limits.request_timeout,
         max_request_timeout: limits.max_request_timeout,
         max_batch_items: limits.max_batch_items,

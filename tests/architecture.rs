@@ -26,7 +26,9 @@ const OPEN_LAYERS: [&str; 2] = [LAYERS[0], LAYERS[1]];
 /// The modules of the node, each with the modules that it may import, apart from those of lower `OPEN_LAYERS`.
 const ARROWS: &str = "
 # core
-collections:
+tree:
+value: tree
+collections: tree value
 key:
 named:
 pattern:
@@ -37,10 +39,10 @@ time:
 trace:
 version: sync
 slot_set: key
-store: key planted slot_set sync version
+store: key planted slot_set sync tree value version
 ring: key protocol slot_set time
-update: collections store version
-patch: collections store version
+update: collections store tree value version
+patch: tree value version
 operation: key patch ring store time trace update version
 survey: key ring store version
 quorum: named operation ring store version
@@ -59,14 +61,16 @@ security: clock config pacer
 
 # replication
 wal:
-replica:
+staging: wal
+replica: staging
 cluster_map:
-transport: replica wal
+transport: replica staging wal
 context: cluster_map replica transport wal
-hints: context replica transport
-slot_copy: cluster_map context hints replica transport wal
+fetch: context staging transport
+hints: context replica staging transport
+slot_copy: cluster_map context hints replica staging transport wal
 repair: context hints replica slot_copy transport
-coordinator: cluster_map context hints transport wal
+coordinator: cluster_map context hints staging transport wal
 keyspace: context coordinator transport
 notifications: context transport
 
@@ -74,12 +78,12 @@ notifications: context transport
 history:
 documents:
 frontend: coordinator keyspace notifications transport wal
-peer: coordinator frontend notifications replica slot_copy transport wal
+peer: coordinator fetch frontend notifications replica slot_copy transport wal
 grpc: coordinator frontend keyspace
 http: coordinator documents frontend keyspace
 resp: coordinator frontend keyspace notifications wal
-node: cluster_map context coordinator frontend grpc hints history http keyspace notifications peer repair replica resp
-    slot_copy transport wal
+node: cluster_map context coordinator fetch frontend grpc hints history http keyspace notifications peer repair replica
+    resp slot_copy staging transport wal
 cli: documents frontend node wal
 fuzzing: coordinator frontend grpc resp transport wal
 ";

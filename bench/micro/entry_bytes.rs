@@ -56,7 +56,7 @@ fn write(store: &Store, number: u64, round: u64, expires_at: Option<u64>) {
     let record = Record {
         version: Version::new(Stamp::new(round, 0), 1),
         expires_at,
-        body: Body::Value(Value {
+        body: Body::Value(Value::Flat {
             bytes: Bytes::from_static(&[7; VALUE_BYTES]),
             form: Form::Bytes,
         }),

@@ -50,7 +50,7 @@ fn key(number: u64) -> Key {
 }
 
 fn value() -> Value {
-    Value {
+    Value::Flat {
         bytes: Bytes::from_static(&[7; 100]),
         form: Form::Bytes,
     }

@@ -6,7 +6,7 @@ use std::{fmt, time::Duration};
 ///
 /// It is well above the default of the node setting `server.limits.max_batch_bytes`, so that an oversized batch reaches
 /// the node, and the caller gets the node's error, which names the exceeded limit.
-const MESSAGE_BYTES_MAX_DEFAULT: usize = 16 * 1024 * 1024;
+const MESSAGE_BYTES_MAX_DEFAULT: usize = 65 * 1024 * 1024;
 /// Largest response with a history or with diagnostics, in bytes.
 pub(crate) const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -46,7 +46,7 @@ pub struct ClientOptions {
     pub connect_timeout: Duration,
     /// Time limit for calls without [`CallOptions::timeout`](crate::CallOptions::timeout). Default: 500 ms.
     pub timeout: Duration,
-    /// Largest message that the client sends or accepts, in bytes. Default: 16 MiB. It must be at least the node
+    /// Largest message that the client sends or accepts, in bytes. Default: 65 MiB. It must be at least the node
     /// setting `server.limits.max_batch_bytes`, which is 2 MiB by default.
     pub message_bytes_max: usize,
     /// Whether to record a tracing span for each call that reads or writes keys. Default: false.

@@ -135,7 +135,7 @@ fn version_of(cluster: &Cluster, key: u32, wanted: ValueId) -> Option<Version> {
     let mut nodes = running.filter_map(|index| cluster.node(index));
     nodes.find_map(|node| match node.store().peek(&key, now_millis) {
         Lookup::Hit(record) => match &record.body {
-            Body::Value(value) if client_request::id_of(&value.bytes) == wanted => {
+            Body::Value(value) if client_request::id_of(&value.slice(0..usize::MAX)) == wanted => {
                 Some(client_request::version_of(record.version))
             }
             Body::Value(_) | Body::Tombstone => None,

@@ -99,8 +99,10 @@ impl Content {
     /// Identifies a value by its first id. Appends do not change that id, so the checker can still match the value to
     /// the write that created it.
     pub(crate) fn first_id(self, value: &Value) -> ValueId {
-        let ids = self.ids(&value.bytes).unwrap_or_default();
-        ids.first().copied().unwrap_or_else(|| id_of(&value.bytes))
+        let ids = self.ids(&value.slice(0..usize::MAX)).unwrap_or_default();
+        ids.first()
+            .copied()
+            .unwrap_or_else(|| id_of(&value.slice(0..usize::MAX)))
     }
 
     /// All ids in the value of a key with atomic updates. Empty for other keys. `None` if the value is malformed.

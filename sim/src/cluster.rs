@@ -164,6 +164,7 @@ impl Cluster {
             plant: options.plant,
             repeats: self.shared.repeats.clone(),
             disk: self.disk(index),
+            staging: options.topology.staging_limits(),
         };
         let node = node::start(world, host, &config, seed, node_options)?;
         let boot_id = node.boot_id().0;

@@ -11,7 +11,7 @@ use shard_cache::wal::{self, Disk, File, MemoryDisk};
 
 use crate::{
     plan::millis,
-    plant::PlantedBug,
+    plant::{PlantedBug, log},
     world::{HostId, Nanos, World, nanos},
 };
 
@@ -120,7 +120,11 @@ impl Disk for SimDisk {
     }
 
     fn read(&self, name: &str, bytes_max: u64, into: &mut Vec<u8>) -> io::Result<()> {
-        self.files.read(name, bytes_max, into)
+        self.files.read(name, bytes_max, into)?;
+        if self.plant == Some(PlantedBug::CheckpointOutdated) {
+            log::omit_changes_since_snapshots(name, into);
+        }
+        Ok(())
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {

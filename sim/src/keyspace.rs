@@ -401,7 +401,7 @@ async fn execute(
         DatabaseRequest::Get(key) => (key, Command::Get),
         DatabaseRequest::Change(Change::Delete { key }) => (key, Command::Delete),
         DatabaseRequest::Change(Change::Set { key, id }) => {
-            let value = Value {
+            let value = Value::Flat {
                 bytes: Bytes::copy_from_slice(&id.to_be_bytes()),
                 form: Form::Bytes,
             };
@@ -432,7 +432,7 @@ async fn execute(
     let done = coordinator.execute(request).await.result?;
     let value = done
         .hit
-        .and_then(|hit| hit.value.bytes.as_ref().try_into().ok());
+        .and_then(|hit| hit.value.slice(0..usize::MAX).as_ref().try_into().ok());
     Ok(match asked {
         DatabaseRequest::Get(_) => DatabaseReply::Value(value.map(u64::from_be_bytes)),
         DatabaseRequest::Change(_) | DatabaseRequest::Page { .. } => DatabaseReply::Done,

@@ -105,6 +105,9 @@ const CASES: &[Case] = &[
         tracking_clients: 4,
         ..case(PlantedBug::SessionFrozen, 12, 60)
     },
+    drawn(PlantedBug::WrongBase, 5, 30, &[]),
+    drawn(PlantedBug::ReferencesSkipped, 0, 30, &[]),
+    drawn(PlantedBug::FetchStored, 42, 30, &[]),
     drawn(PlantedBug::FloorRaised, 0, 30, &[]),
     drawn(PlantedBug::ValuesNotCompared, 13, 30, &[]),
     drawn(PlantedBug::NoSuccessors, 1, 30, &[]),
@@ -112,12 +115,16 @@ const CASES: &[Case] = &[
     drawn(PlantedBug::ReplyBeforeSync, 13, 30, &[]),
 ];
 
+const LARGE_VALUES: &str = "large-values.yaml";
 const OUTDATED_OWNER: &str = "copy-from-an-outdated-owner.yaml";
 
 /// The bugs that random faults rarely reveal, each with the file in `sim/scenarios` that does.
 const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::TombstonePurgedEarly, OUTDATED_OWNER),
     (PlantedBug::PromisedByAnyone, "updates-during-a-copy.yaml"),
+    (PlantedBug::StagedCounted, LARGE_VALUES),
+    (PlantedBug::BallotReused, LARGE_VALUES),
+    (PlantedBug::CheckpointOutdated, "checkpoints-of-trees.yaml"),
     (PlantedBug::MarkUnreported, OUTDATED_OWNER),
     (PlantedBug::CutoffClaimed, "late-writes.yaml"),
     (PlantedBug::MarksNotCopied, OUTDATED_OWNER),
@@ -147,6 +154,9 @@ pub fn options(plant: PlantedBug) -> Option<Options> {
         true => Options::with_blackouts(case.seed, duration),
         false => Options::of_seed(case.seed, duration),
     };
+    if !plant.needs_references() {
+        (options.topology.inline_bytes, options.load.appends) = (None, 0);
+    }
     if plant.needs_scarcity() {
         options = options.scarce();
     }

@@ -76,6 +76,7 @@ pub struct NodeOptions {
     /// Counts how often the node sends the same hint or page request again.
     pub repeats: Repeats,
     pub disk: Option<SimDisk>,
+    pub staging: shard_cache::staging::StagingLimits,
 }
 
 /// Starts the node's process on its host. `seed` determines its process id and all its random
@@ -95,6 +96,7 @@ pub fn start(
         plant,
         repeats,
         disk,
+        staging,
     } = options;
     world.switch_on(host);
     let peer = address(host.0);
@@ -112,6 +114,7 @@ pub fn start(
     };
     let clock = world.clock(host);
     let dependencies = CoreDependencies {
+        staging,
         clock: Arc::new(clock.clone()),
         entropy: Entropy::from_seed(seed),
         workers: Arc::new(world.workers(host)),

@@ -5,7 +5,10 @@ use std::{collections::BTreeSet, fmt, ops::Range, time::Duration};
 
 use rand::{SeedableRng as _, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
-use shard_cache::config::{Config, GossipProfile, SyncPolicy};
+use shard_cache::{
+    config::{Config, GossipProfile, SyncPolicy},
+    staging::StagingLimits,
+};
 
 use crate::{
     client_request::{KEY_BYTES_MAX, UPDATED},
@@ -130,12 +133,28 @@ pub struct Topology {
     pub hedge_after: Span,
     /// Maximum share of reads that are hedged, from 0 to 1. With 0, no reads are hedged.
     pub hedge_share: f64,
+    /// If present, trees with more bytes travel by reference, and fetches have pages of a few bytes. Short values then
+    /// take the paths of large ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inline_bytes: Option<usize>,
     /// If present, each node has a data directory, whose log may have this many bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_bytes: Option<u64>,
     /// `persistence.sync` of nodes with data directories: `second` or `batch`. `second` if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync: Option<SyncPolicy>,
+}
+
+impl Topology {
+    pub(crate) fn staging_limits(&self) -> StagingLimits {
+        let small = |inline_bytes_max| StagingLimits {
+            inline_bytes_max,
+            page_bytes: 16 + inline_bytes_max,
+            chunk_bytes: 4,
+            backlog_bytes_max: 200 * inline_bytes_max,
+        };
+        self.inline_bytes.map_or_else(StagingLimits::default, small)
+    }
 }
 
 impl Default for Topology {
@@ -167,6 +186,7 @@ impl Default for Topology {
             reconnect_max: Span(Duration::from_secs(1)),
             hedge_after: Span(Duration::from_millis(20)),
             hedge_share: 0.1,
+            inline_bytes: None,
             log_bytes: None,
             sync: None,
         }
@@ -286,6 +306,8 @@ pub struct Load {
     /// Share of the atomic updates that clients send as Redis commands, or as Redis transactions that watch, read and
     /// change one or two keys.
     pub redis: u32,
+    /// Share of the other atomic updates that only append or add, so that values grow. The rest are of all kinds.
+    pub appends: u32,
     /// Total number of keys with atomic updates. Clients update six keys at a time, and change to the next six after 20
     /// seconds. After the last keys, they start over. With the default of 6, they update the same keys throughout. In
     /// runs with `has_turnover`, they update all keys throughout.
@@ -317,6 +339,7 @@ impl Default for Load {
             deadline: Span(Duration::from_secs(1)),
             updates: 24,
             redis: 0,
+            appends: 0,
             updated_keys: UPDATED_AT_ONCE,
             flushed: 0,
             tracking_clients: 0,
@@ -414,8 +437,7 @@ impl Options {
         cluster.ring_down_grace = Some(topology.ring_down_grace.0);
         config.persistence.max_size = topology.log_bytes;
         config.persistence.sync = topology.sync.unwrap_or(SyncPolicy::Second);
-        // Nodes send patches (only the changed bytes) only for values above this size. With 0, they send patches even
-        // for the simulator's short values, so that runs test patches.
+        // With 0, even the simulator's short values become trees when a client appends to them, and nodes send patches.
         config.updates.large_value_size = 0;
         config.client.quorum.read_quorum = usize::from(topology.read_quorum());
         config.client.quorum.write_quorum = usize::from(topology.write_quorum());

@@ -54,6 +54,7 @@ const SURVEY: u8 = 8;
 const INTRODUCE: u8 = 9;
 const NOTIFY: u8 = 10;
 const DRAIN: u8 = 11;
+const FETCH: u8 = 12;
 
 /// Connects the node on `host` to its peers, and counts in `repeats` how often it resends the same hint or page
 /// request.
@@ -176,6 +177,13 @@ impl Connection for SimConnection {
         Box::pin(self.call(PULL_SLOTS, request))
     }
 
+    fn fetch(
+        self: Box<Self>,
+        request: peer::FetchRequest,
+    ) -> BoxFuture<Result<peer::FetchResponse, Status>> {
+        Box::pin(self.call(FETCH, request))
+    }
+
     fn deliver(
         self: Box<Self>,
         request: peer::DeliverRequest,
@@ -242,6 +250,7 @@ async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, plant: Option<
             };
             respond(&duplex, body, plant, survey).await;
         }
+        FETCH => respond(&duplex, body, plant, |it| api.fetch(it)).await,
         NOTIFY => respond(&duplex, body, plant, |it| api.notify(it)).await,
         REPORT => respond(&duplex, body, plant, |it| api.report(it)).await,
         DRAIN => respond(&duplex, body, plant, |it| api.drain(it)).await,

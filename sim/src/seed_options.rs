@@ -135,6 +135,7 @@ impl Options {
         topology.zones = zones(seed);
         topology.secret = option_rng(seed, *b"secretly").random_bool(0.25);
         topology.ghosts = ghosts(seed, topology.ghosts);
+        (topology.inline_bytes, load.appends) = large_values(seed);
         load.flushed = flushed(seed);
         load.redis = redis(seed);
         load.tracking_clients = tracking_clients(seed);
@@ -294,6 +295,15 @@ fn ghosts(seed: u64, usual: usize) -> usize {
         rng.random_range(0..100)
     } else {
         usual
+    }
+}
+
+/// Draws `inline_bytes` and `appends`. In half of the runs, values grow, and take the paths of large ones.
+fn large_values(seed: u64) -> (Option<usize>, u32) {
+    let mut rng = option_rng(seed, *b"inline_b");
+    match rng.random_bool(0.5) {
+        true => (Some(rng.random_range(8..64)), rng.random_range(40..95)),
+        false => (None, 0),
     }
 }
 

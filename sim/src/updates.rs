@@ -190,7 +190,12 @@ impl Updater {
         let value = ValueId(self.client.next_id());
         let version = self.seen.get(&key_name(key)).copied();
         let as_seen = Some(Condition::Version(version.unwrap_or_default()));
-        let (condition, change) = match self.rng.random_range(0..20) {
+        let share = self.cluster.options().load.appends;
+        let kind = match share > 0 && self.rng.random_range(0..100) < share {
+            true => u32::MAX,
+            false => self.rng.random_range(0..20),
+        };
+        let (condition, change) = match kind {
             0..5 => return Request::Get,
             5 => return Request::Delete,
             6..9 => {

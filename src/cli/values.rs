@@ -11,7 +11,7 @@ use crate::documents::explanation;
 
 /// Largest number of bytes that are read from stdin. It exceeds the highest possible `server.cache.max_value_size`, so
 /// a node rejects a value that was truncated here.
-const STDIN_BYTES_MAX: u64 = 9 * 1024 * 1024;
+const STDIN_BYTES_MAX: u64 = 65 * 1024 * 1024;
 
 /// The value of an argument: its text, or the bytes on stdin if it is `-`.
 pub(super) fn of_argument(argument: &str) -> Result<Value, Failure> {

@@ -121,6 +121,7 @@ const BUTTONS = {
   pause: (until) => navigate({ until: parameter('until') === null ? until : null }),
   utc: () => navigate({ utc: parameter('utc') === '1' ? null : 1 }),
   form: (form) => navigate({ form }),
+  from: (from) => navigate({ from }),
   signOut: () => location.reload(),
   drain,
   nextPage,
@@ -129,7 +130,7 @@ const BUTTONS = {
 
 const FORMS = {
   login: ({ token }) => signIn(token.value).finally(() => (token.value = '')),
-  'lookup-form': ({ database, key }) => request({ database: database.value, key: key.value, form: null }, lookUp),
+  'lookup-form': ({ database, key }) => request({ database: database.value, key: key.value, form: null, from: null }, lookUp),
   'browse-form': ({ database, prefix }) => request({ in: database.value, prefix: prefix.value }, browse),
   'change-form': changeKey,
 };

@@ -14,13 +14,14 @@ const addressedKey = () => ({ database: parameter('database') ?? '0', key: forma
 /** Looks the key of the address up. Unless `again` is set, does nothing if that key is shown already. */
 export async function lookUp(again) {
   const name = parameter('key');
-  const id = name === null ? null : JSON.stringify(addressedKey());
+  const wanted = name === null ? null : { ...addressedKey(), cursor: parameter('from') ?? '0' };
+  const id = wanted && JSON.stringify(wanted);
   if (!again && id === (shown?.id ?? null)) return;
   const current = (shown = id && { id, name });
   if (current) {
     const fields = byId('lookup-form').elements;
     [fields.key.value, fields.database.value] = [name, addressedKey().database];
-    current.result = await call('GET', 'console/key', addressedKey()).catch((error) => ({ error: error.message }));
+    current.result = await call('GET', 'console/key', wanted).catch((error) => ({ error: error.message }));
     current.at = Date.now();
   }
 }
@@ -53,7 +54,17 @@ function valueOf({ value, version }) {
     element('div', { class: 'fields' }, choices),
     element('pre', { id: 'value', tabindex: 0 }, forms.get(form)()),
     value.is_truncated && muted(`These are the first ${format.size(bytes.length)}.`),
+    pages(value),
   ];
+}
+
+/** The buttons that turn the pages of a collection, if it has more than one. */
+function pages({ elements, next_cursor: next }) {
+  const isFirst = (parameter('from') ?? '0') === '0';
+  return (Boolean(next) || !isFirst) && element('div', { class: 'fields' },
+    muted(`One page of ${elements} elements.`),
+    !isFirst && button('First page', 'from', '0'),
+    Boolean(next) && button('Next page', 'from', String(next)));
 }
 
 /** Shows what each owner held when it was first asked, because the read then repairs outdated owners. */

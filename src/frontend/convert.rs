@@ -29,16 +29,22 @@ use crate::{
 /// Longest time to live: ten years of 365 days.
 pub const TTL_SECONDS_MAX: u64 = 10 * 365 * 24 * 3600;
 
-/// If the value is a Redis collection (hash, list, set or sorted set), converts it to JSON. Returns other values as
-/// they are.
+/// A value as gRPC and HTTP return it: a Redis collection (hash, list, set or sorted set) as JSON, and a string in one
+/// piece.
 #[must_use]
-pub fn readable(value: Value) -> Value {
-    match collections::to_json(&value.bytes) {
-        None => value,
-        Some(json) => Value {
-            bytes: json.into(),
-            form: Form::Text,
-        },
+pub fn readable(value: Value) -> (Bytes, Form) {
+    match (collections::to_json(&value), value.form()) {
+        (None, form) => (collections::flatten(value), form),
+        (Some(json), _) => (json.into(), Form::Text),
+    }
+}
+
+/// Checks that a response may have a stored value. Redis clients can store larger ones.
+pub fn check_readable(value: &Value, limits: &Limits) -> Result<(), Invalid> {
+    let (size, max) = (value.size(), limits.max_value_size);
+    match value.tree().is_some() && size > max {
+        true => Err(Invalid::LargeStoredValue { size, max }),
+        false => Ok(()),
     }
 }
 
@@ -55,8 +61,17 @@ pub enum Invalid {
     KeyNotText,
     #[error("no payload: one of value and value_bytes is required; \"\" is a legal value")]
     NoPayload,
-    #[error("value has {size} bytes: at most {max} are allowed ({MAX_VALUE_SIZE})")]
-    LargeValue { size: u64, max: usize },
+    #[error("value has {size} bytes: at most {max} are allowed ({setting})")]
+    LargeValue {
+        size: u64,
+        max: usize,
+        setting: &'static str,
+    },
+    #[error(
+        "the stored value has {size} bytes: a response can have at most {max} ({MAX_VALUE_SIZE}); read it with a Redis \
+         client, or a collection in pages over HTTP with the parameter cursor=0"
+    )]
+    LargeStoredValue { size: usize, max: usize },
     /// An HTTP body of unknown length exceeds `Limits::message_size_max`, which is more than twice the limit for
     /// values. It was not read to its end.
     #[error("value has more than {read} bytes: at most {max} are allowed ({MAX_VALUE_SIZE})")]
@@ -134,6 +149,16 @@ pub enum Invalid {
 }
 
 impl Invalid {
+    /// Whether the request has a value above its size limit.
+    #[must_use]
+    pub fn is_large_value(&self) -> bool {
+        match self {
+            Self::LargeValue { .. } | Self::EndlessValue { .. } => true,
+            Self::LongMessage { .. } | Self::LongInflated { .. } => self.field() == "value",
+            _ => false,
+        }
+    }
+
     /// The invalid field of the request.
     #[must_use]
     pub const fn field(&self) -> &'static str {
@@ -141,6 +166,7 @@ impl Invalid {
             Self::EmptyKey { .. } | Self::LongKey { .. } | Self::KeyNotText => "key",
             Self::NoPayload
             | Self::LargeValue { .. }
+            | Self::LargeStoredValue { .. }
             | Self::EndlessValue { .. }
             | Self::Body { .. } => "value",
             Self::NegativeTtl { .. } | Self::LongTtl { .. } | Self::TtlNanos { .. } => "ttl",
@@ -171,15 +197,14 @@ pub fn key(bytes: Bytes, limits: &Limits) -> Result<Key, Invalid> {
 }
 
 pub fn value(bytes: Bytes, form: Form, limits: &Limits) -> Result<Value, Invalid> {
-    check_value(&bytes, limits)?;
-    Ok(Value { bytes, form })
+    check_size(bytes.len(), (limits.max_value_size, MAX_VALUE_SIZE))?;
+    Ok(Value::string(bytes, form))
 }
 
-pub fn check_value(bytes: &Bytes, limits: &Limits) -> Result<(), Invalid> {
-    let max = limits.max_value_size;
-    if bytes.len() > max {
-        let size = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-        return Err(Invalid::LargeValue { size, max });
+pub fn check_size(size: usize, (max, setting): (usize, &'static str)) -> Result<(), Invalid> {
+    if size > max {
+        let size = u64::try_from(size).unwrap_or(u64::MAX);
+        return Err(Invalid::LargeValue { size, max, setting });
     }
     Ok(())
 }

@@ -18,6 +18,8 @@ pub struct Limits {
     pub max_key_size: usize,
     /// Largest value, in bytes.
     pub max_value_size: usize,
+    /// Largest value of a Redis client, in bytes. `None` if `max_value_size` applies.
+    pub max_resp_value_size: Option<usize>,
     /// Time budget of requests without a timeout.
     pub request_timeout: Duration,
     /// Longest time budget. Longer timeouts are reduced to it.
@@ -45,11 +47,19 @@ impl Limits {
             .saturating_add(self.max_key_size + MESSAGE_SLACK)
     }
 
+    /// A value of this size is allowed for all clients.
+    #[must_use]
+    pub fn smallest_value_limit(&self) -> usize {
+        self.max_value_size
+            .min(self.max_resp_value_size.unwrap_or(usize::MAX))
+    }
+
     #[cfg(test)]
     pub(crate) fn for_tests() -> Self {
         Self {
             max_key_size: 1024,
             max_value_size: 1024 * 1024,
+            max_resp_value_size: None,
             request_timeout: Duration::from_millis(500),
             max_request_timeout: Duration::from_secs(30),
             degrade: Degrade::Refuse,
@@ -63,6 +73,7 @@ impl Limits {
 
 pub(crate) const MAX_KEY_SIZE: &str = "server.cache.max_key_size";
 pub(crate) const MAX_VALUE_SIZE: &str = "server.cache.max_value_size";
+pub(crate) const MAX_RESP_VALUE_SIZE: &str = "server.resp.max_value_size";
 pub(crate) const MAX_BATCH_ITEMS: &str = "server.limits.max_batch_items";
 pub(crate) const MAX_BATCH_BYTES: &str = "server.limits.max_batch_bytes";
 

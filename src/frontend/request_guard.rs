@@ -6,6 +6,7 @@ mod logged;
 mod pipelined;
 mod refusals;
 mod traced;
+mod value_sizes;
 
 pub(crate) use pipelined::InlineRequests;
 pub use refusals::Refusals;
@@ -57,6 +58,8 @@ pub struct RequestGuard {
     pub accounts: Arc<Accounts>,
     /// Limits the log lines about rejected clients.
     pub log_limiter: LogLimiter,
+    /// Limits the log lines about values above their size limit.
+    pub too_large_log: LogLimiter,
     pub limits: Limits,
     pub clock: Arc<dyn Clock>,
     pub metrics: Arc<Metrics>,
@@ -240,6 +243,11 @@ impl<'a> Recorder<'a> {
     /// Notes the result of a single request.
     fn end(&mut self, outcome: &Result<CommandResult, ApiError>) {
         let refused = outcome.as_ref().err();
+        if let Some(ApiError::Invalid(invalid)) = refused
+            && invalid.is_large_value()
+        {
+            self.guard.note_too_large(invalid);
+        }
         self.code = refused.map_or(Code::Ok, |error| error.statuses().label);
         if let Some(span) = &mut self.span {
             traced::conclude(span, self.api, self.op, outcome);

@@ -280,7 +280,7 @@ mod tests {
             (Denied::WrongToken.into(), Code::Unauthenticated, 401, "unauthenticated"),
             (Denied::Key.into(), Code::PermissionDenied, 403, "permission_denied"),
             (Invalid::NoPayload.into(), Code::InvalidArgument, 400, "invalid_argument"),
-            (Invalid::LargeValue { size: 3, max: 2 }.into(), Code::InvalidArgument, 413, "invalid_argument"),
+            (Invalid::LargeValue { size: 3, max: 2, setting: "" }.into(), Code::InvalidArgument, 413, "invalid_argument"),
             (Overloaded::Concurrency { requests_max, pushback }.into(), Code::ResourceExhausted, 429, "overloaded"),
             (cpu.into(), Code::ResourceExhausted, 429, "overloaded"),
             (Unavailable::Overloaded.into(), Code::ResourceExhausted, 429, "overloaded"),

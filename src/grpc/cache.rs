@@ -114,7 +114,19 @@ impl CacheApi {
                 });
                 let outcome = execution.await;
                 *explanation_out = outcome.explain;
-                Ok(outcome.result?)
+                let mut done = outcome.result?;
+                if let Some(Err(large)) = done
+                    .hit
+                    .as_ref()
+                    .map(|it| convert::check_readable(&it.value, &guard.limits))
+                {
+                    // An update has been executed, so its response only lacks the previous value.
+                    match M::OP {
+                        Op::Update => done.hit = None,
+                        _ => return Err(large.into()),
+                    }
+                }
+                Ok(done)
             });
             guard.execute(Api::Grpc, M::OP, arrived, span, work).await
         };

@@ -21,7 +21,7 @@ use tonic::Status;
 use super::large_responses::hold_room;
 use crate::{
     frontend::{rejections, transit::Reservation},
-    store::{Form, Value},
+    store::Form,
     telemetry::striped::Count,
 };
 
@@ -86,7 +86,7 @@ pub(super) fn respond_get(
                 rest,
             },
             room,
-        )) if value.bytes.len() >= SHARED_BYTES_MIN => {
+        )) if value.0.len() >= SHARED_BYTES_MIN => {
             let [head, value, tail] = shared(value, rest);
             sent.inc_by((head.len() + value.len() + tail.len()) as u64);
             let parts = [head, hold_room(value, room), tail];
@@ -150,23 +150,23 @@ fn put_prefix(bytes: &mut BytesMut, length: usize) {
 
 /// Encodes a response without copying its value. Returns three parts: the bytes before the value, the value, and the
 /// remaining fields. The fields of a protobuf message may have any order, so the value can come first.
-fn shared(value: Value, rest: GetResponse) -> [Bytes; 3] {
+fn shared((bytes, form): (Bytes, Form), rest: GetResponse) -> [Bytes; 3] {
     // Values that are not valid UTF-8 are sent as bytes, because many clients cannot decode a string field with them.
-    let is_text = value.form == Form::Text && std::str::from_utf8(&value.bytes).is_ok();
+    let is_text = form == Form::Text && std::str::from_utf8(&bytes).is_ok();
     let number = if is_text { 2 } else { 3 };
     let mut field = BytesMut::with_capacity(FIELD_BYTES_MAX);
     encode_key(number, WireType::LengthDelimited, &mut field);
-    encode_varint(value.bytes.len() as u64, &mut field);
+    encode_varint(bytes.len() as u64, &mut field);
     let rest = rest.encode_to_vec();
     let mut head = BytesMut::with_capacity(PREFIX_BYTES + field.len());
-    put_prefix(&mut head, field.len() + value.bytes.len() + rest.len());
+    put_prefix(&mut head, field.len() + bytes.len() + rest.len());
     head.extend_from_slice(&field);
-    [head.freeze(), value.bytes, rest.into()]
+    [head.freeze(), bytes, rest.into()]
 }
 
 /// The response to a Get. The value is separate, so that it need not be copied.
 pub struct EncodedGetResponse {
-    pub(super) value: Option<Value>,
+    pub(super) value: Option<(Bytes, Form)>,
     /// All other fields.
     pub(super) rest: GetResponse,
 }
@@ -174,7 +174,7 @@ pub struct EncodedGetResponse {
 impl EncodedGetResponse {
     /// Size of the value in bytes. The response reserves this much in the transit budget.
     pub(super) fn bytes(&self) -> usize {
-        self.value.as_ref().map_or(0, |value| value.bytes.len())
+        self.value.as_ref().map_or(0, |(bytes, _)| bytes.len())
     }
 }
 
@@ -190,12 +190,10 @@ impl From<EncodedGetResponse> for GetResponse {
 
 /// Returns `Ok` with the text if the value was stored as text and is valid UTF-8. Otherwise returns `Err` with its
 /// bytes.
-pub(super) fn text_or_bytes(value: Value) -> Result<String, Bytes> {
-    match value.form {
-        Form::Text => {
-            String::from_utf8(value.bytes.into()).map_err(|error| error.into_bytes().into())
-        }
-        Form::Bytes => Err(value.bytes),
+pub(super) fn text_or_bytes((bytes, form): (Bytes, Form)) -> Result<String, Bytes> {
+    match form {
+        Form::Text => String::from_utf8(bytes.into()).map_err(|error| error.into_bytes().into()),
+        Form::Bytes => Err(bytes),
     }
 }
 
@@ -293,10 +291,7 @@ mod tests {
 
     fn found(form: Form, bytes: Vec<u8>) -> EncodedGetResponse {
         EncodedGetResponse {
-            value: Some(Value {
-                bytes: bytes.into(),
-                form,
-            }),
+            value: Some((bytes.into(), form)),
             rest: GetResponse {
                 found: Some(true),
                 degraded: true,
@@ -336,7 +331,7 @@ mod tests {
             assert!(message == GetResponse::from(found()), "{form:?}");
         }
         let one = found(Form::Bytes, vec![1; size]);
-        let stored = one.value.clone().unwrap().bytes;
+        let stored = one.value.clone().unwrap().0;
         let (data, _) = read(respond_get(Ok((one, Reservation::EMPTY)), &sent));
         assert!(data.iter().any(|part| part.as_ptr() == stored.as_ptr()));
     }

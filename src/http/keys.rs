@@ -10,18 +10,21 @@ use axum::{
     extract::{self, ConnectInfo, State},
     response::{IntoResponse, Response},
 };
+use bytes::Bytes;
 use http::{HeaderMap, Method, Uri, header, request::Parts};
 use http_body::Body as _;
 
 use super::{
     Caller, conditions,
-    parameters::{KeyParameters, PostOperation},
-    responses, upload,
+    parameters::{KeyParameters, PageWanted, PostOperation},
+    responses::{self, Shape},
+    upload,
 };
 use crate::{
     clock::Monotonic,
+    collections::{JsonPage, kind_of, page_to_json},
     coordinator::{Command, CommandResult, Request, Ttl},
-    frontend::{ApiError, Invalid, RequestGuard, Reservation, convert},
+    frontend::{ApiError, Invalid, Limits, RequestGuard, Reservation, convert},
     key::Key,
     security::Access,
     store::{Form, Value},
@@ -41,15 +44,22 @@ pub(super) async fn read(
     let parts = request.into_parts().0;
     let span = guard.begin_span("GET /v1/keys/{key}", Op::Get, &parts.headers);
     let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
-    let work = pin!(async {
-        let request = checked(&guard, arrived, &caller.access, &parts, Command::Get)?;
-        read_reserved(&guard, Request { trace, ..request }).await
-    });
-    respond(
-        &guard,
-        guard.execute(Api::Http, Op::Get, arrived, span, work).await,
-        |read| responses::read(read, &parts.headers),
-    )
+    let mut shape = Shape::String;
+    let read = {
+        let work = pin!(async {
+            let request = checked(&guard, arrived, &caller.access, &parts, Command::Get)?;
+            let page = parts
+                .uri
+                .query()
+                .map(|_| KeyParameters::parse(&parts.method, &parts.uri));
+            let page = page.transpose()?.and_then(|parameters| parameters.page);
+            read_reserved(&guard, Request { trace, ..request }, (page, &mut shape)).await
+        });
+        guard.execute(Api::Http, Op::Get, arrived, span, work).await
+    };
+    respond(&guard, read, |read| {
+        responses::read(read, shape, &parts.headers)
+    })
 }
 
 /// Serves `PUT`, where the body is the value, and `POST`, where the parameters name the change to the stored value.
@@ -142,6 +152,7 @@ pub(super) async fn remove(
 async fn read_reserved(
     guard: &RequestGuard,
     mut request: Request,
+    (page, shape): (Option<PageWanted>, &mut Shape),
 ) -> Result<CommandResult, ApiError> {
     let (mut room, mut reserved) = (None, 0);
     loop {
@@ -149,15 +160,18 @@ async fn read_reserved(
         let Some(hit) = &mut read.hit else {
             return Ok(read);
         };
-        let bytes = hit.value.bytes.len();
+        let (body, form);
+        (body, form, *shape) = body_of(&hit.value, page, &guard.limits)?;
+        let bytes = body.len();
         // If the value has outgrown the reservation since the previous read, that reservation is released before a new
         // one is made.
         let enough = room.take().filter(|_| reserved >= bytes);
         if let Some(room) = enough.or_else(|| guard.transit.try_reserve(bytes)) {
-            hit.value.bytes = room.attach_to(std::mem::take(&mut hit.value.bytes));
+            let bytes = room.attach_to(body);
+            hit.value = Value::Flat { bytes, form };
             return Ok(read);
         }
-        drop(read);
+        drop((read, body));
         room = Some(guard.transit.reserve(bytes).await?);
         reserved = bytes;
         // The second read gets the full timeout again, because the wait for room does not count towards it.
@@ -166,6 +180,25 @@ async fn read_reserved(
         options.arrived = guard.clock.monotonic();
         options.deadline = options.arrived.saturating_add(budget);
     }
+}
+
+/// The body of the response to a read. A string is returned whole, even if the client asks for a page.
+fn body_of(
+    value: &Value,
+    page: Option<PageWanted>,
+    limits: &Limits,
+) -> Result<(Bytes, Form, Shape), Invalid> {
+    let page = page.and_then(|it| page_to_json(value, it.cursor, it.count, limits.max_value_size));
+    if let Some(JsonPage { json, len, cursor }) = page {
+        return Ok((json.into(), Form::Text, Shape::Page { len, cursor }));
+    }
+    convert::check_readable(value, limits)?;
+    let (bytes, form) = convert::readable(value.clone());
+    Ok((
+        bytes,
+        form,
+        kind_of(value).map_or(Shape::String, |_| Shape::Collection),
+    ))
 }
 
 fn checked(

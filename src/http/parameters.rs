@@ -1,5 +1,5 @@
 //! Parameters of `/v1/keys/{key}`: `ttl`, `consistency`, `degrade` and `timeout`. `POST` also takes `add`, `append` and
-//! `touch`.
+//! `touch`. `GET` also takes `cursor` and `count`.
 //!
 //! Unknown parameters and contradictory combinations are rejected, so that a typo does not silently select a default.
 
@@ -27,6 +27,8 @@ struct Parameters {
     add: Option<String>,
     append: Option<String>,
     touch: Option<String>,
+    cursor: Option<u64>,
+    count: Option<usize>,
 }
 
 /// The change that a `POST` makes to the stored value.
@@ -38,12 +40,24 @@ pub(super) enum PostOperation {
     Touch,
 }
 
+/// The number of elements on a page, unless `count` is given.
+const PAGE_ELEMENTS: usize = 1000;
+
+/// A page of a collection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct PageWanted {
+    pub(super) cursor: u64,
+    pub(super) count: usize,
+}
+
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct KeyParameters {
     /// `Some` for every `POST`, and `None` for other methods.
     pub(super) post_operation: Option<PostOperation>,
     /// Time to live. Zero means that the value does not expire.
     pub(super) ttl: Option<Duration>,
+    /// Set if the client asks for a page of a collection.
+    pub(super) page: Option<PageWanted>,
     timeout: Option<Duration>,
     consistency: Consistency,
     degrade: bool,
@@ -59,6 +73,8 @@ impl KeyParameters {
             add,
             append,
             touch,
+            cursor,
+            count,
         } = parse_query(uri)?;
         let add = read("add", add, whole_number)?;
         let append = read("append", append, flag)?.unwrap_or(false);
@@ -66,7 +82,22 @@ impl KeyParameters {
         if ttl.is_some() && method != Method::PUT && method != Method::POST {
             return Err(invalid_parameters("ttl is only allowed for PUT and POST"));
         }
+        let page = (cursor.is_some() || count.is_some()).then(|| PageWanted {
+            cursor: cursor.unwrap_or(0),
+            count: count.unwrap_or(PAGE_ELEMENTS),
+        });
+        if page.is_some() && method != Method::GET && method != Method::HEAD {
+            return Err(invalid_parameters(
+                "cursor and count are only allowed for GET",
+            ));
+        }
+        if count == Some(0) {
+            return Err(invalid_parameters(
+                "count is 0: a page has at least 1 element",
+            ));
+        }
         Ok(Self {
+            page,
             post_operation: post_operation(method, add, append, touch)?,
             ttl: read("ttl", ttl, parse_duration)?,
             timeout: read("timeout", timeout, parse_timeout)?,
@@ -196,6 +227,7 @@ mod tests {
     fn parameters_are_understood() {
         let all = parse_put("ttl=1m30s&consistency=ALL&degrade=Yes&timeout=250ms").expect("legal");
         let expected = KeyParameters {
+            page: None,
             post_operation: None,
             ttl: Some(Duration::from_secs(90)),
             timeout: Some(Duration::from_millis(250)),

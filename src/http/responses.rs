@@ -12,9 +12,9 @@ use serde_json::json;
 
 use super::conditions;
 use crate::{
-    collections::kind_of,
+    collections::flatten,
     coordinator::CommandResult,
-    frontend::{ApiError, RequestGuard, convert::readable, http_status},
+    frontend::{ApiError, RequestGuard, http_status},
     store::Form,
     telemetry::{Api, Op, labels::Label as _},
     update::UnchangedReason,
@@ -25,10 +25,25 @@ const VERSION: HeaderName = HeaderName::from_static("x-shardcache-version");
 const TTL_SECONDS: HeaderName = HeaderName::from_static("x-shardcache-ttl-seconds");
 const DEGRADED: HeaderName = HeaderName::from_static("x-shardcache-degraded");
 const STORED: HeaderName = HeaderName::from_static("x-shardcache-stored");
+const ELEMENTS: HeaderName = HeaderName::from_static("x-shardcache-elements");
+const CURSOR: HeaderName = HeaderName::from_static("x-shardcache-cursor");
 const FOUND: HeaderName = HeaderName::from_static("x-shardcache-found");
 
-/// Response to a read. `headers` are the request's headers.
-pub(super) fn read(read: CommandResult, headers: &HeaderMap) -> Response {
+/// What the body of a read contains.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Shape {
+    String,
+    /// A whole collection as JSON.
+    Collection,
+    /// A page of a collection with `len` elements. The next page begins at `cursor`.
+    Page {
+        len: usize,
+        cursor: u64,
+    },
+}
+
+/// Response to a read, whose value is the body. `headers` are the request's headers.
+pub(super) fn read(read: CommandResult, shape: Shape, headers: &HeaderMap) -> Response {
     let status = http_status(Op::Get, &read);
     let tag = read.version.and_then(conditions::entity_tag);
     let Some(hit) = read.hit else {
@@ -39,14 +54,14 @@ pub(super) fn read(read: CommandResult, headers: &HeaderMap) -> Response {
     let failed = tag
         .as_ref()
         .and_then(|tag| conditions::failed_read(headers, tag));
-    let kind = match hit.value.form {
-        _ if kind_of(&hit.value.bytes).is_some() => "application/json",
-        Form::Text => "text/plain; charset=utf-8",
-        Form::Bytes => "application/octet-stream",
+    let kind = match (shape, hit.value.form()) {
+        (Shape::Collection | Shape::Page { .. }, _) => "application/json",
+        (Shape::String, Form::Text) => "text/plain; charset=utf-8",
+        (Shape::String, Form::Bytes) => "application/octet-stream",
     };
     let headers = [(header::CONTENT_TYPE, kind)];
     let mut response = match failed {
-        None => (status, headers, readable(hit.value).bytes).into_response(),
+        None => (status, headers, flatten(hit.value)).into_response(),
         Some(StatusCode::NOT_MODIFIED) => StatusCode::NOT_MODIFIED.into_response(),
         Some(failed) => super::failure(
             failed,
@@ -56,6 +71,10 @@ pub(super) fn read(read: CommandResult, headers: &HeaderMap) -> Response {
     };
     describe(&mut response, read.version, read.degraded);
     let headers = response.headers_mut();
+    if let Shape::Page { len, cursor } = shape {
+        headers.insert(ELEMENTS, len.into());
+        headers.insert(CURSOR, cursor.into());
+    }
     if let Some(tag) = tag {
         headers.insert(header::ETAG, tag);
     }

@@ -21,6 +21,7 @@ use crate::{
     clock::{BoxFuture, Monotonic},
     frontend::{
         ApiError, Invalid, RequestGuard, Reservation,
+        limits::MAX_VALUE_SIZE,
         transit::{SMALL_BYTES, STREAM_WINDOW_BYTES},
     },
 };
@@ -57,7 +58,12 @@ pub(super) async fn receive(
     let announced = body.size_hint();
     if announced.lower() > u64::try_from(max).unwrap_or(u64::MAX) {
         let size = announced.lower();
-        return Err(Invalid::LargeValue { size, max }.into());
+        return Err(Invalid::LargeValue {
+            size,
+            max,
+            setting: MAX_VALUE_SIZE,
+        }
+        .into());
     }
     let expected = usize::try_from(announced.lower()).unwrap_or(max);
     let mut room = guard.transit.admit(expected, received_max).await?;

@@ -40,6 +40,7 @@ use crate::{
     config::{self, Config},
     context::NodeContext,
     coordinator::{Coordinator, InFlightRequests, Policy, UpdateLimits},
+    fetch,
     frontend::{OpenConnections, Transit},
     hints::{HintLimits, PendingHints, delivery::HintDelivery},
     notifications::{self, Notifications},
@@ -63,6 +64,8 @@ use crate::{
     store::{self, Store},
     telemetry::Metrics,
     transport::{self, PeerTransport, StreamTransport, StreamTransportConfig},
+    tree,
+    update::ValueLimits,
     version::HybridClock,
     wal::Wal,
 };
@@ -156,12 +159,13 @@ impl Node {
         });
         let store = Store::new(store_limits(config, memory_limit_bytes));
         let store = Arc::new(store.with_wal(wal.sink()));
+        wal.set_part_bytes(dependencies.staging.page_bytes);
         if wal.is_enabled() {
             store.hold_tombstones(0);
         }
         let map = ClusterMap::new(config.cluster.slots);
         let snapshot = || Arc::clone(&map.snapshot);
-        let hints = Arc::new(PendingHints::new(
+        let hints = PendingHints::new(
             HintLimits {
                 target_bytes_max: config.hints.target_bytes_max,
                 total_bytes_max: config.hints.total_bytes_max,
@@ -170,7 +174,8 @@ impl Node {
             config.cluster.slots,
             Arc::clone(&clock),
             Arc::clone(&metrics),
-        ));
+        );
+        let hints = Arc::new(hints.with_staging_limits(dependencies.staging));
         let in_flight = Arc::new(InFlightRequests::new(
             Arc::clone(&hints),
             snapshot(),
@@ -178,8 +183,8 @@ impl Node {
             Arc::clone(&metrics),
         ));
         let replica = Replica::new(Arc::clone(&store), Arc::clone(&hybrid), snapshot());
-        let replica =
-            replica.with_functions(resp::decode_function, config.server.cache.max_value_size);
+        let replica = replica.with_functions(resp::decode_function, value_limits(config));
+        let replica = replica.with_staging_limits(dependencies.staging);
         let replica = Arc::new(replica.traced(traces.tracer.clone()));
         let (restarted_tx, restarted_peers) = mpsc::channel(RESTARTED_QUEUE_MAX);
         let transport_parts = transport::TransportParts {
@@ -354,6 +359,8 @@ impl Node {
             "notifications",
             Box::pin(Arc::clone(&self.notifications).run()),
         );
+        spawn("fetches", Box::pin(fetch::run(context())));
+        spawn("staged values", Box::pin(fetch::tend_staging(context())));
         spawn("expiry", Box::pin(expire(context())));
         let NodeContext {
             clocks, node_clock, ..
@@ -402,7 +409,7 @@ impl Node {
     }
 }
 
-/// Removes expired entries as long as the node runs.
+/// Removes expired entries, and frees large values, as long as the node runs.
 async fn expire(context: NodeContext) {
     let NodeContext {
         store,
@@ -418,13 +425,21 @@ async fn expire(context: NodeContext) {
         let now_millis = hybrid.now(clock.wall_millis()).millis();
         let mut budget = EXPIRY_BATCH;
         store.expire_within(now_millis, &mut budget);
+        let has_garbage = tree::free_garbage();
         // If the batch limit was reached, more entries may have expired, so the pause is short.
-        let pause = if budget > 0 {
+        let pause = if budget > 0 && !has_garbage {
             EXPIRY_INTERVAL
         } else {
             Duration::from_millis(1)
         };
         clock.sleep(pause).await;
+    }
+}
+
+const fn value_limits(config: &Config) -> ValueLimits {
+    ValueLimits {
+        bytes_max: config.server.cache.max_value_size,
+        large_bytes: config.updates.large_value_size,
     }
 }
 
@@ -442,8 +457,7 @@ fn coordinator(
     let updates = UpdateLimits {
         queue_max: config.updates.queue_max,
         tries_max: config.updates.tries_max,
-        value_bytes_max: config.server.cache.max_value_size,
-        large_value_bytes: config.updates.large_value_size,
+        values: value_limits(config),
         decode_function: resp::decode_function,
     };
     let (context, in_flight) = (context.clone(), Arc::clone(in_flight));

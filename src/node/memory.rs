@@ -194,7 +194,7 @@ mod tests {
             slots: 256,
         });
         for number in 0..80 {
-            let value = Value {
+            let value = Value::Flat {
                 bytes: vec![0; 1 << 20].into(),
                 form: Form::Bytes,
             };

@@ -10,8 +10,9 @@ use tonic::Status;
 use super::PeerParts;
 use crate::{
     clock_skew::Sample,
-    key::Slot,
-    store::{Inventory, SlotSet, ValuesDigest},
+    fetch,
+    key::{Key, Slot},
+    store::{Inventory, Record, SlotSet, ValuesDigest},
     survey::SurveyKind,
     transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, records, slots, surveys, wire},
     version::Stamp,
@@ -94,16 +95,47 @@ impl PeerParts {
         let bytes_max = (request.bytes_max as usize).clamp(1, PAGE_BYTES_MAX);
         let held = Inventory::of_terms(request.held);
         let now = self.clock.now();
-        let page = self
+        let mut page = self
             .replica
             .scan(&slots, request.cursor, bytes_max, &held, now);
+        let references = match request.accepts_trees {
+            true => wire::encode_references(&mut page.records, self.replica.staging()),
+            false => self.flatten(&mut page.records).map(|()| Vec::new())?,
+        };
         Ok(self.wal.write(peer::PullSlotsResponse {
+            references,
             sender: self.queries.boot(),
             clock: self.present_clock(),
             records: records::encode(&page.records),
             next_cursor: page.next_cursor,
             ..wire::encode_remnants(&page.remnants)
         }))
+    }
+
+    /// Converts the trees of a page for a node that runs an older release.
+    fn flatten(&self, records: &mut [(Key, Record)]) -> Result<(), Status> {
+        for (key, record) in records {
+            *record = wire::flattened(record).ok_or_else(|| {
+                if let Some(suppressed) = self.log_limiter.due(self.clock.monotonic()) {
+                    let (key, bytes) = (String::from_utf8_lossy(key.bytes()), record.payload_bytes());
+                    tracing::warn!(
+                        ?key,
+                        bytes,
+                        suppressed,
+                        "a member with an older release cannot copy a large value: delete the key, or upgrade the member"
+                    );
+                }
+                Status::failed_precondition("a value is too large for the requesting release")
+            })?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn fetch(&self, request: peer::FetchRequest) -> Reply<peer::FetchResponse> {
+        self.check_recovered()?;
+        Ok(self
+            .wal
+            .write(fetch::serve(self.replica.staging(), &request)))
     }
 
     pub(super) async fn exchange_slots(

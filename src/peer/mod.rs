@@ -189,7 +189,7 @@ impl PeerParts {
         for (token, operation) in operations {
             let answer = match operation {
                 _ if !trusted => OperationReply::Failed(Failure::Drift),
-                Ok(operation) => self.execute(operation, now),
+                Ok(operation) => self.execute(operation, now, batch.accepts_trees),
                 Err(malformed) => {
                     self.log_malformed(malformed, now);
                     OperationReply::Failed(Failure::Broken)
@@ -209,11 +209,13 @@ impl PeerParts {
         }
     }
 
-    fn execute(&self, operation: Operation, now: Now) -> OperationReply {
-        match operation.kind {
-            Kind::Write { .. } | Kind::Read { .. } => self
-                .coordinator
-                .compatible_reply(self.replica.handle(&operation, now)),
+    fn execute(&self, operation: Operation, now: Now, accepts_trees: bool) -> OperationReply {
+        match &operation.kind {
+            Kind::Write { key, .. } | Kind::Read { key, .. } => {
+                let mut reply = self.replica.handle(&operation, now);
+                wire::sendable_reply(&mut reply, key, self.replica.staging(), accepts_trees);
+                self.coordinator.compatible_reply(reply)
+            }
             Kind::Updates(_) | Kind::UpdateResults(_) => self.coordinator.receive(operation),
         }
     }

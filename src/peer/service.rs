@@ -46,6 +46,7 @@ service! {
     exchange_slots(ExchangeSlotsRequest) -> ExchangeSlotsResponse;
     compare_slots(CompareSlotsRequest) -> CompareSlotsResponse;
     survey(SurveyRequest) -> SurveyResponse;
+    fetch(FetchRequest) -> FetchResponse;
     deliver(DeliverRequest) -> DeliverResponse;
     notify(NotifyRequest) -> NotifyResponse;
     report(ReportRequest) -> ReportResponse;

@@ -107,7 +107,7 @@ fn stamped(millis: u64) -> Record {
     Record {
         version: Version::new(Stamp::new(millis, 0), 7),
         expires_at: None,
-        body: Body::Value(Value {
+        body: Body::Value(Value::Flat {
             bytes: Bytes::from_static(b"value"),
             form: Form::Bytes,
         }),

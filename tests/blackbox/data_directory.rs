@@ -3,6 +3,7 @@
 mod aside;
 mod backups;
 mod members;
+mod released;
 
 use std::{
     fs,

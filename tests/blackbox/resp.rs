@@ -187,10 +187,12 @@ async fn send_large_values(node: &NodeProcess) {
     };
     connection.expect(set(MIB), "+OK\r\n").await;
     let refusal = format!(
-        "-ERR an argument has {} bytes: at most {MIB} are allowed (server.cache.max_value_size)\r\n",
-        MIB + 1
+        "-ERR an argument has {} bytes: at most {} are allowed (the limit of one argument, whatever \
+         server.resp.max_value_size allows)\r\n",
+        64 * MIB + 1,
+        64 * MIB
     );
-    connection.expect(set(MIB + 1), refusal).await;
+    connection.expect(set(64 * MIB + 1), refusal).await;
     let mut value = format!("${MIB}\r\n").into_bytes();
     value.resize(value.len() + MIB, b'x');
     value.extend(b"\r\n");

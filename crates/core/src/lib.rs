@@ -25,5 +25,7 @@ pub mod survey;
 pub mod sync;
 pub mod time;
 pub mod trace;
+pub mod tree;
 pub mod update;
+pub mod value;
 pub mod version;

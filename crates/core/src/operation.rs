@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use shard_cache_membership::identity::NodeId;
 
+pub use crate::store::Origin;
 use crate::{
     key::{Key, Slot},
     patch::Patch,
@@ -18,7 +19,7 @@ use crate::{
     store::{Absence, MissCause, Record},
     time::Monotonic,
     trace::TraceParent,
-    update::{Compute, Update, UpdateError, UpdateOutcome},
+    update::{Compute, Update, UpdateError, UpdateOutcome, ValueLimits},
     version::Version,
 };
 
@@ -46,9 +47,7 @@ pub enum Kind {
         key: Key,
         record: Record,
         origin: Origin,
-        /// If set, the transport sends the owner this patch, and the record without its value. If the owner cannot
-        /// apply the patch, the transport sends the operation again with the value.
-        patch: Option<Arc<Patch>>,
+        substitute: Option<Arc<Substitute>>,
     },
     Read {
         key: Key,
@@ -85,17 +84,15 @@ pub struct Lease {
     pub is_released: bool,
 }
 
-/// The kind of request that a write to an owner belongs to.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Origin {
-    /// A client's Set or Delete.
-    Client,
-    /// Write-back (read repair) of the newest version that a read found.
-    Read,
-    /// The accept round of an atomic update. If the owner is in a different configuration than the coordinator, it does
-    /// not store this record. In the same situation, it does store client writes and write-backs, although its answer
-    /// does not count towards a quorum.
-    Update,
+/// What a write carries instead of its value. The record of a received write then has an empty value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Substitute {
+    /// If the owner lacks the base, the transport sends the write again with a reference.
+    Patch(Patch),
+    /// The owner can fetch the value from this node. The transport repeats the write until the owner has the value.
+    Reference(NodeId),
+    /// A patch of an older release. The owner answers [`Failure::NoBase`], and then gets the whole value.
+    OlderPatch,
 }
 
 /// An update that a node executes directly in its own store, because it is the only owner of the key.
@@ -104,8 +101,7 @@ pub struct OwnUpdate<'a> {
     pub compute: Compute<'a>,
     /// The version of the new record.
     pub version: Version,
-    /// Maximum size of a value in bytes.
-    pub value_bytes_max: usize,
+    pub limits: ValueLimits,
 }
 
 /// Atomic updates of one key, forwarded to its first reachable owner.
@@ -168,7 +164,19 @@ impl Kind {
     #[must_use]
     pub fn payload_bytes(&self) -> usize {
         match self {
-            Self::Write { key, record, .. } => key.bytes().len() + record.payload_bytes(),
+            Self::Write {
+                key,
+                record,
+                substitute,
+                ..
+            } => {
+                let value = match substitute.as_deref() {
+                    None => record.payload_bytes(),
+                    Some(Substitute::Patch(patch)) => patch.changes.len(),
+                    Some(Substitute::Reference(_) | Substitute::OlderPatch) => 0,
+                };
+                key.bytes().len() + value
+            }
             Self::Read { key, function, .. } => {
                 key.bytes().len() + function.as_ref().map_or(0, |it| it.len())
             }
@@ -277,7 +285,7 @@ pub enum Failure {
     Unsettled,
     /// The owner received the operation after its deadline and did not apply it.
     Expired,
-    /// The owner does not hold the version to which a patch applies. It has stored nothing.
+    /// The owner cannot construct the value from the [`Substitute`] of a write yet. It has stored nothing.
     NoBase,
     /// A transaction holds the lease of the key, so the owner refuses other leases and updates.
     Leased,

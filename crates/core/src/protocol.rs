@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 11;
+pub const NEWEST: u8 = 12;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,6 +39,8 @@ pub enum Feature {
     Successors = 10,
     /// Owners seal slots before they raise marks, and new owners remove outdated records by the marks of their sources.
     Seals = 11,
+    /// Large values travel as trees, their patches and references. Older members get whole flat values.
+    Trees = 12,
 }
 
 impl Feature {
@@ -72,6 +74,7 @@ mod tests {
             Feature::Console,
             Feature::Successors,
             Feature::Seals,
+            Feature::Trees,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }

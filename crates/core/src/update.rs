@@ -5,12 +5,13 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use thiserror::Error;
 
 use crate::{
     collections,
     store::{Body, Form, Record, Value},
+    tree::Tree,
     version::Version,
 };
 
@@ -39,6 +40,8 @@ pub enum Condition {
 pub enum Change {
     Set(Value),
     Delete,
+    /// As `Delete`, but the outcome lacks the previous value, which may be large.
+    Remove,
     /// Adds to an integer in decimal text. A missing value counts as 0.
     Add(i64),
     /// Appends bytes to the existing value. If there is none, stores this value.
@@ -65,6 +68,11 @@ pub trait Function: fmt::Debug + Send + Sync {
     /// Size of the arguments in bytes. If the update is sent to another node, this counts towards
     /// `server.peer.queue_bytes_max`.
     fn payload_bytes(&self) -> usize;
+
+    /// An estimate of the bytes of a tree that the reply lists, without computing the reply.
+    fn listed_bytes(&self, _tree: &Tree) -> usize {
+        0
+    }
 }
 
 impl PartialEq for dyn Function {
@@ -82,6 +90,19 @@ pub type Compute<'a> = &'a mut dyn FnMut(&Input<'_>) -> Option<NewValue>;
 /// Decodes a [`Function`] that another node has encoded. `None` if it is malformed or unknown.
 pub type DecodeFunction = fn(&Bytes) -> Option<Arc<dyn Function>>;
 
+/// The sizes that decide about a new value, in bytes.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct ValueLimits {
+    /// Maximum size of a value (`server.cache.max_value_size`). A function may have its own limit.
+    pub bytes_max: usize,
+    /// Values above this size count as large (`updates.large_value_size`), and are not sent between nodes where that can
+    /// be avoided.
+    ///
+    /// A large string becomes a tree when a part of it changes. An update of a large value sends only a patch to the other
+    /// owners. For a read-only function, an owner returns the reply instead of the value.
+    pub large_bytes: usize,
+}
+
 /// The input of a [`Function`].
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {
@@ -93,8 +114,7 @@ pub struct Input<'a> {
     pub newest: Option<Version>,
     /// The present hybrid time in milliseconds.
     pub now_millis: u64,
-    /// Maximum size of a value in bytes.
-    pub value_bytes_max: usize,
+    pub limits: ValueLimits,
 }
 
 /// The result of a [`Function`].
@@ -187,12 +207,21 @@ pub struct UpdateOutcome {
     pub expires_at: Option<u64>,
     /// Number of owners that confirmed the write.
     pub stored: u8,
+    /// Set between nodes if `before` or `reply` is left out because of its size.
+    pub staged: Option<StagedPart>,
+}
+
+/// A part of an [`UpdateOutcome`] that the receiver fetches as the value with this version.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum StagedPart {
+    Before(Version),
+    Reply(Version),
 }
 
 impl UpdateOutcome {
     #[must_use]
     pub fn payload_bytes(&self) -> usize {
-        let before = self.before.as_ref().map_or(0, |value| value.bytes.len());
+        let before = self.before.as_ref().map_or(0, Value::size);
         before + self.reply.as_ref().map_or(0, Bytes::len)
     }
 }
@@ -273,9 +302,9 @@ pub fn apply_all(
     updates: &[&Update],
     found: (Option<Record>, Option<Version>),
     versions: &[Version],
-    value_bytes_max: usize,
+    limits: ValueLimits,
 ) -> (Record, Vec<UpdateOutcome>) {
-    apply_admitted(updates, found, versions, value_bytes_max, |_, _| true)
+    apply_admitted(updates, found, versions, limits, |_, _| true)
 }
 
 /// Like [`apply_all`], but skips each change that `admit` rejects. `admit` gets the index of the update and its new
@@ -285,7 +314,7 @@ pub fn apply_admitted(
     updates: &[&Update],
     (mut current, mut newest): (Option<Record>, Option<Version>),
     versions: &[Version],
-    value_bytes_max: usize,
+    limits: ValueLimits,
     mut admit: impl FnMut(usize, &Record) -> bool,
 ) -> (Record, Vec<UpdateOutcome>) {
     let last = versions.last().copied().unwrap_or_default();
@@ -298,7 +327,7 @@ pub fn apply_admitted(
             current: current.as_ref(),
             newest,
             now_millis: version.stamp.millis(),
-            value_bytes_max,
+            limits,
         };
         match update.apply(state, *version) {
             Ok(Applied {
@@ -320,6 +349,7 @@ pub fn apply_admitted(
                     version: now,
                     expires_at: record.expires_at,
                     stored: 0,
+                    staged: None,
                 });
                 current = Some(record).filter(|record| value_of(Some(record)).is_some());
             }
@@ -353,8 +383,7 @@ pub struct State<'a> {
     pub newest: Option<Version>,
     /// The present hybrid time in milliseconds.
     pub now_millis: u64,
-    /// Maximum size of a value in bytes.
-    pub value_bytes_max: usize,
+    pub limits: ValueLimits,
 }
 
 impl<'a> State<'a> {
@@ -366,7 +395,7 @@ impl<'a> State<'a> {
             expires_at: self.current.and_then(|current| current.expires_at),
             newest: self.newest,
             now_millis: self.now_millis,
-            value_bytes_max: self.value_bytes_max,
+            limits: self.limits,
         }
     }
 }
@@ -403,6 +432,7 @@ impl UpdateOutcome {
             version,
             expires_at: current.and_then(|current| current.expires_at),
             stored: 0,
+            staged: None,
         }
     }
 }
@@ -424,7 +454,10 @@ impl Update {
             Condition::Version(version) => {
                 current.is_some_and(|current| current.version == *version)
             }
-            Condition::Value(bytes) => value_of(current).is_some_and(|value| value.bytes == *bytes),
+            Condition::Value(bytes) => {
+                let is_equal = |it: &Value| collections::flatten(it.clone()) == *bytes;
+                value_of(current).is_some_and(|it| it.size() == bytes.len() && is_equal(it))
+            }
         };
         is_met && (self.change != Change::Touch || current.is_some())
     }
@@ -435,9 +468,7 @@ impl Update {
     /// [`UnchangedReason`] if the condition is not met, or the value does not allow the change.
     pub fn apply(&self, state: State<'_>, version: Version) -> Result<Applied, UnchangedReason> {
         let State {
-            current,
-            value_bytes_max,
-            ..
+            current, limits, ..
         } = state;
         if !self.is_met_by(current) {
             return Err(UnchangedReason::Condition);
@@ -445,14 +476,14 @@ impl Update {
         let value = value_of(current);
         let (value, number) = match &self.change {
             Change::Set(value) => (Some(value.clone()), None),
-            Change::Delete => (None, None),
+            Change::Delete | Change::Remove => (None, None),
             Change::Add(number) => {
                 let sum = sum(value, *number)?;
                 (Some(number_as_value(sum)), Some(sum))
             }
             Change::Append(more) => {
-                let length = joined_length(value, more, value_bytes_max)?;
-                let value = value.map_or_else(|| more.clone(), |value| joined(value, more));
+                let length = joined_length(value, more, limits.bytes_max)?;
+                let value = value.map_or_else(|| more.clone(), |value| joined(value, more, limits));
                 (Some(value), i64::try_from(length).ok())
             }
             Change::Touch | Change::Keep => (value.cloned(), None),
@@ -494,7 +525,7 @@ impl Update {
         let unmet = match &self.change {
             _ if !self.is_met_by(current) => Some(UnchangedReason::Condition),
             Change::Add(number) => sum(value, *number).err(),
-            Change::Append(more) => joined_length(value, more, state.value_bytes_max).err(),
+            Change::Append(more) => joined_length(value, more, state.limits.bytes_max).err(),
             Change::Function(function) => {
                 let (record, reply) = call(&**function, state, version);
                 return record
@@ -502,7 +533,7 @@ impl Update {
                     .then(|| UpdateOutcome::unchanged(Some(reply), current, version));
             }
             Change::Encoded(_) => Some(UnchangedReason::Condition),
-            Change::Set(_) | Change::Delete | Change::Touch | Change::Keep => None,
+            Change::Set(_) | Change::Delete | Change::Remove | Change::Touch | Change::Keep => None,
         };
         unmet.map(|unmet| UpdateOutcome::not_applied(unmet, current, version))
     }
@@ -517,7 +548,8 @@ impl Update {
     const fn returns_previous(&self) -> bool {
         match self.change {
             Change::Set(_) | Change::Delete | Change::Keep => true,
-            Change::Add(_)
+            Change::Remove
+            | Change::Add(_)
             | Change::Append(_)
             | Change::Touch
             | Change::Function(_)
@@ -543,10 +575,10 @@ impl Update {
             Condition::Always | Condition::Absent | Condition::Present | Condition::Version(_) => 0,
         };
         let change = match &self.change {
-            Change::Set(value) | Change::Append(value) => value.bytes.len(),
+            Change::Set(value) | Change::Append(value) => value.size(),
             Change::Function(function) => function.payload_bytes(),
             Change::Encoded(function) => function.len(),
-            Change::Delete | Change::Add(_) | Change::Touch | Change::Keep => 0,
+            Change::Delete | Change::Remove | Change::Add(_) | Change::Touch | Change::Keep => 0,
         };
         condition + change
     }
@@ -567,19 +599,15 @@ const fn tombstone(version: Version) -> Record {
     }
 }
 
-const fn value_of(current: Option<&Record>) -> Option<&Value> {
-    match current {
-        Some(Record {
-            body: Body::Value(value),
-            ..
-        }) => Some(value),
-        Some(_) | None => None,
-    }
+fn value_of(current: Option<&Record>) -> Option<&Value> {
+    current?.value()
 }
 
 /// Parses an integer by the rules of Redis: no spaces, no plus sign, no leading zeros.
 fn number_of(value: &Value) -> Result<i64, UnchangedReason> {
-    let text = std::str::from_utf8(&value.bytes).map_err(|_no_text| UnchangedReason::NotANumber)?;
+    // No number is this long, so the parser rejects the beginning of a longer value.
+    let bytes = value.slice(0..32);
+    let text = std::str::from_utf8(&bytes).map_err(|_no_text| UnchangedReason::NotANumber)?;
     let number: i64 = text
         .parse()
         .map_err(|_no_number| UnchangedReason::NotANumber)?;
@@ -591,14 +619,14 @@ fn number_of(value: &Value) -> Result<i64, UnchangedReason> {
 }
 
 fn number_as_value(number: i64) -> Value {
-    Value {
+    Value::Flat {
         bytes: number.to_string().into(),
         form: Form::Text,
     }
 }
 
 fn check_string(value: Option<&Value>) -> Result<(), UnchangedReason> {
-    match value.and_then(|value| collections::kind_of(&value.bytes)) {
+    match value.and_then(collections::kind_of) {
         Some(_) => Err(UnchangedReason::WrongType),
         None => Ok(()),
     }
@@ -616,7 +644,7 @@ fn joined_length(
     max: usize,
 ) -> Result<usize, UnchangedReason> {
     check_string(value)?;
-    let length = value.map_or(0, |value| value.bytes.len()) + more.bytes.len();
+    let length = value.map_or(0, Value::size) + more.size();
     if length > max {
         return Err(UnchangedReason::TooLarge { max });
     }
@@ -624,18 +652,9 @@ fn joined_length(
 }
 
 /// Concatenates two values. The result is text only if both parts are text.
-fn joined(value: &Value, more: &Value) -> Value {
-    let mut bytes = BytesMut::with_capacity(value.bytes.len() + more.bytes.len());
-    bytes.extend_from_slice(&value.bytes);
-    bytes.extend_from_slice(&more.bytes);
-    let form = match (value.form, more.form) {
-        (Form::Text, Form::Text) => Form::Text,
-        (Form::Text | Form::Bytes, _) => Form::Bytes,
-    };
-    Value {
-        bytes: bytes.freeze(),
-        form,
-    }
+fn joined(value: &Value, more: &Value, limits: ValueLimits) -> Value {
+    let part = more.slice(0..usize::MAX);
+    value.overwritten(value.size(), (&part, more.form()), limits.large_bytes)
 }
 
 #[cfg(test)]
@@ -650,7 +669,7 @@ mod tests {
     }
 
     fn text(text: &'static str) -> Value {
-        Value {
+        Value::Flat {
             bytes: Bytes::from_static(text.as_bytes()),
             form: Form::Text,
         }
@@ -669,7 +688,10 @@ mod tests {
             current,
             newest: current.map(|current| current.version),
             now_millis: 20,
-            value_bytes_max: MAX,
+            limits: ValueLimits {
+                bytes_max: MAX,
+                large_bytes: MAX,
+            },
         }
     }
 
@@ -748,12 +770,12 @@ mod tests {
             outcome(&append(text("cd")), Some(&current)),
             Ok((Some(text("abcd")), Some(500), Some(4)))
         );
-        let bytes = Value {
-            form: Form::Bytes,
-            ..text("cd")
-        };
+        let bytes = Value::string("cd".into(), Form::Bytes);
         let joined = outcome(&append(bytes), Some(&current)).map(|(value, ..)| value);
-        assert_eq!(joined.map(|it| it.map(|it| it.form)), Ok(Some(Form::Bytes)));
+        assert_eq!(
+            joined.map(|it| it.map(|it| it.form())),
+            Ok(Some(Form::Bytes))
+        );
         assert_eq!(
             outcome(&append(text("1234567")), Some(&current)),
             Err(UnchangedReason::TooLarge { max: MAX })

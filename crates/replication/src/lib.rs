@@ -4,6 +4,7 @@
 //! requests    coordinator ─► transport ─► replica ─► store
 //! missed      coordinator ─► hints ─► transport ─► replica ─► store
 //! copies      slot_copy (new owners), repair (differences) ─► transport ─► replica ─► store
+//! large       staging ─► fetch ─► transport ─► staging of the source
 //! ```
 //!
 //! [`coordinator`], [`hints`], [`slot_copy`], [`repair`] and [`keyspace`] share the components in
@@ -18,12 +19,14 @@
 pub mod cluster_map;
 pub mod context;
 pub mod coordinator;
+pub mod fetch;
 pub mod hints;
 pub mod keyspace;
 pub mod notifications;
 pub mod repair;
 pub mod replica;
 pub mod slot_copy;
+pub mod staging;
 pub mod test_nodes;
 pub mod transport;
 pub mod wal;
@@ -31,7 +34,7 @@ pub mod wal;
 #[cfg(feature = "planted-bugs")]
 use shard_cache_core::planted;
 use shard_cache_core::{
-    key, operation, patch, pattern, protocol, quorum, ring, slot_set, store, survey, sync, trace,
-    update, version,
+    collections, key, operation, patch, pattern, protocol, quorum, ring, slot_set, store, survey,
+    sync, trace, tree, update, value, version,
 };
 use shard_cache_runtime::{background, clock, clock_skew, config, security, telemetry, workers};

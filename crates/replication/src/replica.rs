@@ -18,17 +18,17 @@ use crate::{
     key::{Database, Key, Slot},
     operation::{
         Failure, Kind, Lease, Operation, OperationReply, Origin, OwnUpdate, Projection, ReadReply,
-        RecordReply, WriteReply,
+        RecordReply, Substitute, WriteReply,
     },
-    patch::Patch,
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
+    staging::{Staging, StagingLimits, Wanted},
     store::{
         Applied, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record, Remnants, ScanPage,
         SlotSet, Store, ValuesDigest,
     },
     telemetry::traces::{KeyValue, Tracer},
     trace::TraceParent,
-    update::{DecodeFunction, State},
+    update::{DecodeFunction, State, ValueLimits},
     version::{DRIFT_MAX_MILLIS, HybridClock, Version},
 };
 
@@ -38,6 +38,9 @@ use crate::{
 /// reply is larger, the owner returns only the version, and the coordinator fetches the value and executes the function
 /// itself. A coordinator limits the number of such fetches in flight (`LARGE_READS_MAX`).
 const FUNCTION_REPLY_BYTES_MAX: usize = 64 * 1024;
+/// Largest reply of a function that an owner returns for a tree that travels by reference, in bytes. If the reply is
+/// larger, the coordinator fetches the tree.
+const TREE_REPLY_BYTES_MAX: usize = 1024 * 1024;
 
 /// Applies operations to a node's store.
 pub struct Replica {
@@ -46,8 +49,9 @@ pub struct Replica {
     snapshot: Arc<PublishedSlots>,
     tracer: Tracer,
     decode_function: DecodeFunction,
-    /// Maximum size of a value in bytes (`server.cache.max_value_size`). Passed to the functions that reads include.
-    value_bytes_max: usize,
+    /// Passed to the functions that reads include.
+    limits: ValueLimits,
+    staging: Arc<Staging>,
 }
 
 impl Replica {
@@ -55,24 +59,36 @@ impl Replica {
     #[must_use]
     pub fn new(store: Arc<Store>, clock: Arc<HybridClock>, snapshot: Arc<PublishedSlots>) -> Self {
         Self {
+            staging: Arc::new(Staging::new(Arc::clone(&store), StagingLimits::default())),
             store,
             clock,
             snapshot,
             tracer: Tracer::off(),
             decode_function: |_| None,
-            value_bytes_max: 0,
+            limits: ValueLimits::default(),
         }
     }
 
     /// Lets the replica execute the functions that reads include. By default, the replica ignores these functions, and
     /// returns only the version of a large value.
     #[must_use]
-    pub fn with_functions(self, decode_function: DecodeFunction, value_bytes_max: usize) -> Self {
+    pub fn with_functions(self, decode_function: DecodeFunction, limits: ValueLimits) -> Self {
         Self {
             decode_function,
-            value_bytes_max,
+            limits,
             ..self
         }
+    }
+
+    #[must_use]
+    pub fn with_staging_limits(self, limits: StagingLimits) -> Self {
+        let staging = Arc::new(Staging::new(Arc::clone(&self.store), limits));
+        Self { staging, ..self }
+    }
+
+    #[inline]
+    pub const fn staging(&self) -> &Arc<Staging> {
+        &self.staging
     }
 
     /// Adds spans for sampled requests.
@@ -148,19 +164,22 @@ impl Replica {
                 key,
                 record,
                 origin,
-                patch,
+                substitute,
             } => {
                 if let Err(failure) = self.admit(record.version, wall_millis) {
                     return OperationReply::Failed(failure);
                 }
                 let now_millis = self.clock.now(wall_millis).millis();
-                let patched = patch
+                let constructed = substitute
                     .as_ref()
-                    .map(|it| self.apply_patch(key, it, record, now_millis));
-                let record = match &patched {
-                    None => record,
-                    Some(Some(patched)) => patched,
-                    Some(None) => return OperationReply::Failed(Failure::NoBase),
+                    .map(|it| self.construct(key, record, it));
+                let record = match (&constructed, substitute) {
+                    (Some(Some(constructed)), _) => constructed,
+                    (Some(None), Some(substitute)) => {
+                        let write = (key, record.version, *origin);
+                        return self.reply_without_value(operation, write, substitute);
+                    }
+                    _ => record,
                 };
                 let Some(vote) = vote else {
                     // This node is not in the coordinator's configuration, so its answer cannot count towards a quorum.
@@ -238,19 +257,45 @@ impl Replica {
         OperationReply::Failed(Failure::WrongConfig)
     }
 
-    /// Applies `patch` to the stored value of the key, and returns `record` with the resulting value. Returns `None` if
-    /// this node lacks the value that the patch was computed from.
-    fn apply_patch(
-        &self,
-        key: &Key,
-        patch: &Patch,
-        record: &Record,
-        now_millis: u64,
-    ) -> Option<Record> {
-        match self.store.peek(key, now_millis) {
-            Lookup::Hit(base) => patch.apply(&base, record),
-            Lookup::Miss(_) | Lookup::InDoubt => None,
+    /// Returns `record` with the value that the substitute stands for. `None` if this node cannot construct it.
+    fn construct(&self, key: &Key, record: &Record, substitute: &Substitute) -> Option<Record> {
+        match substitute {
+            Substitute::Patch(patch) => self.staging.construct_patched(key, record, patch),
+            Substitute::Reference(_) => self.staging.construct(key, record.version),
+            Substitute::OlderPatch => None,
         }
+    }
+
+    /// Answers a write whose value this node lacks. If the value is newer than the stored one, fetches it even if a
+    /// promise rejects the write, because the next patch needs it.
+    #[cold]
+    fn reply_without_value(
+        &self,
+        operation: &Operation,
+        (key, version, origin): (&Key, Version, Origin),
+        substitute: &Substitute,
+    ) -> OperationReply {
+        let verdict = self.store.verdict(key, version, Some(origin));
+        let Some(vote) = self.snapshot.vote(operation.slot, operation.configuration) else {
+            return OperationReply::Failed(Failure::WrongConfig);
+        };
+        let is_newer = verdict.is_none() || self.store.newest_version(key) < Some(version);
+        match (substitute, verdict) {
+            (Substitute::Reference(source), _) if is_newer => drop(self.staging.want(Wanted {
+                key: key.clone(),
+                version,
+                source: *source,
+                will_be_stored: true,
+            })),
+            // The sender continues with a reference.
+            (Substitute::Patch(_), Some(_)) if is_newer => {
+                return OperationReply::Failed(Failure::NoBase);
+            }
+            _ => {}
+        }
+        verdict.map_or(OperationReply::Failed(Failure::NoBase), |it| {
+            write_reply(it, vote)
+        })
     }
 
     /// Reads a key. If its value is larger than `projection` allows a reply to contain, returns the version and the
@@ -266,15 +311,21 @@ impl Replica {
         if let Lookup::Hit(record) = &found
             && !projection.includes(record)
             && let Some(function) = (self.decode_function)(function)
+            // Computing a long reply would hold up the link.
+            && (self.staging.large_tree(record)).is_none_or(|it| function.listed_bytes(it) <= TREE_REPLY_BYTES_MAX)
         {
             let state = State {
                 current: Some(record),
                 newest: Some(record.version),
                 now_millis,
-                value_bytes_max: self.value_bytes_max,
+                limits: self.limits,
             };
             let reply = function.apply(&state.input()).reply;
-            if reply.len() <= FUNCTION_REPLY_BYTES_MAX {
+            let for_tree = self
+                .staging
+                .large_tree(record)
+                .map_or(0, |_| TREE_REPLY_BYTES_MAX);
+            if reply.len() <= FUNCTION_REPLY_BYTES_MAX.max(for_tree) {
                 let held = RecordReply::Evaluated(record.version, reply);
                 return ReadReply::Holds { held, vote };
             }
@@ -296,7 +347,7 @@ impl Replica {
             key,
             compute,
             version,
-            value_bytes_max,
+            limits,
         } = update;
         let now_millis = version.stamp.millis();
         let (current, newest) = match self.store.read(key, now_millis) {
@@ -311,7 +362,7 @@ impl Replica {
             current: current.as_ref(),
             newest,
             now_millis,
-            value_bytes_max,
+            limits,
         };
         let Some(new) = compute(&state.input()) else {
             return true;

@@ -101,7 +101,7 @@ pub fn record(ahead: Duration) -> Record {
     Record {
         version: Version::new(Stamp::new(EPOCH + ahead.as_millis() as u64, 0), 7),
         expires_at: None,
-        body: Body::Value(Value {
+        body: Body::Value(Value::Flat {
             bytes,
             form: Form::Bytes,
         }),
@@ -512,6 +512,7 @@ impl PeerTransport for Peers {
         );
         let answer = Page {
             records: records::encode(&scanned.records),
+            references: Vec::new(),
             remnants: scanned.remnants,
             next_cursor: scanned.next_cursor,
         };
@@ -578,6 +579,17 @@ impl PeerTransport for Peers {
                 Box::pin(std::future::ready(Err(CallError::Unreachable { reason })))
             }
         }
+    }
+
+    fn fetch(
+        &self,
+        peer: NodeId,
+        request: shard_cache_proto::peer::FetchRequest,
+    ) -> BoxFuture<Result<shard_cache_proto::peer::FetchResponse, CallError>> {
+        self.answer(
+            peer,
+            crate::fetch::serve(self.nodes[&peer].replica.staging(), &request),
+        )
     }
 
     fn deliver(&self, peer: NodeId, delivery: HintBatch) -> BoxFuture<Result<Vec<u32>, CallError>> {
@@ -668,8 +680,10 @@ pub fn coordinator_with(
     let updates = UpdateLimits {
         queue_max: 10,
         tries_max: 3,
-        value_bytes_max: 1000,
-        large_value_bytes: 100,
+        values: crate::update::ValueLimits {
+            bytes_max: 1000,
+            large_bytes: 100,
+        },
         decode_function: |_| None,
     };
     Coordinator::new(context, in_flight, policy, tuning, updates)

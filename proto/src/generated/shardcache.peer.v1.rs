@@ -22,6 +22,9 @@ pub struct Batch {
     pub clock: u64,
     #[prost(message, repeated, tag = "4")]
     pub operations: ::prost::alloc::vec::Vec<Operation>,
+    /// Replies may have trees. Since version 12 of the protocol between nodes.
+    #[prost(bool, tag = "5")]
+    pub accepts_trees: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operation {
@@ -38,7 +41,7 @@ pub struct Operation {
     /// W3C trace context. Only present for sampled requests.
     #[prost(bytes = "bytes", tag = "5")]
     pub trace_context: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 10")]
+    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 10, 11")]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -54,9 +57,14 @@ pub mod operation {
         Updates(super::Updates),
         #[prost(message, tag = "9")]
         Updated(super::Updated),
-        /// A write whose value is a patch. Since version 6 of the protocol between nodes.
+        /// A write whose value is a patch of bytes. Only versions 6 to 11 of the protocol between nodes send it. Later ones
+        /// reply with NO_BASE.
         #[prost(message, tag = "10")]
         Patch(super::Write),
+        /// A write with a tree, a patch or a reference. Older receivers reject this field, whereas they would take a tree in
+        /// `write` for a tombstone. Since version 12 of the protocol between nodes.
+        #[prost(message, tag = "11")]
+        LargeWrite(super::Write),
     }
 }
 /// A configuration of a slot: a numbered list of its owners. `root` identifies the lineage of the slot's data, and
@@ -85,10 +93,13 @@ pub struct Write {
     /// store it. Other writes are stored in this case, but do not count towards the quorum.
     #[prost(bool, tag = "4")]
     pub update: bool,
-    /// Only in a patch: the version of the value to which it applies. The value of the record then contains the patch, in
-    /// the encoding of crates/core/src/patch.rs.
+    /// Only in a patch: the version of the value to which it applies. The value of the record then contains the changes, in
+    /// the encoding of crates/core/src/tree/mod.rs.
     #[prost(message, optional, tag = "5")]
     pub base: ::core::option::Option<Ballot>,
+    /// Only in a reference: the node from which the receiver fetches the value.
+    #[prost(fixed64, optional, tag = "6")]
+    pub source: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Read {
@@ -157,6 +168,9 @@ pub struct Update {
     /// Whether an existing value keeps its expiry.
     #[prost(bool, tag = "14")]
     pub keeps_expiry: bool,
+    /// The result of `delete` needs no previous value. Since version 12 of the protocol between nodes.
+    #[prost(bool, tag = "16")]
+    pub omits_before: bool,
     #[prost(oneof = "update::Condition", tags = "3, 4, 5, 6")]
     pub condition: ::core::option::Option<update::Condition>,
     #[prost(oneof = "update::Change", tags = "7, 8, 9, 10, 11, 12, 15")]
@@ -232,6 +246,12 @@ pub mod updated {
         /// The encoded reply of a function.
         #[prost(bytes = "bytes", optional, tag = "10")]
         pub reply: ::core::option::Option<::prost::bytes::Bytes>,
+        /// If `before` or `reply` is too large for a message: the version under which the receiver fetches it as a value of
+        /// the key. Since version 12 of the protocol between nodes.
+        #[prost(message, optional, tag = "11")]
+        pub staged_before: ::core::option::Option<super::Ballot>,
+        #[prost(message, optional, tag = "12")]
+        pub staged_reply: ::core::option::Option<super::Ballot>,
     }
     #[derive(
         Clone,
@@ -339,6 +359,10 @@ pub struct Function {
     /// CPU time after which a script is stopped, in milliseconds.
     #[prost(uint32, tag = "7")]
     pub script_timeout_millis: u32,
+    /// Largest value that the commands may create. 0 for the receiver's server.cache.max_value_size. Since version 12 of the
+    /// protocol between nodes.
+    #[prost(uint32, tag = "8")]
+    pub value_bytes_max: u32,
 }
 /// Nested message and enum types in `Function`.
 pub mod function {
@@ -437,6 +461,8 @@ pub mod record {
         Ghost = 4,
         /// In a miss: a value up to this version may have existed here.
         Unsure = 5,
+        /// The value is a tree in the encoding of crates/core/src/tree/mod.rs. Since version 12 of the protocol between nodes.
+        Tree = 6,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -451,6 +477,7 @@ pub mod record {
                 Self::VersionOnly => "VERSION_ONLY",
                 Self::Ghost => "GHOST",
                 Self::Unsure => "UNSURE",
+                Self::Tree => "TREE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -462,6 +489,7 @@ pub mod record {
                 "VERSION_ONLY" => Some(Self::VersionOnly),
                 "GHOST" => Some(Self::Ghost),
                 "UNSURE" => Some(Self::Unsure),
+                "TREE" => Some(Self::Tree),
                 _ => None,
             }
         }
@@ -548,7 +576,7 @@ pub mod reply {
         Unsettled = 11,
         /// The replica has accepted the updates and is executing them.
         Taken = 12,
-        /// The replica does not hold the version to which the patch applies, and has stored nothing.
+        /// The replica cannot construct the value from the patch or the reference yet, and has stored nothing.
         NoBase = 13,
         /// Another transaction holds the lease of the key.
         Leased = 14,
@@ -705,6 +733,111 @@ pub struct PullSlotsRequest {
     /// Hashes of the key and version of records that the sender already has. The response omits them.
     #[prost(fixed64, repeated, tag = "6")]
     pub held: ::prost::alloc::vec::Vec<u64>,
+    /// The response may have trees and references. Since version 12 of the protocol between nodes.
+    #[prost(bool, tag = "7")]
+    pub accepts_trees: bool,
+}
+/// A value that the receiver fetches from the sender.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reference {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub version: ::core::option::Option<Ballot>,
+}
+/// Requests a part of the value that has a version. docs/internals/large-values.md describes a fetch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FetchRequest {
+    #[prost(message, optional, tag = "1")]
+    pub value: ::core::option::Option<Reference>,
+    #[prost(enumeration = "fetch_request::Part", tag = "2")]
+    pub part: i32,
+    /// For START: the versions of the key that the sender has.
+    #[prost(message, repeated, tag = "3")]
+    pub held: ::prost::alloc::vec::Vec<Ballot>,
+    /// For CHUNKS and ENTRIES: the index of a sequence of the tree, and its ranges of ranks, each as start and end. CHUNKS
+    /// uses only the first start.
+    #[prost(uint32, tag = "4")]
+    pub sequence: u32,
+    #[prost(uint64, repeated, tag = "5")]
+    pub ranks: ::prost::alloc::vec::Vec<u64>,
+    /// For CHUNKS: their mean size, and the seed of their hashes.
+    #[prost(uint32, tag = "6")]
+    pub chunk_bytes: u32,
+    #[prost(fixed64, tag = "7")]
+    pub seed: u64,
+}
+/// Nested message and enum types in `FetchRequest`.
+pub mod fetch_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Part {
+        /// The patches since a version that the sender has, or else the whole value if it is small, or else its outline.
+        Start = 0,
+        Chunks = 1,
+        Entries = 2,
+    }
+    impl Part {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Start => "START",
+                Self::Chunks => "CHUNKS",
+                Self::Entries => "ENTRIES",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "START" => Some(Self::Start),
+                "CHUNKS" => Some(Self::Chunks),
+                "ENTRIES" => Some(Self::Entries),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FetchResponse {
+    /// Absent if the node does not have the value. Only in the response to START can it have more than version and expiry.
+    #[prost(message, optional, tag = "1")]
+    pub record: ::core::option::Option<Record>,
+    /// The oldest patch first.
+    #[prost(message, repeated, tag = "2")]
+    pub patches: ::prost::alloc::vec::Vec<fetch_response::Patch>,
+    /// The outline of a tree: its kind, the number of entries in each sequence, and its size in bytes.
+    #[prost(uint32, tag = "3")]
+    pub kind: u32,
+    #[prost(uint64, repeated, tag = "4")]
+    pub lengths: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "5")]
+    pub size: u64,
+    /// The first of the requested chunks or packed entries, as many as fit into a page.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub page: ::prost::bytes::Bytes,
+}
+/// Nested message and enum types in `FetchResponse`.
+pub mod fetch_response {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Patch {
+        #[prost(message, optional, tag = "1")]
+        pub base: ::core::option::Option<super::Ballot>,
+        #[prost(bytes = "bytes", tag = "2")]
+        pub changes: ::prost::bytes::Bytes,
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PullSlotsResponse {
@@ -740,6 +873,9 @@ pub struct PullSlotsResponse {
     /// Per slot: a value up to this version that the sender lacks puts its key in doubt.
     #[prost(message, repeated, tag = "12")]
     pub cutoffs: ::prost::alloc::vec::Vec<pull_slots_response::Trace>,
+    /// Values of the page that are too large for `records`. Only if the request accepts trees.
+    #[prost(message, repeated, tag = "13")]
+    pub references: ::prost::alloc::vec::Vec<Reference>,
 }
 /// Nested message and enum types in `PullSlotsResponse`.
 pub mod pull_slots_response {
@@ -1579,6 +1715,28 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Survey"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns a part of a large value. Since version 12 of the protocol between nodes.
+        pub async fn fetch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FetchRequest>,
+        ) -> std::result::Result<tonic::Response<super::FetchResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/Fetch",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Fetch"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Delivers hints to the receiver, which merges the records by version.
         pub async fn deliver(
             &mut self,
@@ -1763,6 +1921,11 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::SurveyRequest>,
         ) -> std::result::Result<tonic::Response<super::SurveyResponse>, tonic::Status>;
+        /// Returns a part of a large value. Since version 12 of the protocol between nodes.
+        async fn fetch(
+            &self,
+            request: tonic::Request<super::FetchRequest>,
+        ) -> std::result::Result<tonic::Response<super::FetchResponse>, tonic::Status>;
         /// Delivers hints to the receiver, which merges the records by version.
         async fn deliver(
             &self,
@@ -2156,6 +2319,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SurveySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/shardcache.peer.v1.Peer/Fetch" => {
+                    #[allow(non_camel_case_types)]
+                    struct FetchSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::FetchRequest>
+                    for FetchSvc<T> {
+                        type Response = super::FetchResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FetchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::fetch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FetchSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -11,6 +11,7 @@
 //! - this file: the node's settings and boot id. `crate::disk` has the bug that concerns the disk, and
 //!   `crate::client_bugs` those in requests and replies between a node and its clients
 
+pub(crate) mod log;
 pub(crate) mod marks;
 pub(crate) mod slots;
 pub(crate) mod wire;
@@ -105,6 +106,18 @@ pub enum PlantedBug {
     ChangesDropped,
     /// A node does not notice that a peer has begun a new session, and has thus forgotten the node's watches.
     SessionFrozen,
+    /// An owner applies a patch to the value that it has, although the patch names another base.
+    WrongBase,
+    /// An owner confirms a write whose value it has only begun to fetch.
+    StagedCounted,
+    /// A new owner becomes full without the values that the pages of its copy only refer to.
+    ReferencesSkipped,
+    /// An owner stores a value that it has fetched, although no write has been accepted for it.
+    FetchStored,
+    /// An owner gets two different patches under one ballot, of which its backlog keeps the first.
+    BallotReused,
+    /// A checkpoint gives a tree its present version, but omits the patches since its snapshot.
+    CheckpointOutdated,
     /// A sealed owner makes all records up to the seal count as deleted, instead of only dropping tombstones.
     FloorRaised,
     /// A sealed owner raises its marks to the seal, although it has not compared its values with other owners.
@@ -147,9 +160,10 @@ impl PlantedBug {
             | Self::ValuesNotCompared
             | Self::NoSuccessors
             | Self::SuccessorIsFull => Invariant::Durability,
-            Self::AnyConfiguration | Self::PullUnsealed | Self::SettledEarly => {
-                Invariant::FullCovers
-            }
+            Self::AnyConfiguration
+            | Self::ReferencesSkipped
+            | Self::PullUnsealed
+            | Self::SettledEarly => Invariant::FullCovers,
             Self::NoTombstone
             | Self::TombstonePurgedEarly
             | Self::MarkUnreported
@@ -158,7 +172,7 @@ impl PlantedBug {
             | Self::StaleLogUsed
             | Self::FailedLogUsed => Invariant::NoResurrection,
             Self::NewerIgnored => Invariant::WriteOrder,
-            Self::DigestSkipped | Self::DriftMerged => Invariant::Convergence,
+            Self::DigestSkipped | Self::DriftMerged | Self::BallotReused => Invariant::Convergence,
             Self::ExpiryRestarted | Self::HintBeyondExpiry => Invariant::Expiry,
             Self::NoWriteBack
             | Self::GhostIgnored
@@ -175,6 +189,10 @@ impl PlantedBug {
             | Self::DoubtServed
             | Self::DoubtStored
             | Self::UpdateRepeated
+            | Self::WrongBase
+            | Self::StagedCounted
+            | Self::FetchStored
+            | Self::CheckpointOutdated
             | Self::MissTrusted
             | Self::WatchForgotten
             | Self::AbortedExecApplied => Invariant::Linearizable,
@@ -186,6 +204,11 @@ impl PlantedBug {
     /// Whether only runs with blackouts can reveal the bug.
     pub fn needs_blackouts(self) -> bool {
         self >= Self::PowerLossIgnored
+    }
+
+    /// Whether only runs in which short values travel by reference can reveal the bug.
+    pub fn needs_references(self) -> bool {
+        (Self::WrongBase..=Self::CheckpointOutdated).contains(&self)
     }
 
     /// Whether only runs with little room for tombstones, ghosts or values can reveal the bug.

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use shard_cache::{
+    collections,
     key::{Key, Slot},
+    patch::Patch,
     peer::PeerParts,
     ring::roster::GIVEN_UP_MARK_MULTIPLE,
     store::{Body, Form, Inventory, Record, Remnants, SlotSet},
-    transport::records,
+    transport::{records, wire},
     version::{Stamp, Version},
 };
 use shard_cache_proto::peer::{self, operation::Kind, reply::Outcome};
@@ -97,7 +99,10 @@ fn tamper(
     let root = operation.configuration.as_ref().map(|it| it.root);
     match operation.kind.as_mut()? {
         Kind::Read(read) => tamper_read(plant, parts, slot, root, read),
-        Kind::Write(write) | Kind::Patch(write) => {
+        Kind::LargeWrite(write) if plant.needs_references() => {
+            tamper_large_write(plant, parts, root, write)
+        }
+        Kind::Write(write) | Kind::Patch(write) | Kind::LargeWrite(write) => {
             let record = write.record.as_mut()?;
             // If the sender is not the coordinator that issued the record's version, the write is a repair, such as the
             // write-back of a read.
@@ -127,6 +132,49 @@ fn tamper(
         }
         Kind::Updates(_) | Kind::Updated(_) => None,
     }
+}
+
+fn tamper_large_write(
+    plant: PlantedBug,
+    parts: &PeerParts,
+    root: Option<u64>,
+    write: &mut peer::Write,
+) -> Option<ReplyChange> {
+    let key = Key::new(write.key.clone());
+    let held = parts.replica.staging().held(&key);
+    match plant {
+        PlantedBug::WrongBase => {
+            let stored = held.first().filter(|_| write.base.is_some())?;
+            write.base = Some(wire::encode_ballot(stored.version));
+        }
+        PlantedBug::StagedCounted if write.source.is_some() => {
+            return on(&[Outcome::NoBase], |_, reply| {
+                claim_stored(reply);
+                reply.full = true;
+            });
+        }
+        PlantedBug::BallotReused => {
+            let record = write.record.clone()?;
+            let unchanged = Patch {
+                base: wire::decode_ballot(write.base?),
+                changes: Bytes::new(),
+            };
+            let record = Record::ghost(Version::new(Stamp::from_raw(record.stamp), record.writer));
+            let record = Record {
+                expires_at: None,
+                ..record
+            };
+            parts.replica.staging().remember(&key, &record, &unchanged);
+        }
+        PlantedBug::FetchStored => {
+            let newest = held.into_iter().max_by_key(|record| record.version)?;
+            parts
+                .replica
+                .take_over(|_| root, vec![(key, newest)], parts.clock.now());
+        }
+        _ => {}
+    }
+    None
 }
 
 fn tamper_read(
@@ -232,9 +280,9 @@ fn on_the_wire(record: Record, version_only: bool) -> peer::Record {
     let (kind, value) = match record.body {
         _ if version_only => (peer::record::Kind::VersionOnly, Bytes::new()),
         Body::Tombstone => (peer::record::Kind::Tombstone, Bytes::new()),
-        Body::Value(value) => match value.form {
-            Form::Bytes => (peer::record::Kind::Bytes, value.bytes),
-            Form::Text => (peer::record::Kind::Text, value.bytes),
+        Body::Value(value) => match value.form() {
+            Form::Bytes => (peer::record::Kind::Bytes, collections::flatten(value)),
+            Form::Text => (peer::record::Kind::Text, collections::flatten(value)),
         },
     };
     peer::Record {
@@ -257,6 +305,8 @@ impl Tamper for peer::ExchangeSlotsResponse {}
 impl Tamper for peer::DeliverResponse {}
 impl Tamper for peer::Introduction {}
 impl Tamper for peer::PullSlotsRequest {}
+impl Tamper for peer::FetchRequest {}
+impl Tamper for peer::FetchResponse {}
 impl Tamper for peer::DrainRequest {}
 impl Tamper for peer::DrainResponse {}
 impl Tamper for peer::ReportRequest {}
@@ -386,6 +436,9 @@ fn freeze(plant: PlantedBug, session: &mut Option<peer::Session>) {
 
 impl Tamper for peer::PullSlotsResponse {
     fn tamper(&mut self, plant: PlantedBug) {
+        if matches!(plant, PlantedBug::ReferencesSkipped | PlantedBug::EmptyPull) {
+            self.references.clear();
+        }
         match plant {
             PlantedBug::EmptyPull => {
                 self.records = records::encode(&[]);

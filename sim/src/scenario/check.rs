@@ -183,6 +183,7 @@ fn load(load: &Load, found: &mut Errors) {
         (load.one.saturating_add(load.all), "all"),
         (load.degrade, "degrade"),
         (load.redis, "redis"),
+        (load.appends, "appends"),
     ] {
         found.unless(share <= 100, key, || {
             format!(

@@ -95,7 +95,7 @@ impl Cluster {
     }
 
     fn set(&self, index: u16, key: &str, ttl: Ttl) -> u8 {
-        let value = Value {
+        let value = Value::Flat {
             bytes: "value".into(),
             form: Form::Text,
         };

@@ -14,12 +14,13 @@ use super::{Recorder, RequestGuard, Requests};
 use crate::{
     clock::Monotonic,
     coordinator::{Command, CommandResult, Set, SingleOwner},
-    frontend::{ApiError, convert},
+    frontend::ApiError,
     key::Key,
     overload::Permit,
     store::Value,
     telemetry::{Api, Code, Op, traces::Span},
-    update::Compute,
+    tree::Tree,
+    update::{Compute, ValueLimits},
 };
 
 /// The operations that can be executed inline.
@@ -86,9 +87,11 @@ impl RequestGuard {
     }
 
     fn check_short_path(&self, op: Op, value: Option<&Value>) -> Result<(), Option<Box<Span>>> {
-        if let Some(value) = value {
-            convert::check_value(&value.bytes, &self.limits)
-                .map_err(|_reported_by_full_path| None)?;
+        // The full path reports errors, and takes its time for a tree.
+        if value
+            .is_some_and(|it| it.tree().is_some() || it.size() > self.limits.smallest_value_limit())
+        {
+            return Err(None);
         }
         self.begin_command_span(op)
             .map_or(Ok(()), |span| Err(Some(span)))
@@ -150,6 +153,28 @@ impl InlineRequests<'_> {
         compute: Compute<'_>,
     ) -> Result<(), Option<Box<Span>>> {
         self.run(Op::Update, None, |owner| owner.update(key, compute))
+    }
+
+    /// Changes the key's tree in place (see [`SingleOwner::edit`]). Returns `false` if the key needs [`Self::update`].
+    ///
+    /// # Errors
+    /// As [`Self::execute`].
+    pub(crate) fn edit(
+        &mut self,
+        key: &Key,
+        growth_bytes: usize,
+        change: &mut dyn FnMut(Tree, Option<u64>, u64) -> Tree,
+    ) -> Result<bool, Option<Box<Span>>> {
+        match self.run(Op::Update, None, |owner| {
+            owner.edit(key, growth_bytes, change)
+        }) {
+            Err(None) => Ok(false),
+            edited => edited.map(|()| true),
+        }
+    }
+
+    pub(crate) fn value_limits(&self) -> ValueLimits {
+        self.guard.coordinator.value_limits()
     }
 
     fn run<T>(

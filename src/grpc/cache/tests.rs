@@ -97,11 +97,11 @@ fn values_and_keys_at_the_limit_are_accepted() {
     let value = "v".repeat(1024 * 1024);
     let request = convert(set(&key, text(&value))).expect("at the limit");
     assert_eq!(
-        (request.key.bytes().len(), stored(request).0.bytes.len()),
+        (request.key.bytes().len(), stored(request).0.size()),
         (1024, 1024 * 1024)
     );
     let empty = convert(set("k", text(""))).expect("empty value");
-    assert_eq!(stored(empty).0.bytes.len(), 0);
+    assert_eq!(stored(empty).0.size(), 0);
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn a_response_contains_the_explanation() {
 #[test]
 fn invalid_utf8_is_returned_as_bytes() {
     let bytes = Bytes::from_static(&[0xff, 0x00]);
-    let value = Value {
+    let value = Value::Flat {
         bytes: bytes.clone(),
         form: Form::Text,
     };

@@ -10,6 +10,7 @@ use tonic::{Status, metadata::MetadataMap};
 
 use super::{CacheApi, KeyMessage};
 use crate::{
+    collections::flatten,
     coordinator::{Command, CommandResult, Request},
     frontend::{
         ApiError, Invalid, Limits,
@@ -83,10 +84,10 @@ fn condition(wire: Option<WireCondition>, limits: &Limits) -> Result<Condition, 
         }
         Some(WireCondition::IfVersion(version)) => Condition::Version(convert::version(version)?),
         Some(WireCondition::IfValue(text)) => {
-            Condition::Value(value(text.into(), Form::Text, limits)?.bytes)
+            Condition::Value(flatten(value(text.into(), Form::Text, limits)?))
         }
         Some(WireCondition::IfValueBytes(bytes)) => {
-            Condition::Value(value(bytes, Form::Bytes, limits)?.bytes)
+            Condition::Value(flatten(value(bytes, Form::Bytes, limits)?))
         }
     })
 }
@@ -183,7 +184,7 @@ mod tests {
     }
 
     fn value(bytes: &'static str, form: Form) -> Value {
-        Value {
+        Value::Flat {
             bytes: Bytes::from_static(bytes.as_bytes()),
             form,
         }

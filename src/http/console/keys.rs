@@ -35,6 +35,8 @@ use crate::{
 
 /// A look-up returns at most this many bytes of the value.
 const SHOWN_BYTES_MAX: usize = 64 * 1024;
+/// The number of elements on one page of a collection.
+const SHOWN_ELEMENTS: usize = 200;
 const CONCURRENT_DELETES: usize = 64;
 
 type Reply = Result<Json<Document>, ConsoleError>;
@@ -46,6 +48,9 @@ struct KeyParameters {
     database: u8,
     key: String,
     ttl: Option<String>,
+    /// Where the page of a collection begins.
+    #[serde(default)]
+    cursor: u64,
 }
 
 #[derive(Deserialize)]
@@ -95,6 +100,7 @@ pub(super) async fn look_up(
 ) -> Reply {
     let arrived = guard.clock.monotonic();
     let (key, _) = key_and_ttl(&guard, &uri)?;
+    let KeyParameters { cursor, .. } = parse_query(&uri)?;
     guard.check_key(&caller.access, Op::Get, &key)?;
     let mut explained = None;
     let result = {
@@ -115,13 +121,13 @@ pub(super) async fn look_up(
     Ok(Json(json!({
         "error": error,
         "version": read.version.map(|it| version_document(&convert::wire_version(it))),
-        "value": read.hit.map(value_document),
+        "value": read.hit.map(|hit| value_document(hit, cursor)),
         "explain": explained.as_ref().map(explanation_document),
     })))
 }
 
-fn value_document(Hit { value, expires_in }: Hit) -> Document {
-    let kind = match (collections::kind_of(&value.bytes), value.form) {
+fn value_document(Hit { value, expires_in }: Hit, cursor: u64) -> Document {
+    let kind = match (collections::kind_of(&value), value.form()) {
         (Some(Kind::Hash), _) => "hash",
         (Some(Kind::Set), _) => "set",
         (Some(Kind::List), _) => "list",
@@ -129,10 +135,17 @@ fn value_document(Hit { value, expires_in }: Hit) -> Document {
         (None, Form::Text) => "text",
         (None, Form::Bytes) => "bytes",
     };
-    let (size, readable) = (value.bytes.len(), convert::readable(value).bytes);
+    // JSON needs room for its punctuation.
+    let page = collections::page_to_json(&value, cursor, SHOWN_ELEMENTS, SHOWN_BYTES_MAX / 2);
+    let readable = page.as_ref().map_or_else(
+        || value.slice(0..SHOWN_BYTES_MAX + 1),
+        |it| it.json.clone().into(),
+    );
     json!({
         "kind": kind,
-        "size_bytes": size,
+        "size_bytes": value.size(),
+        "elements": page.as_ref().map(|it| it.len),
+        "next_cursor": page.as_ref().map(|it| it.cursor),
         "expires_in_millis": expires_in.map(|it| it.as_millis() as u64),
         "beginning": BASE64.encode(&readable[..readable.len().min(SHOWN_BYTES_MAX)]),
         "is_truncated": readable.len() > SHOWN_BYTES_MAX,

@@ -9,9 +9,10 @@ use bytes::Bytes;
 use super::{
     call::Call,
     row::{Group, ParseResult, read, write},
-    strings::{clamped, on_key, ordered, padded, persist, store},
+    strings::{clamped, on_key, ordered, persist, slice, store, store_part},
 };
 use crate::resp::wire::{fault::Fault, numbers::integer, parser::Arguments, reply::Reply};
+use crate::store::Value;
 
 pub(in crate::resp) const GROUPS: &[Group] = &[Group {
     commands: &[
@@ -19,8 +20,8 @@ pub(in crate::resp) const GROUPS: &[Group] = &[Group {
         read("getbit", 3, |command| {
             let place = offset(command.get(2), 1)?;
             on_key(command, move |entry| {
-                let value = entry.string()?;
-                Ok(Reply::flag(value.is_some_and(|it| has_bit(it, place))))
+                let byte = slice(entry, place / 8..place / 8 + 1)?;
+                Ok(Reply::flag(has_bit(&byte, place % 8)))
             })
         }),
         read("bitcount", -2, count).options("BYTE BIT"),
@@ -64,15 +65,20 @@ fn set(command: &Arguments) -> ParseResult {
         _ => return Err(Fault::Other("ERR bit is not an integer or out of range")),
     };
     on_key(command, move |entry| {
-        let present = entry.string()?.cloned().unwrap_or_default();
-        let previous = has_bit(&present, place);
-        if previous != bit || present.len() <= place / 8 {
-            let mut value = padded(entry, place / 8 + 1)?;
-            if previous != bit {
-                value[place / 8] ^= mask(place);
-            }
-            entry.put_string(value.into())?;
-        }
+        let byte = slice(entry, place / 8..place / 8 + 1)?
+            .first()
+            .copied()
+            .unwrap_or(0);
+        let previous = byte & mask(place) != 0;
+        store_part(
+            entry,
+            place / 8,
+            &[if previous == bit {
+                byte
+            } else {
+                byte ^ mask(place)
+            }],
+        )?;
         Ok(Reply::flag(previous))
     })
 }
@@ -113,11 +119,22 @@ impl Places {
         })
     }
 
-    /// The range of bits that the options select in a value.
-    fn bits(self, value: &[u8], range: fn(i64, i64, usize) -> Range<usize>) -> Range<usize> {
-        let count = value.len() * 8 / self.unit;
+    /// The bytes that the options select in a value, the position of their first bit in the value, and the selected
+    /// range of bits within them.
+    fn select(
+        self,
+        value: &Value,
+        range: fn(i64, i64, usize) -> Range<usize>,
+    ) -> (Bytes, usize, Range<usize>) {
+        let count = value.size() * 8 / self.unit;
         let places = range(self.start, self.end.unwrap_or(-1), count);
-        places.start * self.unit..places.end * self.unit
+        let (start, end) = (places.start * self.unit, places.end * self.unit);
+        let first = start / 8 * 8;
+        (
+            value.slice(start / 8..end.div_ceil(8)),
+            first,
+            start - first..end - first,
+        )
     }
 }
 
@@ -131,7 +148,10 @@ fn count(command: &Arguments) -> ParseResult {
         // As in Redis, invalid arguments are only an error if the key has a value.
         Ok(Reply::count(match entry.string()? {
             None => 0,
-            Some(value) => count_ones(value, &places.clone()?.bits(value, ordered)),
+            Some(value) => {
+                let (bytes, _, bits) = places.clone()?.select(value, ordered);
+                count_ones(&bytes, &bits)
+            }
         }))
     })
 }
@@ -167,11 +187,11 @@ fn position(command: &Arguments) -> ParseResult {
         };
         // As in Redis, invalid arguments are only an error if the key has a value.
         let places = places.clone()?;
-        let bits = places.bits(value, clamped);
+        let (bytes, first, bits) = places.select(value, clamped);
         // If the command gives no `end`, the string counts as padded with zeros.
         let is_endless = !bit && places.end.is_none() && !bits.is_empty();
-        let found = find(value, bit, &bits);
-        let found = found.or_else(|| is_endless.then_some(value.len() * 8));
+        let found = find(&bytes, bit, &bits).map(|place| first + place);
+        let found = found.or_else(|| is_endless.then_some(value.size() * 8));
         Ok(found.map_or(NOT_FOUND, Reply::count))
     })
 }
@@ -225,8 +245,8 @@ fn combine(command: &Arguments) -> ParseResult {
     let sources = sources.flat_map(|same| &same[..2 - same.len() % 2]);
     let keys = std::iter::once(command.bytes(2)).chain(sources.cloned());
     Ok(Call::on_keys(command, keys.collect(), move |entries| {
-        let values = entries.iter().skip(1).map(|entry| entry.string());
-        let values = values.map(|value| Ok(value?.cloned().unwrap_or_default()));
+        let values = entries.iter().skip(1).map(|entry| entry.bytes());
+        let values = values.map(|value| Ok(value?.unwrap_or_default()));
         let result = operation.apply(&values.collect::<Result<Vec<_>, Fault>>()?);
         let (len, destination) = (result.len(), &mut entries[0]);
         if result.is_empty() {

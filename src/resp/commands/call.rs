@@ -12,12 +12,15 @@ use smallvec::SmallVec;
 
 use super::entry::{Caller, Entries, Entry};
 use crate::{
+    collections::Collection,
     key::Database,
     resp::wire::{
         fault::Fault,
         parser::Arguments,
         reply::{Protocol, Reply},
     },
+    store::Value,
+    tree::Tree,
     update::{Effect, Function, Input},
     version::Version,
 };
@@ -27,10 +30,15 @@ const LENGTH_BYTES: usize = size_of::<u32>();
 
 type Apply = dyn Fn(&mut Entries<'_>) -> Result<Reply, Fault> + Send + Sync;
 
+/// Counts the elements of a value that the reply to a command lists. `None` if the command fails.
+type CountListed = dyn Fn(&Value) -> Option<usize> + Send + Sync;
+
 /// A command on one or several keys.
 #[derive(Clone)]
 pub(in crate::resp) struct Call {
     pub(in crate::resp) is_write: bool,
+    /// Whether the command uses only [`Entry::add_to`], and so needs no copy of the value to undo a failure.
+    only_adds: bool,
     parsed: Arc<ParsedCall<Apply>>,
 }
 
@@ -39,6 +47,8 @@ struct ParsedCall<F: ?Sized> {
     keys: CallKeys,
     /// The command as the client sent it.
     command: Arguments,
+    /// Set if the reply may list a large part of the value.
+    count_listed: Option<Box<CountListed>>,
     apply: F,
 }
 
@@ -56,6 +66,39 @@ impl Call {
         apply: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
     ) -> Self {
         Self::on_key_at(command, 1, apply)
+    }
+
+    /// A command that only adds or replaces elements of the collection at its first argument. `check` may reject it.
+    pub(in crate::resp) fn adding<T: Collection>(
+        command: &Arguments,
+        check: fn(&Entry) -> Result<(), Fault>,
+        add: impl Fn(&mut T) -> Reply + Send + Sync + 'static,
+    ) -> Self {
+        let growth_bytes = growth_bytes(command);
+        let apply =
+            move |entry: &mut Entry| check(entry).and_then(|()| entry.add_to(growth_bytes, &add));
+        Self {
+            only_adds: true,
+            ..Self::on_key(command, apply)
+        }
+    }
+
+    /// A read of the key at the first argument, whose reply may list a large part of the value.
+    pub(in crate::resp) fn listing(
+        command: &Arguments,
+        count: impl Fn(&Value) -> Option<usize> + Send + Sync + 'static,
+        list: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
+    ) -> Self {
+        let mut call = Self::on_key(command, list);
+        if let Some(parsed) = Arc::get_mut(&mut call.parsed) {
+            parsed.count_listed = Some(Box::new(count));
+        }
+        call
+    }
+
+    /// If the command only adds or replaces elements, an upper bound of the bytes that it adds.
+    pub(in crate::resp) fn growth_bytes(&self) -> Option<usize> {
+        self.only_adds.then(|| growth_bytes(&self.parsed.command))
     }
 
     /// A command on the key that is its argument number `place`.
@@ -100,9 +143,11 @@ impl Call {
         let command = command.clone();
         Self {
             is_write: false,
+            only_adds: false,
             parsed: Arc::new(ParsedCall {
                 keys,
                 command,
+                count_listed: None,
                 apply,
             }),
         }
@@ -148,7 +193,7 @@ impl Call {
     /// Executes the command. If it fails, nothing has changed.
     pub(in crate::resp) fn apply(&self, entries: &mut Entries<'_>) -> Reply {
         let apply = &self.parsed.apply;
-        if self.is_write {
+        if self.is_write && !self.only_adds {
             entries.attempt(apply)
         } else {
             apply(entries).unwrap_or_else(Into::into)
@@ -168,6 +213,13 @@ impl Call {
     pub(in crate::resp) fn size(&self) -> usize {
         self.parsed.command.size()
     }
+}
+
+/// An upper bound of what the arguments of a command add to the size and to the memory of a collection, in bytes. A sorted
+/// set has each member twice.
+fn growth_bytes(command: &Arguments) -> usize {
+    const ELEMENT_OVERHEAD_BYTES: usize = 32;
+    3 * command.size() + ELEMENT_OVERHEAD_BYTES * command.len()
 }
 
 impl fmt::Debug for Call {
@@ -206,13 +258,27 @@ pub(in crate::resp) enum Replies {
 
 /// Limits the total size of the replies of commands that are executed together, because all of them are in memory at
 /// once.
-#[derive(Default)]
 pub(in crate::resp) struct ReplyLimit {
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl ReplyLimit {
-    const BYTES_MAX: usize = 8 << 20;
+    /// The rest of a pipeline is executed later, so its limit causes no error.
+    pub(in crate::resp) const PIPELINE: Self = Self {
+        bytes: 0,
+        bytes_max: 8 << 20,
+    };
+
+    pub(in crate::resp) fn of_transaction(caller: Caller) -> Self {
+        const BYTES_MAX: usize = 65 << 20;
+        let bytes_max =
+            (caller.value_bytes_max as usize).clamp(Self::PIPELINE.bytes_max, BYTES_MAX);
+        Self {
+            bytes: 0,
+            bytes_max,
+        }
+    }
 
     /// Executes a command, unless earlier replies have exceeded the limit.
     pub(in crate::resp) fn execute(&mut self, command: impl FnOnce() -> Reply) -> Reply {
@@ -230,7 +296,7 @@ impl ReplyLimit {
     }
 
     pub(in crate::resp) const fn is_exceeded(&self) -> bool {
-        self.bytes > Self::BYTES_MAX
+        self.bytes > self.bytes_max
     }
 }
 
@@ -289,19 +355,23 @@ impl KeyFunction {
         if let ([call], Replies::Single) = (&self.calls[..], self.replies) {
             return call.apply(&mut Entries::one(entry));
         }
-        let (before, mut limit) = (entry.clone(), ReplyLimit::default());
+        let before = (self.replies == Replies::Transaction).then(|| entry.clone());
+        let mut limit = match self.replies {
+            Replies::Transaction => ReplyLimit::of_transaction(self.caller),
+            Replies::Single | Replies::Pipeline => ReplyLimit::PIPELINE,
+        };
         let mut replies = Vec::with_capacity(self.calls.len());
         for call in &self.calls {
             replies.push(limit.execute(|| call.apply(&mut Entries::one(entry))));
         }
-        if limit.is_exceeded() && self.replies == Replies::Transaction {
+        if let Some(before) = before.filter(|_| limit.is_exceeded()) {
             *entry = before;
             replies.fill(Fault::LargeReplies.into());
         }
         Reply::Array(replies)
     }
 
-    fn encode_reply(&self, reply: &Reply) -> Bytes {
+    pub(in crate::resp) fn encode_reply(&self, reply: &Reply) -> Bytes {
         let mut encoded = BytesMut::new();
         match (reply, self.replies) {
             // An empty encoding means that the watched key has changed.
@@ -340,6 +410,12 @@ impl Function for KeyFunction {
         }
     }
 
+    fn listed_bytes(&self, tree: &Tree) -> usize {
+        let (value, len) = (Value::Tree(tree.clone()), tree.sequences()[0].len());
+        let count = |call: &Call| Some(call.parsed.count_listed.as_ref()?(&value)?.min(len));
+        self.calls.iter().filter_map(count).sum::<usize>() * tree.bytes().div_ceil(len.max(1))
+    }
+
     fn encode(&self) -> Bytes {
         let commands = self.calls.iter().map(|call| peer::function::Command {
             arguments: call.parsed.command.bytes_from(0),
@@ -367,6 +443,7 @@ impl Function for KeyFunction {
             seed: self.caller.seed,
             watched,
             script_timeout_millis: self.caller.script_timeout_millis,
+            value_bytes_max: self.caller.value_bytes_max,
         };
         function.encode_to_vec().into()
     }

@@ -5,13 +5,16 @@ use std::ops::{Index, IndexMut};
 use bytes::Bytes;
 
 use crate::{
-    collections::{Hash, Kind, List, Malformed, Set, SortedSet, kind_of},
+    collections::{
+        Collection, ELEMENT_BYTES_MAX, Hash, Kind, List, Malformed, Set, SortedSet, flatten,
+        kind_of,
+    },
     resp::wire::{
-        fault::Fault,
+        fault::{Fault, ValueLimit},
         reply::{Protocol, Reply},
     },
     store::{Form, Value},
-    update::{Input, NewValue},
+    update::{Input, NewValue, ValueLimits},
 };
 
 /// Properties of a client and of the node that it is connected to. They are sent with a command, so that it sees the
@@ -28,6 +31,8 @@ pub(in crate::resp) struct Caller {
     pub(in crate::resp) seed: u64,
     /// `server.resp.script_timeout` at the node of the client, in milliseconds.
     pub(in crate::resp) script_timeout_millis: u32,
+    /// `server.resp.max_value_size` at the node of the client, in bytes. 0 if `server.cache.max_value_size` applies.
+    pub(in crate::resp) value_bytes_max: u32,
 }
 
 #[cfg(test)]
@@ -38,6 +43,7 @@ impl Caller {
         has_collections: true,
         seed: 1,
         script_timeout_millis: 100,
+        value_bytes_max: 0,
     };
 }
 
@@ -46,10 +52,21 @@ impl Caller {
 pub(in crate::resp) struct Context {
     /// The present hybrid time in milliseconds.
     pub(in crate::resp) now_millis: u64,
-    /// Maximum size of a value in bytes (`server.cache.max_value_size`).
-    pub(in crate::resp) value_bytes_max: usize,
+    pub(in crate::resp) limits: ValueLimits,
     pub(in crate::resp) caller: Caller,
 }
+
+impl Context {
+    const fn limit(&self) -> ValueLimit {
+        match self.caller.value_bytes_max {
+            0 => ValueLimit::Cache(self.limits.bytes_max),
+            max => ValueLimit::Resp(max as usize),
+        }
+    }
+}
+
+/// A command on one element of a tree copies about this many bytes.
+const TREE_ACCESS_BYTES: usize = 4096;
 
 /// How long a value lives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,17 +90,13 @@ pub(in crate::resp) struct Content {
 
 /// A string as it is stored. Valid UTF-8 is stored as text, so that gRPC and HTTP clients read it as text.
 pub(in crate::resp) fn value_of(bytes: Bytes) -> Value {
-    let form = if std::str::from_utf8(&bytes).is_ok() {
-        Form::Text
-    } else {
-        Form::Bytes
-    };
-    Value { bytes, form }
+    let form = Form::of(&bytes);
+    Value::string(bytes, form)
 }
 
 /// The type of a value in the words of the command TYPE.
-pub(in crate::resp) fn type_name(value: Option<&Bytes>) -> &'static str {
-    match value.map(|value| kind_of(value)) {
+pub(in crate::resp) fn type_name(value: Option<&Value>) -> &'static str {
+    match value.map(kind_of) {
         None => "none",
         Some(None) => "string",
         Some(Some(Kind::Hash)) => "hash",
@@ -119,7 +132,7 @@ impl Entry {
     pub(in crate::resp) fn of_input(input: &Input<'_>, caller: Caller) -> Self {
         let context = Context {
             now_millis: input.now_millis,
-            value_bytes_max: input.value_bytes_max,
+            limits: input.limits,
             caller,
         };
         Self::new(input.value.cloned(), input.expires_at, context)
@@ -130,7 +143,10 @@ impl Entry {
     pub(in crate::resp) fn for_tests(value: Option<Value>, expires_at: Option<u64>) -> Self {
         let context = Context {
             now_millis: 1000,
-            value_bytes_max: 1 << 20,
+            limits: ValueLimits {
+                bytes_max: 1 << 20,
+                large_bytes: 4096,
+            },
             caller: Caller::FOR_TESTS,
         };
         Self::new(value, expires_at, context)
@@ -154,9 +170,22 @@ impl Entry {
         self.content.is_some()
     }
 
-    /// The bytes of the value, whatever its type.
-    pub(in crate::resp) fn raw(&self) -> Option<&Bytes> {
-        self.content.as_ref().map(|content| &content.value.bytes)
+    /// The value, whatever its type.
+    pub(in crate::resp) fn raw(&self) -> Option<&Value> {
+        self.content.as_ref().map(|content| &content.value)
+    }
+
+    /// The [size](Value::size) of the value. 0 if there is none.
+    pub(in crate::resp) fn size(&self) -> usize {
+        self.raw().map_or(0, Value::size)
+    }
+
+    /// The bytes that a command usually copies or reads. A tree shares the rest with the stored value.
+    pub(in crate::resp) fn accessed_bytes(&self) -> usize {
+        match self.raw() {
+            Some(Value::Tree(_)) => self.size().min(TREE_ACCESS_BYTES),
+            Some(Value::Flat { .. }) | None => self.size(),
+        }
     }
 
     /// The type in the words of the command TYPE.
@@ -169,69 +198,106 @@ impl Entry {
     /// # Errors
     /// [`Fault::WrongType`] if the value is a collection. Likewise, `hash`, `list`, `set` and `sorted_set` return it
     /// for a value of another type.
-    pub(in crate::resp) fn string(&self) -> Result<Option<&Bytes>, Fault> {
+    pub(in crate::resp) fn string(&self) -> Result<Option<&Value>, Fault> {
         match self.raw() {
             Some(value) if kind_of(value).is_some() => Err(Fault::WrongType),
             value => Ok(value),
         }
     }
 
+    /// As [`Entry::string`], in one piece. Copies a long string.
+    pub(in crate::resp) fn bytes(&self) -> Result<Option<Bytes>, Fault> {
+        Ok(self.string()?.cloned().map(flatten))
+    }
+
     /// The hash. If the key has no value, this method, `list`, `set` and `sorted_set` return an empty collection.
     pub(in crate::resp) fn hash(&self) -> Result<Hash, Fault> {
-        self.collection(Hash::read)
+        self.collection()
     }
 
     pub(in crate::resp) fn list(&self) -> Result<List, Fault> {
-        self.collection(List::read)
+        self.collection()
     }
 
     pub(in crate::resp) fn set(&self) -> Result<Set, Fault> {
-        self.collection(Set::read)
+        self.collection()
     }
 
     pub(in crate::resp) fn sorted_set(&self) -> Result<SortedSet, Fault> {
-        self.collection(SortedSet::read)
+        self.collection()
     }
 
-    fn collection<T: Default>(&self, read: fn(&Bytes) -> Result<T, Malformed>) -> Result<T, Fault> {
+    fn collection<T: Collection>(&self) -> Result<T, Fault> {
         match self.raw() {
             None => Ok(T::default()),
-            Some(value) => read(value).map_err(|Malformed| Fault::WrongType),
+            Some(value) => T::read(value).map_err(|Malformed| Fault::WrongType),
         }
     }
 
     /// Replaces the value with a string. The expiry stays the same.
     ///
     /// # Errors
-    /// [`Fault::TooLarge`] if the value exceeds `server.cache.max_value_size`. The `put_` methods for collections
+    /// [`Fault::TooLarge`] if the value exceeds its size limit. The `put_` methods for collections
     /// return [`Fault::LargeCollection`] in that case.
     pub(in crate::resp) fn put_string(&mut self, value: Bytes) -> Result<(), Fault> {
-        self.put(value_of(value))
+        self.check_size(value.len())?;
+        self.put(value_of(value));
+        Ok(())
+    }
+
+    /// Overwrites a part of the string. Fills the string up with zero bytes if it ends before `offset`.
+    pub(in crate::resp) fn put_part(&mut self, offset: usize, part: &[u8]) -> Result<(), Fault> {
+        let present = self.string()?.unwrap_or(&Value::EMPTY).clone();
+        self.check_size(offset.saturating_add(part.len()))?;
+        self.put(
+            match present.overwritten(
+                offset,
+                (part, Form::of(part)),
+                self.context.limits.large_bytes,
+            ) {
+                // The parts may have become text together.
+                Value::Flat {
+                    bytes,
+                    form: Form::Bytes,
+                } => value_of(bytes),
+                value => value,
+            },
+        );
+        Ok(())
+    }
+
+    /// Checks the size of a new string. A value above the limit may stay as large as it is.
+    pub(in crate::resp) fn check_size(&self, size: usize) -> Result<(), Fault> {
+        let limit = self.context.limit();
+        match size > limit.bytes() && size > self.size() {
+            true => Err(Fault::TooLarge(limit)),
+            false => Ok(()),
+        }
     }
 
     /// Replaces the value with a hash, or deletes the key if the hash is empty. The expiry stays the same.
     pub(in crate::resp) fn put_hash(&mut self, hash: Hash) -> Result<(), Fault> {
-        self.put_collection(hash.is_empty(), || hash.into_value())
+        self.put_collection(hash)
     }
 
     /// As [`Entry::put_hash`]. Fails while a member of the cluster runs a release without lists, sets and sorted sets.
     /// So do `put_set` and `put_sorted_set`.
     pub(in crate::resp) fn put_list(&mut self, list: List) -> Result<(), Fault> {
         self.check_collections()?;
-        self.put_collection(list.is_empty(), || list.into_value())
+        self.put_collection(list)
     }
 
     pub(in crate::resp) fn put_set(&mut self, set: Set) -> Result<(), Fault> {
         self.check_collections()?;
-        self.put_collection(set.is_empty(), || set.into_value())
+        self.put_collection(set)
     }
 
     pub(in crate::resp) fn put_sorted_set(&mut self, set: SortedSet) -> Result<(), Fault> {
         self.check_collections()?;
-        self.put_collection(set.is_empty(), || set.into_value())
+        self.put_collection(set)
     }
 
-    const fn check_collections(&self) -> Result<(), Fault> {
+    pub(in crate::resp) const fn check_collections(&self) -> Result<(), Fault> {
         if self.context.caller.has_collections {
             Ok(())
         } else {
@@ -239,39 +305,72 @@ impl Entry {
         }
     }
 
-    fn put_collection(
-        &mut self,
-        is_empty: bool,
-        value: impl FnOnce() -> Bytes,
-    ) -> Result<(), Fault> {
-        if is_empty {
+    fn put_collection(&mut self, collection: impl Collection) -> Result<(), Fault> {
+        if collection.is_empty() {
             self.delete();
             return Ok(());
         }
-        let (bytes, form) = (value(), Form::Bytes);
-        let max = self.context.value_bytes_max;
-        self.put(Value { bytes, form })
-            .map_err(|_| Fault::LargeCollection { max })
+        if let Some(size) = collection
+            .largest_change()
+            .filter(|it| *it > ELEMENT_BYTES_MAX)
+        {
+            return Err(Fault::LargeElement { size });
+        }
+        let (value, limit) = (collection.into_value(), self.context.limit());
+        (self.check_size(value.size())).map_err(|_| Fault::LargeCollection(limit))?;
+        self.put(value);
+        Ok(())
     }
 
-    fn put(&mut self, value: Value) -> Result<(), Fault> {
-        let (size, max) = (value.bytes.len(), self.context.value_bytes_max);
-        if size > max {
-            return Err(Fault::TooLarge { max });
-        }
+    fn put(&mut self, value: Value) {
         let expires_at = self.content.as_ref().and_then(|it| it.expires_at);
         self.replace(Some(Content { value, expires_at }));
-        Ok(())
+    }
+
+    /// Executes a command that only adds or replaces elements, by at most `growth_bytes`. It changes nothing if it fails.
+    /// Unlike the `put_` methods, this changes a tree in place unless another value shares it.
+    pub(in crate::resp) fn add_to<T: Collection>(
+        &mut self,
+        growth_bytes: usize,
+        add: impl FnOnce(&mut T) -> Reply,
+    ) -> Result<Reply, Fault> {
+        let mut collection = self.collection::<T>()?;
+        let has_room = growth_bytes <= ELEMENT_BYTES_MAX
+            && self.size() + growth_bytes <= self.context.limit().bytes();
+        if let Some(Content {
+            value: value @ Value::Tree(_),
+            ..
+        }) = self.content.as_mut().filter(|_| has_room)
+        {
+            *value = Value::EMPTY;
+            let reply = add(&mut collection);
+            self.is_changed |= collection.largest_change().is_some();
+            *value = collection.into_value();
+            return Ok(reply);
+        }
+        let reply = add(&mut collection);
+        if collection.largest_change().is_some() {
+            self.put_collection(collection)?;
+        }
+        Ok(reply)
+    }
+
+    /// The value, whether or not it has changed.
+    pub(in crate::resp) fn into_value(self) -> Option<Value> {
+        self.content.map(|content| content.value)
     }
 
     /// Copies the value if it is a slice of less than seven eighths of `command`, because a slice keeps the whole command
     /// in memory.
     pub(in crate::resp) fn detach(&mut self, command: &[u8]) {
-        if let Some(Content { value, .. }) = &mut self.content
-            && command.as_ptr_range().contains(&value.bytes.as_ptr())
-            && value.bytes.len() < command.len() - command.len() / 8
+        if let Some(Content {
+            value: Value::Flat { bytes, .. },
+            ..
+        }) = &mut self.content
+            && command.as_ptr_range().contains(&bytes.as_ptr())
+            && bytes.len() < command.len() - command.len() / 8
         {
-            value.bytes = Bytes::copy_from_slice(&value.bytes);
+            *bytes = Bytes::copy_from_slice(bytes);
         }
     }
 
@@ -431,7 +530,7 @@ mod tests {
 
     #[test]
     fn text_is_kept_as_text() {
-        assert_eq!(value_of(Bytes::from("é")).form, Form::Text);
-        assert_eq!(value_of(Bytes::from_static(&[0xff])).form, Form::Bytes);
+        assert_eq!(value_of(Bytes::from("é")).form(), Form::Text);
+        assert_eq!(value_of(Bytes::from_static(&[0xff])).form(), Form::Bytes);
     }
 }

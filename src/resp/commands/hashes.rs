@@ -1,17 +1,16 @@
 //! Commands on hashes.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::{
+    call::Call,
     entry::Entry,
-    members::{FEW, on_key},
+    members::{list_all, on_key},
     row::{Group, ParseResult, read, write},
-    scanning::{bounded, random_count, random_places, scan_options, single_page},
+    scanning::{bounded, random_count, random_places, scan_options, scan_reply},
 };
 use crate::{
-    collections::Hash,
+    collections::{Collection as _, Hash},
     resp::wire::{
         fault::Fault,
         numbers::{added_float, float, integer},
@@ -36,20 +35,21 @@ pub(in crate::resp) const HASHES: Group = Group {
             })
         }),
         read("hgetall", 2, |command| {
-            on_hash(command, |hash| {
+            list_all(command, |entry| {
+                let hash = entry.hash()?;
                 let pairs = hash.iter();
                 let pairs = pairs.map(|(name, value)| (Reply::Bytes(name), Reply::Bytes(value)));
                 Ok(Reply::Map(pairs.collect()))
             })
         }),
         read("hkeys", 2, |command| {
-            on_hash(command, |hash| {
-                Ok(Reply::list(hash.iter().map(|(name, _)| name)))
+            list_all(command, |entry| {
+                Ok(Reply::list(entry.hash()?.iter().map(|(name, _)| name)))
             })
         }),
         read("hvals", 2, |command| {
-            on_hash(command, |hash| {
-                Ok(Reply::list(hash.iter().map(|(_, value)| value)))
+            list_all(command, |entry| {
+                Ok(Reply::list(entry.hash()?.iter().map(|(_, value)| value)))
             })
         }),
         read("hlen", 2, |command| {
@@ -85,17 +85,15 @@ pub(in crate::resp) const HASHES: Group = Group {
         read("hscan", -3, |command| {
             let options = scan_options(command)?;
             on_hash(command, move |hash| {
-                if hash.is_empty() {
-                    return Ok(single_page(std::iter::empty()));
-                }
-                let options = options.clone()?;
-                let pairs = hash.iter().filter(|(name, _)| options.matches(name));
-                Ok(single_page(pairs.flat_map(|(name, value)| [name, value])))
+                let scan = |cursor, count| hash.scan(cursor, count);
+                scan_reply((&options, hash.is_empty()), scan, |(name, value)| {
+                    [name, value]
+                })
             })
         })
         .options("MATCH COUNT"),
     ],
-    differences: "`HSCAN` returns all fields in one reply. Its pattern can have at most 256 bytes if it contains `*`. `HRANDFIELD` accepts negative counts down to -16,384. A reply of `HMGET` or `HRANDFIELD` with repeated fields can have at most 8 MiB. `HINCRBYFLOAT` has the precision of `INCRBYFLOAT`.",
+    differences: "The pattern of `HSCAN` can have at most 256 bytes if it contains `*`. `HRANDFIELD` accepts negative counts down to -16,384. A reply of `HMGET` or `HRANDFIELD` with repeated fields can have at most 8 MiB. `HINCRBYFLOAT` has the precision of `INCRBYFLOAT`.",
 };
 
 /// A command that only reads a hash.
@@ -125,87 +123,26 @@ fn set(command: &Arguments, name: &'static str, reply: Option<Reply>) -> ParseRe
         return Err(Fault::LateCount(name));
     }
     let parts = command.bytes_from(2);
-    on_key(command, move |entry| {
-        let mut hash = entry.hash()?;
-        let (pairs, _) = parts.as_chunks::<2>();
-        let is_set = |[name, value]: &[Bytes; 2]| hash.get(name).as_ref() == Some(value);
-        let added = if pairs.iter().all(is_set) {
-            0
-        } else {
-            let added = insert_all(&mut hash, pairs);
-            entry.put_hash(hash)?;
-            added
-        };
-        Ok(reply.clone().unwrap_or(Reply::count(added)))
-    })
+    let add = move |hash: &mut Hash| {
+        let pairs = parts.as_chunks::<2>().0.iter();
+        let added = pairs
+            .filter(|[name, value]| hash.insert(name, value))
+            .count();
+        reply.clone().unwrap_or(Reply::count(added))
+    };
+    Ok(Call::adding(command, |_| Ok(()), add).into())
 }
 
 fn delete(command: &Arguments) -> ParseResult {
     let names = command.bytes_from(2);
     on_key(command, move |entry| {
         let mut hash = entry.hash()?;
-        let removed = remove_all(&mut hash, &names);
+        let removed = names.iter().filter(|name| hash.remove(name)).count();
         if removed > 0 {
             entry.put_hash(hash)?;
         }
         Ok(Reply::count(removed))
     })
-}
-
-/// Sets fields. Returns how many are new.
-fn insert_all(hash: &mut Hash, pairs: &[[Bytes; 2]]) -> usize {
-    if pairs.len() <= FEW {
-        let pairs = pairs.iter();
-        let new = pairs.filter(|[name, value]| hash.insert(name, value));
-        return new.count();
-    }
-    let mut fields: Vec<(Bytes, Bytes)> = hash.iter().collect();
-    let before = fields.len();
-    let places = fields.iter().enumerate();
-    let mut places: BTreeMap<Bytes, usize> = places
-        .map(|(place, (name, _))| (name.clone(), place))
-        .collect();
-    for [name, value] in pairs {
-        let place = *places.entry(name.clone()).or_insert(fields.len());
-        match fields.get_mut(place) {
-            Some(field) => field.1 = value.clone(),
-            None => fields.push((name.clone(), value.clone())),
-        }
-    }
-    let added = fields.len() - before;
-    *hash = hash_of(fields);
-    added
-}
-
-/// Removes fields. Returns how many existed.
-fn remove_all(hash: &mut Hash, names: &[Bytes]) -> usize {
-    if names.len() <= FEW {
-        return names.iter().filter(|name| hash.remove(name)).count();
-    }
-    let before = hash.len();
-    let mut removed = names.to_vec();
-    removed.sort_unstable();
-    let kept = hash.iter();
-    let kept = kept.filter(|(name, _)| removed.binary_search(name).is_err());
-    let kept = hash_of(kept.collect());
-    *hash = kept;
-    before - hash.len()
-}
-
-/// A hash with these fields, in this order if there are at most `ORDERED_MAX`. Larger hashes have no defined order, as
-/// in Redis.
-fn hash_of(mut fields: Vec<(Bytes, Bytes)>) -> Hash {
-    /// Redis keeps the order up to this number of fields.
-    const ORDERED_MAX: usize = 512;
-    if fields.len() > ORDERED_MAX {
-        // Insertion in the order of the names is much faster.
-        fields.sort_unstable();
-    }
-    let mut hash = Hash::default();
-    for (name, value) in fields {
-        hash.insert(&name, &value);
-    }
-    hash
 }
 
 fn increment(command: &Arguments) -> ParseResult {

@@ -6,17 +6,19 @@ use bytes::Bytes;
 
 use super::{
     call::Call,
-    members::{FEW, at_least, key_count, on_key},
+    entry::Entry,
+    members::{at_least, key_count, on_key},
     row::{Group, ParseResult, read, write},
 };
 use crate::{
-    collections::List,
+    collections::{Collection as _, List},
     resp::wire::{
         fault::Fault,
         numbers::integer,
         parser::Arguments,
         reply::{OK, Reply},
     },
+    store::Value,
 };
 
 pub(in crate::resp) const GROUPS: &[Group] = &[Group {
@@ -76,18 +78,6 @@ impl End {
         }
     }
 
-    /// Adds the elements one after the other, so that the last one is outermost at this end.
-    fn push_all(self, list: &mut List, elements: &[Bytes]) {
-        if self == Self::Right || elements.len() <= FEW {
-            elements.iter().for_each(|it| self.push(list, it));
-            return;
-        }
-        let mut longer = List::default();
-        elements.iter().rev().for_each(|it| longer.push_back(it));
-        list.iter().for_each(|it| longer.push_back(&it));
-        *list = longer;
-    }
-
     fn pop(self, list: &mut List) -> Option<Bytes> {
         match self {
             Self::Left => list.remove(0),
@@ -131,16 +121,13 @@ impl End {
 /// `LPUSH key element [element...]`. LPUSHX and RPUSHX require that the list exists.
 fn push(command: &Arguments, end: End, must_exist: bool) -> ParseResult {
     let elements = command.bytes_from(2);
-    on_key(command, move |entry| {
-        let mut list = entry.list()?;
-        if must_exist && list.is_empty() {
-            return Ok(Reply::Integer(0));
+    let add = move |list: &mut List| {
+        if !(must_exist && list.is_empty()) {
+            elements.iter().for_each(|element| end.push(list, element));
         }
-        end.push_all(&mut list, &elements);
-        let len = list.len();
-        entry.put_list(list)?;
-        Ok(Reply::count(len))
-    })
+        Reply::count(list.len())
+    };
+    Ok(Call::adding(command, Entry::check_collections, add).into())
 }
 
 /// `LPOP key [count]`. With a count, the reply is an array.
@@ -185,12 +172,14 @@ fn positions_of(start: i64, stop: i64, len: usize) -> Range<usize> {
 
 fn range(command: &Arguments) -> ParseResult {
     let (start, stop) = (integer(command.get(2))?, integer(command.get(3))?);
-    on_key(command, move |entry| {
+    let count =
+        move |value: &Value| Some(positions_of(start, stop, List::read(value).ok()?.len()).len());
+    let list = move |entry: &mut Entry| {
         let list = entry.list()?;
         let range = positions_of(start, stop, list.len());
-        let elements = list.iter().skip(range.start).take(range.len());
-        Ok(Reply::list(elements))
-    })
+        Ok(Reply::list(list.iter().skip(range.start).take(range.len())))
+    };
+    Ok(Call::listing(command, count, list).into())
 }
 
 fn trim(command: &Arguments) -> ParseResult {
@@ -252,29 +241,13 @@ fn remove(command: &Arguments) -> ParseResult {
         let mut removed: Vec<usize> = matches.take(count).collect();
         if !removed.is_empty() {
             removed.sort_unstable();
-            remove_all(&mut list, &removed);
+            for position in removed.iter().rev() {
+                list.remove(*position);
+            }
             entry.put_list(list)?;
         }
         Ok(Reply::count(removed.len()))
     })
-}
-
-/// Removes the elements at these positions, which must be sorted.
-fn remove_all(list: &mut List, positions: &[usize]) {
-    if positions.len() <= FEW {
-        for position in positions.iter().rev() {
-            list.remove(*position);
-        }
-        return;
-    }
-    let mut kept = List::default();
-    let mut removed = positions.iter().copied().peekable();
-    for (position, element) in list.iter().enumerate() {
-        if removed.next_if_eq(&position).is_none() {
-            kept.push_back(&element);
-        }
-    }
-    *list = kept;
 }
 
 /// `LINSERT key BEFORE|AFTER pivot element`

@@ -3,18 +3,20 @@
 use super::{call::Call, entry::Entry, row::ParseResult};
 use crate::resp::wire::{fault::Fault, numbers::integer, parser::Arguments, reply::Reply};
 
-/// Up to this many members are added or removed one by one.
-///
-/// A collection is stored as one byte string with the offsets of its members. Each such change shifts these offsets, so
-/// commands with more members rebuild the collection.
-pub(in crate::resp) const FEW: usize = 32;
-
 /// A command on the key that is its first argument.
 pub(in crate::resp) fn on_key(
     command: &Arguments,
     apply: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
 ) -> ParseResult {
     Ok(Call::on_key(command, apply).into())
+}
+
+/// A read that lists the whole collection at its first argument.
+pub(in crate::resp) fn list_all(
+    command: &Arguments,
+    list: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
+) -> ParseResult {
+    Ok(Call::listing(command, |_| Some(usize::MAX), list).into())
 }
 
 /// Parses an integer. Returns `fault` if the argument is not an integer or is below `least`.

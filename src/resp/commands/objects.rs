@@ -10,7 +10,7 @@ use super::{
     row::{Group, ParseResult, read},
 };
 use crate::{
-    collections::{Kind, kind_of},
+    collections::{Collection as _, Kind, kind_of},
     resp::wire::{
         fault::Fault, numbers::integer, parser::Arguments, reply::Reply, subcommand::Subcommand,
     },
@@ -87,8 +87,8 @@ fn encoding(entry: &Entry) -> Result<Option<&'static str>, Fault> {
     };
     let is_short = |part: &Bytes| part.len() <= PACKED_PART_BYTES_MAX;
     Ok(Some(match kind_of(value) {
-        None if integer(value).is_ok() => "int",
-        None if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
+        None if value.flat().is_some_and(|it| integer(it).is_ok()) => "int",
+        None if value.size() <= EMBEDDED_BYTES_MAX => "embstr",
         None => "raw",
         Some(Kind::List) => "quicklist",
         Some(Kind::Hash) => {
@@ -141,7 +141,7 @@ fn memory(command: &Arguments) -> ParseResult {
     Ok(Call::on_key_at(command, 2, move |entry| {
         let bytes = entry
             .raw()
-            .map(|value| key_bytes + value.len() + ENTRY_OVERHEAD_BYTES);
+            .map(|value| key_bytes + value.memory_bytes() + ENTRY_OVERHEAD_BYTES);
         Ok(bytes.map_or(Reply::Null, Reply::count))
     })
     .into())

@@ -13,8 +13,11 @@ use crate::{
         TopicKind::{self, Channel, ShardChannel},
     },
     pattern::Pattern,
-    resp::wire::{parser::Arguments, subcommand::Subcommand},
+    resp::wire::{fault::Fault, parser::Arguments, subcommand::Subcommand},
 };
+
+/// Largest message, in bytes. It travels between nodes in one piece.
+const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
 pub(in crate::resp) const GROUPS: &[Group] = &[Group {
     commands: &[
@@ -60,7 +63,10 @@ fn unsubscribe(command: &Arguments, kind: TopicKind) -> ParseResult {
 }
 
 fn publish(command: &Arguments, kind: TopicKind) -> ParseResult {
-    let name = command.bytes(1);
+    let (name, size) = (command.bytes(1), command.get(2).len());
+    if size > MESSAGE_BYTES_MAX {
+        return Err(Fault::LargeMessage { size });
+    }
     let publish = ChannelCommand::Publish(Topic { kind, name }, command.bytes(2));
     Ok(ParsedCommand::Cluster(Question::Channels(publish)))
 }

@@ -1,9 +1,12 @@
 //! What SCAN, HSCAN, SSCAN and ZSCAN have in common, and random members of collections.
 
+use std::collections::HashMap;
+
 use bytes::Bytes;
 
 use super::entry::Entry;
 use crate::{
+    collections::Page,
     pattern::Pattern,
     resp::wire::{fault::Fault, numbers::integer, parser::Arguments, reply::Reply},
 };
@@ -94,9 +97,25 @@ fn cursor(given: &[u8]) -> Option<u64> {
     })
 }
 
-/// A scan reply with all members and cursor 0. No paging is needed, because a collection is one value of limited size.
-pub(in crate::resp) fn single_page(members: impl Iterator<Item = Bytes>) -> Reply {
-    Reply::Array(vec![Reply::text("0"), Reply::list(members)])
+/// The reply to HSCAN, SSCAN or ZSCAN. `scan` returns the page for a cursor and a count. `parts` converts an element that
+/// matches the pattern.
+pub(in crate::resp) fn scan_reply<T, const N: usize>(
+    (options, is_empty): (&Result<ScanOptions, Fault>, bool),
+    scan: impl FnOnce(u64, usize) -> Page<T>,
+    parts: fn(T) -> [Bytes; N],
+) -> Result<Reply, Fault> {
+    let options = if is_empty {
+        ScanOptions::FIRST
+    } else {
+        options.clone()?
+    };
+    let Page { elements, cursor } = scan(options.cursor, options.count);
+    let elements = elements.into_iter().map(parts);
+    let matching = elements.filter(|parts| options.matches(&parts[0]));
+    Ok(Reply::Array(vec![
+        Reply::text(cursor.to_string()),
+        Reply::list(matching.flatten()),
+    ]))
 }
 
 /// Parses the options of HSCAN, SSCAN and ZSCAN. An invalid cursor is the outer error. Other errors are in the inner
@@ -143,20 +162,24 @@ pub(in crate::resp) fn random_places(
         return Ok((0..count).map(|_| entry.random(len)).collect());
     }
     let count = usize::try_from(count).unwrap_or(len).min(len);
-    // A Fisher-Yates shuffle, stopped after `count` steps.
-    let mut places: Vec<usize> = (0..len).collect();
-    for place in 0..count {
+    // A Fisher-Yates shuffle, stopped after `count` steps. `moved` has only the indexes that have left their place.
+    let mut moved = HashMap::new();
+    let draw = |place| {
         let other = place + entry.random(len - place);
-        places.swap(place, other);
-    }
-    places.truncate(count);
-    Ok(places)
+        let displaced = moved.remove(&place).unwrap_or(place);
+        if other == place {
+            displaced
+        } else {
+            moved.insert(other, displaced).unwrap_or(other)
+        }
+    };
+    Ok((0..count).map(draw).collect())
 }
 
 /// Checks a reply that may contain the same value many times.
 ///
 /// # Errors
-/// If its values have more than 8 MiB, which is the size limit of any collection.
+/// If its values have more than 8 MiB.
 pub(in crate::resp) fn bounded(reply: Reply) -> Result<Reply, Fault> {
     const VALUE_BYTES_MAX: usize = 8 << 20;
     if reply.value_bytes() > VALUE_BYTES_MAX {

@@ -5,12 +5,12 @@ use bytes::Bytes;
 use super::{
     call::Call,
     entry::Entry,
-    members::{FEW, at_least, key_count, on_key},
+    members::{at_least, key_count, list_all, on_key},
     row::{Group, ParseResult, read, write},
-    scanning::{bounded, random_count, random_places, scan_options, single_page},
+    scanning::{bounded, random_count, random_places, scan_options, scan_reply},
 };
 use crate::{
-    collections::Set,
+    collections::{Collection as _, Set},
     resp::wire::{fault::Fault, parser::Arguments, reply::Reply},
 };
 
@@ -31,7 +31,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
                 })
             }),
             read("smembers", 2, |command| {
-                on_set(command, |set| Ok(set_reply(set.iter())))
+                list_all(command, |entry| Ok(set_reply(entry.set()?.iter())))
             }),
             read("scard", 2, |command| {
                 on_set(command, |set| Ok(Reply::count(set.len())))
@@ -42,16 +42,13 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
             read("sscan", -3, |command| {
                 let options = scan_options(command)?;
                 on_set(command, move |set| {
-                    if set.is_empty() {
-                        return Ok(single_page(std::iter::empty()));
-                    }
-                    let options = options.clone()?;
-                    Ok(single_page(set.iter().filter(|it| options.matches(it))))
+                    let scan = |cursor, count| set.scan(cursor, count);
+                    scan_reply((&options, set.is_empty()), scan, |member| [member])
                 })
             })
             .options("MATCH COUNT"),
         ],
-        differences: "Members are returned in the order of their bytes, even if all are integers. `SSCAN` returns all members in one reply. Its pattern can have at most 256 bytes if it contains `*`. `SRANDMEMBER` accepts negative counts down to -16,384, and its reply can have at most 8 MiB.",
+        differences: "Sets of up to 512 members are returned in the order of their bytes, even if all are integers. The pattern of `SSCAN` can have at most 256 bytes if it contains `*`. `SRANDMEMBER` accepts negative counts down to -16,384, and its reply can have at most 8 MiB.",
     },
     Group {
         commands: &[
@@ -81,51 +78,26 @@ fn set_reply(members: impl Iterator<Item = Bytes>) -> Reply {
     Reply::Set(members.map(Reply::Bytes).collect())
 }
 
-/// Builds a set from members that are already sorted in the order of [`Set::iter`]. Duplicates are ignored.
-fn set_of_sorted(members: impl Iterator<Item = Bytes>) -> Set {
+fn set_of(members: &[Bytes]) -> Set {
     let mut set = Set::default();
-    members.for_each(|member| {
-        set.insert(&member);
-    });
+    insert_all(&mut set, members);
     set
 }
 
 /// Adds members. Returns how many are new.
 fn insert_all(set: &mut Set, members: &[Bytes]) -> usize {
-    if members.len() <= FEW {
-        return members.iter().filter(|member| set.insert(member)).count();
-    }
-    let before = set.len();
-    let mut all: Vec<Bytes> = set.iter().chain(members.iter().cloned()).collect();
-    all.sort();
-    *set = set_of_sorted(all.into_iter());
-    set.len() - before
+    members.iter().filter(|member| set.insert(member)).count()
 }
 
 /// Removes members. Returns how many existed.
 fn remove_all(set: &mut Set, members: &[Bytes]) -> usize {
-    if members.len() <= FEW {
-        return members.iter().filter(|member| set.remove(member)).count();
-    }
-    let before = set.len();
-    let mut removed = members.to_vec();
-    removed.sort_unstable();
-    let kept = set.iter().filter(|it| removed.binary_search(it).is_err());
-    let kept = set_of_sorted(kept);
-    *set = kept;
-    before - set.len()
+    members.iter().filter(|member| set.remove(member)).count()
 }
 
 fn add(command: &Arguments) -> ParseResult {
     let members = command.bytes_from(2);
-    on_key(command, move |entry| {
-        let mut set = entry.set()?;
-        let added = insert_all(&mut set, &members);
-        if added > 0 {
-            entry.put_set(set)?;
-        }
-        Ok(Reply::count(added))
-    })
+    let add = move |set: &mut Set| Reply::count(insert_all(set, &members));
+    Ok(Call::adding(command, Entry::check_collections, add).into())
 }
 
 fn remove(command: &Arguments) -> ParseResult {
@@ -164,7 +136,7 @@ fn pop(command: &Arguments) -> ParseResult {
         let mut popped = popped.into_iter();
         match count {
             None => Ok(popped.next().map_or(Reply::Null, Reply::Bytes)),
-            Some(_) => bounded(set_reply(popped)),
+            Some(_) => Ok(set_reply(popped)),
         }
     })
 }
@@ -209,7 +181,7 @@ fn transfer(command: &Arguments) -> ParseResult {
     .into())
 }
 
-/// Combines sets. Returns the members in the order of [`Set::iter`].
+/// Combines sets. Returns each member once.
 type Combine = fn(&[Set]) -> Vec<Bytes>;
 
 /// The members that all sets have.
@@ -311,7 +283,7 @@ fn store(command: &Arguments, combine: Combine) -> ParseResult {
         let count = members.len();
         if !holds(&entries[0], &members) {
             entries[0].delete();
-            entries[0].put_set(set_of_sorted(members.into_iter()))?;
+            entries[0].put_set(set_of(&members))?;
         }
         Ok(Reply::count(count))
     })
@@ -320,6 +292,7 @@ fn store(command: &Arguments, combine: Combine) -> ParseResult {
 
 /// Whether a key already has exactly these members, and no expiry.
 fn holds(entry: &Entry, members: &[Bytes]) -> bool {
-    let is_same = |set: Set| set.iter().eq(members);
+    let is_same =
+        |set: Set| set.len() == members.len() && members.iter().all(|it| set.contains(it));
     entry.expires_at().is_none() && entry.set().is_ok_and(is_same)
 }

@@ -12,7 +12,7 @@ use super::{
     row::{Group, ParseResult, read, write},
 };
 use crate::{
-    collections::{Kind, List, kind_of},
+    collections::{Collection as _, Kind, List, kind_of},
     resp::wire::{
         fault::Fault,
         numbers::{float, integer},

@@ -20,10 +20,10 @@ use super::{
     call::Call,
     entry::Entry,
     row::{Group, ParseResult, read, write},
-    scanning::{bounded, random_count, random_places, scan_options, single_page},
+    scanning::{bounded, random_count, random_places, scan_options, scan_reply},
 };
 use crate::{
-    collections::SortedSet,
+    collections::{Collection as _, SortedSet},
     resp::wire::{
         fault::Fault,
         numbers::float,
@@ -73,7 +73,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
             read("zrandmember", -2, random).options("WITHSCORES"),
             read("zscan", -3, scan).options("MATCH COUNT"),
         ],
-        differences: "`ZSCAN` returns all members in one reply. Its pattern can have at most 256 bytes if it contains `*`. `ZRANDMEMBER` accepts negative counts down to -16,384, and its reply can have at most 8 MiB.",
+        differences: "The pattern of `ZSCAN` can have at most 256 bytes if it contains `*`. `ZRANDMEMBER` accepts negative counts down to -16,384, and its reply can have at most 8 MiB.",
     },
     Group {
         commands: &[
@@ -152,12 +152,6 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
     },
 ];
 
-/// Up to this many members are added or removed one by one.
-///
-/// A sorted set is stored as one byte string with the offsets of its members. Each such change shifts these offsets, so
-/// commands with more members rebuild the sorted set.
-const FEW: usize = 256;
-
 fn on_key(
     command: &Arguments,
     apply: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
@@ -204,11 +198,10 @@ fn sort(members: &mut [(Bytes, f64)]) {
     });
 }
 
-/// Replaces a value of any type with a sorted set that never expires. `members` must be sorted by score, then by bytes.
-/// Returns their number.
+/// Replaces a value of any type with a sorted set that never expires. Returns their number.
 fn replace(entry: &mut Entry, members: &[(Bytes, f64)]) -> Result<Reply, Fault> {
     entry.delete();
-    entry.put_sorted_set(SortedSet::from_sorted(members))?;
+    entry.put_sorted_set(SortedSet::of(members))?;
     Ok(Reply::count(members.len()))
 }
 
@@ -216,29 +209,12 @@ fn remove(command: &Arguments) -> ParseResult {
     let members = command.bytes_from(2);
     on_key(command, move |entry| {
         let mut set = entry.sorted_set()?;
-        let removed = remove_all(&mut set, &members);
+        let removed = members.iter().filter_map(|it| set.remove(it)).count();
         if removed > 0 {
             entry.put_sorted_set(set)?;
         }
         Ok(Reply::count(removed))
     })
-}
-
-/// Removes members. Returns how many existed.
-fn remove_all(set: &mut SortedSet, members: &[Bytes]) -> usize {
-    if members.len() <= FEW {
-        return members
-            .iter()
-            .filter_map(|member| set.remove(member))
-            .count();
-    }
-    let mut removed = members.to_vec();
-    removed.sort_unstable();
-    let (before, members) = (set.len(), set.iter());
-    let kept = members.filter(|(member, _)| removed.binary_search(member).is_err());
-    let kept: Vec<_> = kept.collect();
-    *set = SortedSet::from_sorted(&kept);
-    before - kept.len()
 }
 
 /// `ZRANDMEMBER key [count [WITHSCORES]]`. A negative count allows repetitions.
@@ -278,13 +254,10 @@ fn scan(command: &Arguments) -> ParseResult {
     let options = scan_options(command)?;
     on_key(command, move |entry| {
         let set = entry.sorted_set()?;
-        if set.is_empty() {
-            return Ok(single_page(std::iter::empty()));
-        }
-        let options = options.clone()?;
-        let members = set.iter().filter(|(member, _)| options.matches(member));
+        let scan = |cursor, count| set.scan(cursor, count);
         // ZSCAN returns scores as strings, even in RESP3.
-        let parts = members.flat_map(|(member, score)| [member, double(score).into()]);
-        Ok(single_page(parts))
+        scan_reply((&options, set.is_empty()), scan, |(member, score)| {
+            [member, double(score).into()]
+        })
     })
 }

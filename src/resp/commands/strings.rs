@@ -21,6 +21,7 @@ use crate::resp::wire::{
     parser::Arguments,
     reply::{OK, Reply},
 };
+use crate::store::Value;
 
 /// Maximum size of all values that one MGET returns in a transaction or script. A key may appear many times in a
 /// command, so the reply can be much larger than the stored values.
@@ -66,7 +67,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
             write("getex", -2, get_and_touch).options("EX PX EXAT PXAT PERSIST"),
             read("strlen", 2, |command| {
                 on_key(command, |entry| {
-                    Ok(Reply::count(entry.string()?.map_or(0, Bytes::len)))
+                    Ok(Reply::count(entry.string()?.map_or(0, Value::size)))
                 })
             }),
             write("append", 3, append),
@@ -107,7 +108,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
             })
             .keys(1, -1, 2),
         ],
-        differences: "Outside transactions and scripts, each key of an `MGET` or `MSET` is a separate request, so other clients can see part of an `MSET`. An `MSET` can have at most 8 MiB of keys and values. In transactions and scripts, an `MGET` can return at most 8 MiB.",
+        differences: "Outside transactions and scripts, each key of an `MGET` or `MSET` is a separate request, so other clients can see part of an `MSET`. In transactions and scripts, an `MGET` can return at most 8 MiB.",
     },
 ];
 
@@ -119,12 +120,12 @@ pub(in crate::resp) fn on_key(
 }
 
 fn get(entry: &Entry) -> Result<Reply, Fault> {
-    Ok(entry.string()?.cloned().map_or(Reply::Null, Reply::Bytes))
+    Ok(entry.bytes()?.map_or(Reply::Null, Reply::Bytes))
 }
 
 /// Stores a string. If the value stays the same, the entry is unchanged and costs no write.
 pub(in crate::resp) fn store(entry: &mut Entry, value: Bytes) -> Result<(), Fault> {
-    if entry.raw() == Some(&value) {
+    if entry.raw().and_then(Value::flat) == Some(&value) {
         return Ok(());
     }
     entry.put_string(value)
@@ -137,18 +138,24 @@ pub(in crate::resp) fn persist(entry: &mut Entry) {
     }
 }
 
-/// A copy of the string, filled up with zero bytes to a length of at least `len_min`.
-pub(in crate::resp) fn padded(entry: &Entry, len_min: usize) -> Result<Vec<u8>, Fault> {
-    let present = entry.string()?.map_or(&[][..], |value| value);
-    let max = entry.context().value_bytes_max;
-    if len_min > max {
-        return Err(Fault::TooLarge { max });
+/// The bytes of the string at these offsets, as far as it has them.
+pub(in crate::resp) fn slice(entry: &Entry, offsets: Range<usize>) -> Result<Bytes, Fault> {
+    Ok(entry
+        .string()?
+        .map(|it| it.slice(offsets))
+        .unwrap_or_default())
+}
+
+/// Overwrites a part of the string. If the string stays the same, the entry is unchanged and costs no write.
+pub(in crate::resp) fn store_part(
+    entry: &mut Entry,
+    offset: usize,
+    part: &[u8],
+) -> Result<(), Fault> {
+    if slice(entry, offset..offset.saturating_add(part.len()))? == part {
+        return Ok(());
     }
-    let len = len_min.max(present.len());
-    let mut value = Vec::with_capacity(len);
-    value.extend_from_slice(present);
-    value.resize(len, 0);
-    Ok(value)
+    entry.put_part(offset, part)
 }
 
 /// The index range from `start` to `end`, both included, in a string of `len` bytes or bits. Negative numbers count
@@ -178,14 +185,12 @@ pub(in crate::resp) fn ordered(start: i64, end: i64, len: usize) -> Range<usize>
 fn append(command: &Arguments) -> ParseResult {
     let suffix = command.bytes(2);
     on_key(command, move |entry| {
-        let value = match entry.string()? {
-            None => suffix.clone(),
-            Some(present) => [&present[..], &suffix].concat().into(),
-        };
-        let len = value.len();
         // Writes even if the suffix is empty, so that WATCH sees a change, as in Redis.
-        entry.put_string(value)?;
-        Ok(Reply::count(len))
+        match entry.string()?.map(Value::size) {
+            None => entry.put_string(suffix.clone())?,
+            Some(len) => entry.put_part(len, &suffix)?,
+        }
+        Ok(Reply::count(entry.size()))
     })
 }
 
@@ -193,8 +198,7 @@ fn append(command: &Arguments) -> ParseResult {
 fn get_range(command: &Arguments) -> ParseResult {
     let (start, end) = (integer(command.get(2))?, integer(command.get(3))?);
     on_key(command, move |entry| {
-        let value = entry.string()?.cloned().unwrap_or_default();
-        Ok(Reply::Bytes(value.slice(ordered(start, end, value.len()))))
+        slice(entry, ordered(start, end, entry.size())).map(Reply::Bytes)
     })
 }
 
@@ -203,21 +207,14 @@ fn set_range(command: &Arguments) -> ParseResult {
     let (offset, part) = (integer(command.get(2))?, command.bytes(3));
     let offset = usize::try_from(offset).map_err(|_| Fault::Other("ERR offset is out of range"))?;
     on_key(command, move |entry| {
-        if part.is_empty() {
-            return Ok(Reply::count(entry.string()?.map_or(0, Bytes::len)));
-        }
-        let end = offset.saturating_add(part.len());
-        let mut value = padded(entry, end)?;
-        value[offset..end].copy_from_slice(&part);
-        let len = value.len();
-        store(entry, value.into())?;
-        Ok(Reply::count(len))
+        store_part(entry, offset, &part)?;
+        Ok(Reply::count(entry.size()))
     })
 }
 
 fn increment(command: &Arguments, increment: i64) -> ParseResult {
     on_key(command, move |entry| {
-        let present = entry.string()?.map_or(Ok(0), |value| integer(value))?;
+        let present = entry.bytes()?.map_or(Ok(0), |value| integer(&value))?;
         let sum = present.checked_add(increment).ok_or(Fault::Overflow)?;
         store(entry, integer_text(sum))?;
         Ok(Reply::Integer(sum))
@@ -227,7 +224,7 @@ fn increment(command: &Arguments, increment: i64) -> ParseResult {
 fn increment_float(command: &Arguments) -> ParseResult {
     let increment = float(command.get(2));
     on_key(command, move |entry| {
-        let present = entry.string()?.map_or(Ok(0.0), |value| float(value))?;
+        let present = entry.bytes()?.map_or(Ok(0.0), |value| float(&value))?;
         // If the key has the wrong type and the increment is invalid, the reply is the type error, as in Redis.
         let sum = added_float(present, increment.clone()?)?;
         store(entry, sum.clone())?;
@@ -289,7 +286,10 @@ mod tests {
     fn execute(words: &str) -> (Reply, bool) {
         let context = Context {
             now_millis: 1000,
-            value_bytes_max: 100,
+            limits: crate::update::ValueLimits {
+                bytes_max: 100,
+                large_bytes: 100,
+            },
             caller: Caller::FOR_TESTS,
         };
         let mut entry = Entry::new(Some(value_of("50".into())), None, context);
@@ -327,7 +327,7 @@ mod tests {
             "setbit k 4294967295 1",
             "bitfield k set u8 793 0",
         ] {
-            let error = Fault::TooLarge { max }.into();
+            let error = Fault::TooLarge(crate::resp::wire::fault::ValueLimit::Cache(max)).into();
             assert_eq!(execute(words), (error, false), "{words}");
         }
         for words in ["setrange k 99 x", "setbit k 799 0"] {

@@ -10,17 +10,22 @@ use crate::{
     resp::{
         commands::{
             call::{Call, ReplyLimit},
-            entry::{Caller, Entry},
+            entry::{Caller, Context, Entry},
         },
         execute::{requests::Route, step::Step},
         wire::{fault::Fault, reply::Reply},
     },
+    store::Value,
     telemetry::{Api, traces::Span},
+    tree::Tree,
 };
 
 /// The command cannot be executed synchronously, and takes the normal asynchronous path. Contains its span if it is
 /// sampled for tracing.
 type NotInline = Option<Box<Span>>;
+
+/// Commands change a tree in place if they add at most this many bytes, because they hold the lock of its shard.
+const EDIT_BYTES_MAX: usize = 256 * 1024;
 
 impl Connection {
     /// Executes commands synchronously, as long as this node is the only owner of their keys. Call this only if no
@@ -105,9 +110,35 @@ fn change<'a>(
     calls: &(impl Iterator<Item = &'a Call> + Clone),
     replies: &mut Vec<Reply>,
 ) -> Result<(), NotInline> {
+    let growth = calls
+        .clone()
+        .try_fold(0, |sum, call| Some(sum + call.growth_bytes()?));
+    if let Some(growth) = growth.filter(|it| *it <= EDIT_BYTES_MAX) {
+        let limits = inline.value_limits();
+        let mut change = |tree: Tree, expires_at, now_millis| {
+            let (kind, context) = (
+                tree.kind(),
+                Context {
+                    now_millis,
+                    limits,
+                    caller,
+                },
+            );
+            let mut entry = Entry::new(Some(Value::Tree(tree)), expires_at, context);
+            replies.extend(calls.clone().map(|call| call.apply_to_one(&mut entry)));
+            match entry.into_value() {
+                Some(Value::Tree(tree)) => tree,
+                // Does not occur: these commands leave a tree a tree.
+                Some(Value::Flat { .. }) | None => Tree::new(kind),
+            }
+        };
+        if inline.edit(key, growth, &mut change)? {
+            return Ok(());
+        }
+    }
     inline.update(key, &mut |input| {
         replies.clear();
-        let (mut entry, mut limit) = (Entry::of_input(input, caller), ReplyLimit::default());
+        let (mut entry, mut limit) = (Entry::of_input(input, caller), ReplyLimit::PIPELINE);
         for call in calls.clone() {
             let reply = call.apply_to_one(&mut entry);
             limit.count(&reply);

@@ -45,6 +45,7 @@ use super::{
     },
     monitoring::timer::CommandTimer,
     wire::{
+        fault::size_error,
         parser::{Arguments, Bounds, Parsed, Parser, ProtocolError, Rejection},
         reply::{Protocol, Reply, RestOfValues},
     },
@@ -52,10 +53,16 @@ use super::{
 use crate::{
     clock::Monotonic,
     coordinator::{BATCH_SETS_MAX, Set},
-    frontend::{Reservation, idle::Entry, transit::SMALL_BYTES},
+    frontend::{
+        Reservation,
+        idle::Entry,
+        limits::{MAX_RESP_VALUE_SIZE, MAX_VALUE_SIZE},
+        transit::SMALL_BYTES,
+    },
     key::Key,
     security::Stream,
     telemetry::traces::Span,
+    tree::Tree,
     workers::{PollOnWake, yield_to_ready_tasks},
 };
 
@@ -67,8 +74,12 @@ const PARSED_MAX: usize = 32;
 /// A cluster without a quorum thus rejects a long pipeline quickly.
 const FAILURES_MAX: u32 = 16;
 /// Maximum size of the values of one command, such as an MSET, in bytes. If `server.limits.max_batch_bytes` or
-/// `server.cache.max_value_size` is larger, the larger limit applies.
+/// the limit of one argument is larger, the larger limit applies.
 const COMMAND_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Maximum size of one argument, in bytes.
+const ARGUMENT_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Size of the pieces in which a long string is sent, in bytes.
+const PIECE_BYTES: usize = 64 * 1024;
 /// Maximum size of the keys, options and encoding of a command, in addition to its values, in bytes.
 const COMMAND_OVERHEAD_BYTES: usize = 64 * 1024;
 
@@ -141,6 +152,8 @@ enum Event {
     Deferred(Protocol, Key, usize),
     /// The rest of the values of a large MGET must be read and sent.
     Rest(Protocol, RestOfValues),
+    /// The next reply is this string, which is sent in pieces.
+    LongString(Tree),
     /// The rest of a large argument, with this size in bytes, needs a reservation. There is no memory for it now, and
     /// no command of this connection is in flight that could release some.
     NoReservation(usize),
@@ -163,10 +176,23 @@ impl Connection {
         first: BytesMut,
     ) -> Self {
         let limits = port.guard.limits;
-        let usual_bytes_max = limits.max_batch_bytes.max(limits.max_value_size);
+        let usual_bytes_max =
+            (limits.max_batch_bytes.max(limits.max_value_size)).min(COMMAND_BYTES_MAX);
+        let (value_bytes_max, argument_limit) = match limits.max_resp_value_size {
+            None => (limits.max_value_size, MAX_VALUE_SIZE),
+            Some(max @ ..=ARGUMENT_BYTES_MAX) => (max, MAX_RESP_VALUE_SIZE),
+            Some(_) => (
+                ARGUMENT_BYTES_MAX,
+                "the limit of one argument, whatever server.resp.max_value_size allows",
+            ),
+        };
         let bounds = Bounds {
-            argument_bytes_max: limits.max_value_size.max(limits.max_key_size),
-            command_bytes_max: usual_bytes_max.max(COMMAND_BYTES_MAX) + COMMAND_OVERHEAD_BYTES,
+            argument_bytes_max: value_bytes_max.max(limits.max_key_size),
+            argument_limit,
+            command_bytes_max: value_bytes_max
+                .max(limits.max_batch_bytes)
+                .max(COMMAND_BYTES_MAX)
+                + COMMAND_OVERHEAD_BYTES,
         };
         port.note_received(first.len());
         let [remote, local] = stream.addresses();
@@ -227,6 +253,7 @@ impl Connection {
                     self.send_deferred(protocol, key, bytes).await
                 }
                 Ok(Event::Rest(protocol, rest)) => self.send_rest(protocol, rest).await,
+                Ok(Event::LongString(tree)) => self.send_long_string(tree).await,
                 Ok(Event::NoReservation(bytes)) => self.await_reservation(bytes).await,
                 Ok(Event::Block(protocol, blocked)) => {
                     Box::pin(self.block(protocol, *blocked, &token)).await
@@ -562,6 +589,12 @@ impl Connection {
             values.for_each(|value| self.out.push(protocol, value));
             return Some(Event::Rest(protocol, rest));
         }
+        if let Reply::LongString(tree) = reply {
+            return Some(Event::LongString(tree));
+        }
+        if let Some(error) = size_error(&reply) {
+            self.port.guard.note_too_large(&error);
+        }
         self.port.monitoring.errors.note(&reply);
         self.failures = if is_unavailable(&reply) {
             self.failures + 1
@@ -596,9 +629,24 @@ impl Connection {
             read.as_mut().poll(context)
         });
         let reply = reply.await;
-        // There is no event to handle, because `read_deferred` never returns `Reply::Deferred`.
-        let _none = self.push_reply(protocol, reply);
-        self.write_out().await
+        match self.push_reply(protocol, reply) {
+            Some(Event::LongString(tree)) => self.send_long_string(tree).await,
+            _ => self.write_out().await,
+        }
+    }
+
+    /// Sends a string from a snapshot, as fast as the client reads it.
+    async fn send_long_string(&mut self, tree: Tree) -> io::Result<()> {
+        let (string, len) = (&tree.sequences()[0], tree.bytes());
+        self.out.push_raw(format!("${len}\r\n").as_bytes());
+        for start in (0..len).step_by(PIECE_BYTES) {
+            (string.pieces(start..len.min(start + PIECE_BYTES)))
+                .for_each(|it| self.out.push_raw(it));
+            self.write_out().await?;
+            yield_to_ready_tasks().await;
+        }
+        self.out.push_raw(b"\r\n");
+        Ok(())
     }
 
     /// Reads the remaining values of an MGET, and sends them. If a read fails, the connection ends, because the client

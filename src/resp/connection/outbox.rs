@@ -54,6 +54,11 @@ impl Outbox {
         }
     }
 
+    /// Adds a part of an encoded reply.
+    pub(in crate::resp) fn push_raw(&mut self, part: &[u8]) {
+        self.current.bytes.extend_from_slice(part);
+    }
+
     /// Whether replies must be written or queued before more are added.
     pub(in crate::resp) fn is_full(&self) -> bool {
         self.current.bytes.len() >= CHUNK_BYTES

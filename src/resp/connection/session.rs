@@ -49,7 +49,7 @@ use crate::{
 };
 
 /// Maximum size of the commands of a transaction that are queued before EXEC, in bytes.
-const TRANSACTION_BYTES_MAX: usize = 8 * 1024 * 1024;
+const TRANSACTION_BYTES_MAX: usize = 65 * 1024 * 1024;
 
 /// Maximum number of keys that a connection watches.
 const WATCHED_MAX: usize = 10_000;
@@ -325,6 +325,10 @@ impl Session {
             has_collections: port.guard.coordinator.supports_functions(),
             seed: port.next_seeds(),
             script_timeout_millis: port.script_timeout_millis,
+            value_bytes_max: port
+                .guard
+                .resp_value_bytes_max()
+                .map_or(0, |max| max as u32),
         });
         caller.seed = caller.seed.wrapping_add(1);
         caller.protocol = self.protocol;
@@ -477,7 +481,7 @@ impl Session {
         }
         let before = (self.protocol, self.database);
         let mut items = Vec::with_capacity(queue.commands.len());
-        let mut limit = ReplyLimit::default();
+        let mut limit = ReplyLimit::of_transaction(self.next_caller());
         for (_, parsed) in queue.commands {
             items.push(match self.queued_item(parsed) {
                 Item::Answer(reply) => Item::Answer(limit.execute(|| reply)),

@@ -92,7 +92,7 @@ impl Requests {
             });
             let reads = join_all(reads).await;
             for (name, read) in some.into_iter().zip(reads) {
-                let value = read?.hit.map(|hit| hit.value.bytes);
+                let value = read?.hit.map(|hit| hit.value);
                 if kind.eq_ignore_ascii_case(type_name(value.as_ref()).as_bytes()) {
                     found.push(name);
                 }

@@ -62,6 +62,7 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
             has_collections: true,
             seed: function.seed,
             script_timeout_millis: function.script_timeout_millis,
+            value_bytes_max: function.value_bytes_max,
         },
     })
 }

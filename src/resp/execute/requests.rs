@@ -7,12 +7,16 @@ use futures_util::future::join_all;
 
 use crate::{
     clock::{BoxFuture, Monotonic},
-    collections::kind_of,
+    collections::{flatten, kind_of},
     coordinator::{
         Command, CommandResult, Consistency, Degrade, Detail, Hit, Request, RequestError,
         RequestOptions, Set, Ttl, Unavailable,
     },
-    frontend::{ApiError, Invalid, Limits, RequestGuard, Transit, convert, transit::SMALL_BYTES},
+    frontend::{
+        ApiError, Invalid, Limits, RequestGuard, Transit, convert,
+        limits::{MAX_RESP_VALUE_SIZE, MAX_VALUE_SIZE},
+        transit::SMALL_BYTES,
+    },
     key::{Database, Key},
     resp::{
         commands::{
@@ -27,8 +31,9 @@ use crate::{
             reply::{OK, Reply},
         },
     },
+    store::Value,
     telemetry::{Api, Op, traces::Span},
-    update::{Change, Condition, NotUpdated, UnchangedReason},
+    update::{Change, Condition, Function as _, NotUpdated, UnchangedReason},
 };
 
 /// Deadline of an atomic update, as a multiple of `server.limits.request_timeout`.
@@ -36,6 +41,8 @@ use crate::{
 /// An update takes several round trips, and clients cannot safely repeat it when its outcome is unknown. Owners with a
 /// low CPU limit may need a few hundred milliseconds for each round trip.
 const UPDATE_TIMEOUT_FACTOR: u32 = 4;
+/// A string tree with more bytes is sent in pieces instead of being copied.
+const STREAMED_BYTES_MIN: usize = 256 * 1024;
 
 /// Converts a key name from a client to the stored key, which includes the database. Fails if the name is too long.
 pub(in crate::resp) fn key_of(
@@ -86,8 +93,12 @@ impl Form {
         match self {
             Self::Value => match done.hit {
                 None => Reply::Null,
-                Some(hit) if kind_of(&hit.value.bytes).is_some() => Fault::WrongType.into(),
-                Some(hit) => Reply::Bytes(hit.value.bytes),
+                Some(hit) if kind_of(&hit.value).is_some() => Fault::WrongType.into(),
+                Some(Hit {
+                    value: Value::Tree(tree),
+                    ..
+                }) if tree.bytes() > STREAMED_BYTES_MIN => Reply::LongString(tree),
+                Some(hit) => Reply::Bytes(flatten(hit.value)),
             },
             Self::Ok => OK,
             Self::Found => Reply::flag(done.found),
@@ -129,7 +140,7 @@ impl Route {
         let now_millis = guard.clock.system_millis();
         let context = Context {
             now_millis,
-            value_bytes_max: guard.limits.max_value_size,
+            limits: guard.coordinator.value_limits(),
             caller: Caller {
                 system_offset: 0,
                 ..caller
@@ -294,7 +305,7 @@ impl Requests {
     /// Deletes a key with an atomic update, and returns whether it had a value. A plain `Command::Delete` could not
     /// tell for certain, because it only learns what the first owners to answer had stored.
     pub(in crate::resp) async fn delete(&self, key: Key) -> Result<CommandResult, ApiError> {
-        let what = Box::new((Condition::Present, Change::Delete));
+        let what = Box::new((Condition::Present, Change::Remove));
         let ttl = Ttl::Keep(None);
         match self.ask(key.clone(), Command::Update { what, ttl }).await {
             Ok(done) => Ok(CommandResult {
@@ -337,7 +348,7 @@ impl Requests {
     /// nodes executes the commands.
     pub(in crate::resp) async fn read(&self, key: Key, function: KeyFunction) -> Reply {
         let function = Arc::new(function);
-        let hit = match self
+        let mut hit = match self
             .ask(key, Command::Evaluate(Arc::clone(&function) as _))
             .await
         {
@@ -345,16 +356,33 @@ impl Requests {
             Ok(done) => done.hit,
             Err(refusal) => return refused(&refusal),
         };
-        let size = hit.as_ref().map_or(0, |hit| hit.value.bytes.len());
-        let room = match self.route.guard.transit.reserve(size).await {
-            Ok(room) => room,
-            Err(overloaded) => return refused(&overloaded.into()),
-        };
-        let hit = hit.map(|mut hit| {
+        let transit = &self.route.guard.transit;
+        match hit.as_mut().map(|hit| &mut hit.value) {
+            None => {}
             // If the reply contains slices of the value, the memory stays reserved until the reply is dropped.
-            hit.value.bytes = room.attach_to(hit.value.bytes);
-            hit
-        });
+            Some(Value::Flat { bytes, .. }) => match transit.reserve(bytes.len()).await {
+                Ok(room) => *bytes = room.attach_to(std::mem::take(bytes)),
+                Err(overloaded) => return refused(&overloaded.into()),
+            },
+            // The reply has copies of the elements of a tree.
+            Some(Value::Tree(tree)) => {
+                let listed_bytes = function.listed_bytes(tree);
+                let room = match transit.reserve(listed_bytes).await {
+                    Ok(room) => room,
+                    Err(overloaded) => return refused(&overloaded.into()),
+                };
+                let reply = function.execute(&mut self.route.entry(hit, function.caller));
+                if reply.value_bytes() <= SMALL_BYTES {
+                    return reply;
+                }
+                let encoded = function.encode_reply(&reply);
+                drop(reply);
+                return match listed_bytes {
+                    ..=SMALL_BYTES => self.reserved(Reply::Encoded(encoded)).await,
+                    _ => Reply::Encoded(room.attach_to(encoded)),
+                };
+            }
+        }
         function.execute(&mut self.route.entry(hit, function.caller))
     }
 
@@ -387,17 +415,17 @@ pub(in crate::resp) fn encoded_reply(done: CommandResult) -> Reply {
 }
 
 fn checked(command: Command, guard: &RequestGuard) -> Result<Command, Invalid> {
-    match command {
-        Command::Set { value, ttl } => Ok(Command::Set {
-            value: convert::value(value.bytes, value.form, &guard.limits)?,
-            ttl,
-        }),
-        Command::Get
-        | Command::Evaluate(_)
-        | Command::Exists
-        | Command::Delete
-        | Command::Update { .. } => Ok(command),
+    // The parser has checked the limit that applies once all members support it.
+    if let Command::Set { value, .. } = &command
+        && value.size() > guard.limits.smallest_value_limit()
+    {
+        let limit = match guard.resp_value_bytes_max() {
+            Some(max) => (max, MAX_RESP_VALUE_SIZE),
+            None => (guard.limits.max_value_size, MAX_VALUE_SIZE),
+        };
+        convert::check_size(value.size(), limit)?;
     }
+    Ok(command)
 }
 
 fn unmet(done: &CommandResult) -> Option<UnchangedReason> {

@@ -265,7 +265,7 @@ impl Requests {
             (None, ScriptName::Digest(digest)) => {
                 let read = self.ask(key_of_script(digest), Command::Get).await;
                 let hit = read.map_err(|refusal| refused(&refusal))?.hit;
-                let text = hit.ok_or(Fault::NoScript)?.value.bytes;
+                let text = crate::collections::flatten(hit.ok_or(Fault::NoScript)?.value);
                 step.port.scripts.load(&text)?
             }
             (found, _) => found.ok_or(Fault::NoScript)?,

@@ -282,7 +282,7 @@ impl Requests {
             Item::Call(..) | Item::Ask(..) | Item::Script(_) => Reply::Null,
         });
         let mut replies: Vec<Reply> = replies.by_ref().collect();
-        let mut limit = ReplyLimit::default();
+        let mut limit = ReplyLimit::of_transaction(transaction.caller);
         for some in groups.chunks(CONCURRENT_REQUESTS) {
             let turn = self.next_turn();
             let answers = some.iter().map(|(key, places)| {

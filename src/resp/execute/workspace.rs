@@ -1,8 +1,6 @@
 //! The keys of a transaction or a script: what was read, and what has changed since.
 
-use std::collections::HashMap;
-
-use bytes::Bytes;
+use std::{collections::HashMap, ops::RangeInclusive};
 
 use super::pending_keys::ChangedKey;
 use crate::{
@@ -14,13 +12,14 @@ use crate::{
         },
         wire::{fault::Fault, reply::Reply},
     },
+    store::Value,
     update::NewValue,
     version::Version,
 };
 
-/// Maximum size in bytes of the values that were read, plus all that commands have added to them. Beyond it, the client
-/// gets [`Fault::LargeValues`], whose message repeats this value.
-const VALUE_BYTES_MAX: usize = 64 << 20;
+/// Bounds of the limit for the values that were read, plus all that commands have added to them, in bytes. Between them,
+/// the limit is `server.resp.max_value_size`.
+const VALUE_BYTES_MAX: RangeInclusive<usize> = 64 << 20..=128 << 20;
 
 /// A change that is stored only if the key is as it was read.
 #[derive(Debug)]
@@ -87,7 +86,7 @@ impl Workspace {
         may_be_evicted: bool,
     ) {
         self.places.insert(key.clone(), self.found.len());
-        self.read_bytes += entry.raw().map_or(0, Bytes::len);
+        self.read_bytes += entry.accessed_bytes();
         self.entries.push(entry.clone());
         self.found.push(ReadKey {
             key,
@@ -107,8 +106,20 @@ impl Workspace {
         self.read_bytes + self.added_bytes
     }
 
-    pub(in crate::resp) const fn is_too_large(&self) -> bool {
-        self.bytes() > VALUE_BYTES_MAX
+    fn bytes_max(&self) -> usize {
+        let setting = (self.entries.first()).map_or(0, |it| it.context().caller.value_bytes_max);
+        (setting as usize).clamp(*VALUE_BYTES_MAX.start(), *VALUE_BYTES_MAX.end())
+    }
+
+    pub(in crate::resp) fn is_too_large(&self) -> bool {
+        self.bytes() > self.bytes_max()
+    }
+
+    /// The error if [`Self::is_too_large`].
+    pub(in crate::resp) fn size_fault(&self) -> Fault {
+        Fault::LargeValues {
+            mib: self.bytes_max() >> 20,
+        }
     }
 
     /// Applies [`Entry::detach`] to the entries of these keys.
@@ -132,19 +143,18 @@ impl Workspace {
         let places = keys.iter().map(|key| self.places.get(key).copied());
         let places: Vec<usize> = places.collect::<Option<_>>()?;
         if self.is_too_large() {
-            return Some(Fault::LargeValues.into());
+            return Some(self.size_fault().into());
         }
-        let before = self.bytes_of(keys);
+        let before = self.bytes_of(keys, Entry::size);
         let reply = call.apply(&mut Entries::new(&mut self.entries, &places));
-        self.added_bytes += self.bytes_of(keys).saturating_sub(before);
+        self.added_bytes += self.bytes_of(keys, Entry::size).saturating_sub(before);
         Some(reply)
     }
 
-    /// Total size of the present values of keys.
-    pub(in crate::resp) fn bytes_of(&self, keys: &[Key]) -> usize {
+    /// The sum of a measure of the present values of keys.
+    pub(in crate::resp) fn bytes_of(&self, keys: &[Key], measure: fn(&Entry) -> usize) -> usize {
         let places = keys.iter().filter_map(|key| self.places.get(key));
-        let values = places.filter_map(|place| self.entries[*place].raw());
-        values.map(Bytes::len).sum()
+        places.map(|place| measure(&self.entries[*place])).sum()
     }
 
     /// The keys of a database that have changed.
@@ -211,7 +221,7 @@ impl Workspace {
             Some(PendingChange {
                 read: found.state(),
                 keeps_expiry: entry.expires_at() == found.entry.expires_at(),
-                shrinks: entry.raw().map(Bytes::len) < found.entry.raw().map(Bytes::len),
+                shrinks: entry.raw().map(Value::size) < found.entry.raw().map(Value::size),
                 only_supersedes,
                 new: match only_supersedes {
                     true => NewValue {

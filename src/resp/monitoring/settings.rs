@@ -55,7 +55,11 @@ fn settings(port: &Port, kind: PortKind) -> Vec<(&'static str, String)> {
         ("notify-keyspace-events", String::new()),
         (
             "proto-max-bulk-len",
-            limits.max_value_size.max(limits.max_key_size).to_string(),
+            limits
+                .max_resp_value_size
+                .unwrap_or(limits.max_value_size)
+                .max(limits.max_key_size)
+                .to_string(),
         ),
         ("save", String::new()),
         ("slowlog-log-slower-than", slow.as_micros().to_string()),

@@ -50,12 +50,18 @@ pub(in crate::resp) enum Fault {
         "ERR shard-cache: a member of the cluster runs a release without lists, sets and sorted sets: upgrade it first"
     )]
     OldMember,
-    #[error("ERR string exceeds maximum allowed size: {max} bytes (server.cache.max_value_size)")]
-    TooLarge { max: usize },
+    #[error("ERR string exceeds maximum allowed size: {0}")]
+    TooLarge(ValueLimit),
+    #[error("ERR collection exceeds maximum allowed size: {0}")]
+    LargeCollection(ValueLimit),
     #[error(
-        "ERR collection exceeds maximum allowed size: {max} bytes (server.cache.max_value_size)"
+        "ERR element exceeds maximum allowed size: it has {size} bytes, and the limit is 8 MiB"
     )]
-    LargeCollection { max: usize },
+    LargeElement { size: usize },
+    #[error(
+        "ERR message exceeds maximum allowed size: it has {size} bytes, and the limit is 8 MiB"
+    )]
+    LargeMessage { size: usize },
     #[error("ERR shard-cache: {0}")]
     Notifications(#[from] Refusal),
     #[error(
@@ -170,12 +176,14 @@ pub(in crate::resp) enum Fault {
     /// Contains the name of the command.
     #[error("ERR at least 1 input key is needed for '{0}' command")]
     NoInputKeys(String),
-    #[error("ERR shard-cache: the replies of a transaction can have at most 8 MiB together")]
+    #[error(
+        "ERR shard-cache: the replies of a transaction can have at most server.resp.max_value_size together, from 8 to 65 MiB"
+    )]
     LargeReplies,
     #[error(
-        "ERR shard-cache: the values of a transaction or of a command on several keys can have at most 64 MiB together"
+        "ERR shard-cache: the values of a transaction or of a command on several keys can have at most {mib} MiB together"
     )]
-    LargeValues,
+    LargeValues { mib: usize },
     #[error("ERR shard-cache: the scripts of a transaction take too long")]
     SlowScripts,
     #[error(
@@ -251,6 +259,36 @@ impl Fault {
                 | Self::NoMemory
         )
     }
+}
+
+/// The size limit of a value in bytes, by the setting that it stems from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub(in crate::resp) enum ValueLimit {
+    #[error("{0} bytes (server.cache.max_value_size)")]
+    Cache(usize),
+    #[error("{0} bytes (server.resp.max_value_size)")]
+    Resp(usize),
+}
+
+impl ValueLimit {
+    pub(in crate::resp) const fn bytes(self) -> usize {
+        let (Self::Cache(bytes) | Self::Resp(bytes)) = self;
+        bytes
+    }
+}
+
+/// The text of the first error in a reply that reports a value or an argument above its size limit.
+#[inline]
+pub(in crate::resp) fn size_error(reply: &Reply) -> Option<&str> {
+    let text = match reply {
+        Reply::Error(text) => text,
+        Reply::Encoded(encoded) => str::from_utf8(encoded.strip_prefix(b"-")?).ok()?.trim_end(),
+        // Only the reply to EXEC has errors as elements.
+        Reply::Array(replies) => return replies.iter().find_map(size_error),
+        _ => return None,
+    };
+    (text.contains("exceeds maximum allowed size") || text.starts_with("ERR an argument has"))
+        .then_some(text)
 }
 
 impl From<Rejection> for Fault {

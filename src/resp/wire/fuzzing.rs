@@ -6,6 +6,7 @@ use super::parser::{Arguments, Bounds, Parsed, Parser, ProtocolError, Rejection}
 
 const BOUNDS: Bounds = Bounds {
     argument_bytes_max: 40,
+    argument_limit: "",
     command_bytes_max: 100,
 };
 

@@ -19,7 +19,7 @@ const ARGUMENTS_MAX: i64 = 1 << 20;
 const LINE_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size in bytes of an argument that the parser skips because it exceeds `Bounds`. A larger argument is a
 /// protocol error, which closes the connection.
-const SKIPPED_BYTES_MAX: i64 = 64 << 20;
+const SKIPPED_BYTES_MAX: i64 = 512 << 20;
 /// Maximum number of digits of a length.
 const NUMBER_BYTES_MAX: usize = 32;
 /// Commands up to this size are copied out of the read buffer. Otherwise, a queued command would keep the whole buffer
@@ -31,6 +31,8 @@ const COPIED_BYTES_MAX: usize = 4 * 1024;
 pub(in crate::resp) struct Bounds {
     /// Limit for one argument.
     pub(in crate::resp) argument_bytes_max: usize,
+    /// What determines that limit.
+    pub(in crate::resp) argument_limit: &'static str,
     pub(in crate::resp) command_bytes_max: usize,
 }
 
@@ -74,6 +76,7 @@ impl Arguments {
     pub(in crate::resp) fn decode(encoded: &[u8]) -> Self {
         let mut parser = Parser::new(Bounds {
             argument_bytes_max: usize::MAX,
+            argument_limit: "",
             command_bytes_max: usize::MAX,
         });
         let mut command = Self::default();
@@ -155,10 +158,12 @@ pub(in crate::resp) enum Parsed {
 /// Why a command was skipped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub(in crate::resp) enum Rejection {
-    #[error(
-        "an argument has {size} bytes: at most {max} are allowed (server.cache.max_value_size)"
-    )]
-    Argument { size: usize, max: usize },
+    #[error("an argument has {size} bytes: at most {max} are allowed ({cause})")]
+    Argument {
+        size: usize,
+        max: usize,
+        cause: &'static str,
+    },
     #[error(
         "the command has more than {max} bytes: send fewer keys at a time (server.limits.max_batch_bytes)"
     )]
@@ -332,6 +337,7 @@ impl Parser {
     fn begin_argument(&mut self, length: usize, scanned: usize, input: &mut BytesMut) {
         let Bounds {
             argument_bytes_max,
+            argument_limit,
             command_bytes_max,
         } = self.bounds;
         (self.scanned, self.expected) = (scanned, Expected::Argument(length));
@@ -341,6 +347,7 @@ impl Parser {
             Some(Rejection::Argument {
                 size: length,
                 max: argument_bytes_max,
+                cause: argument_limit,
             })
         } else if scanned + length > command_bytes_max {
             Some(Rejection::Command {
@@ -442,6 +449,7 @@ mod tests {
 
     const BOUNDS: Bounds = Bounds {
         argument_bytes_max: 40,
+        argument_limit: "",
         command_bytes_max: 100,
     };
 
@@ -488,7 +496,11 @@ mod tests {
             "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$41\r\n{}\r\nPING\r\n",
             "x".repeat(41)
         );
-        let too_large = Rejection::Argument { size: 41, max: 40 };
+        let too_large = Rejection::Argument {
+            size: 41,
+            max: 40,
+            cause: "",
+        };
         assert_eq!(
             parsed(&[large.as_bytes()]),
             Ok(vec![Err(too_large), command(&["PING"])])
@@ -514,7 +526,7 @@ mod tests {
             (b"*99999999999999999999\r\n", ProtocolError::Count),
             (b"*1\r\n:1\r\n", ProtocolError::ExpectedBulk(b':')),
             (b"*1\r\n$-1\r\n", ProtocolError::Length),
-            (b"*1\r\n$67108865\r\n", ProtocolError::Length),
+            (b"*1\r\n$536870913\r\n", ProtocolError::Length),
             (b"set k \"a\r\n", ProtocolError::UnbalancedQuotes),
             (b"POST / HTTP/1.1\r\n", ProtocolError::Http),
             (&[b'x'; LINE_BYTES_MAX + 1], ProtocolError::LongInline),

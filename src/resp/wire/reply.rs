@@ -4,7 +4,10 @@ use std::collections::VecDeque;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use crate::key::{Database, Key};
+use crate::{
+    key::{Database, Key},
+    tree::Tree,
+};
 
 /// The protocol version of a connection. Clients select it with HELLO.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -24,6 +27,8 @@ pub(in crate::resp) enum Reply {
     Integer(i64),
     /// A bulk string.
     Bytes(Bytes),
+    /// A bulk string that is a tree. The connection sends it in pieces, so it needs no memory of its own.
+    LongString(Tree),
     /// A null bulk string: there is no value.
     Null,
     /// A null array. EXEC returns it for an aborted transaction.
@@ -98,6 +103,7 @@ impl Reply {
     pub(in crate::resp) fn value_bytes(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
+            Self::LongString(tree) => tree.bytes(),
             Self::Encoded(bytes) | Self::Typed(_, bytes) => bytes.len(),
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::value_bytes).sum(),
             Self::Map(pairs) | Self::Pairs(pairs) => {
@@ -130,6 +136,7 @@ impl Reply {
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::encoded_bytes).sum(),
             Self::Map(pairs) | Self::Pairs(pairs) => pairs.iter().map(of_pair).sum(),
             Self::Status(text) => text.len(),
+            Self::LongString(tree) => tree.bytes(),
             Self::Pushes(pushes) => pushes.iter().map(Bytes::len).sum(),
             Self::Begun(begun) => begun.1.iter().map(Self::encoded_bytes).sum(),
             Self::Integer(_)
@@ -157,6 +164,12 @@ impl Reply {
             }
             (Self::Integer(number), _) => write_number(b':', *number, out),
             (Self::Bytes(bytes), _) => write_bytes(bytes, out),
+            (Self::LongString(tree), _) => {
+                write_length(b'$', tree.bytes(), out);
+                let pieces = tree.sequences()[0].pieces(0..tree.bytes());
+                pieces.for_each(|piece| out.put_slice(piece));
+                out.put_slice(b"\r\n");
+            }
             // `Connection` writes this reply itself, in parts, while it reads the remaining values.
             (Self::Begun(_), _) => {}
             (Self::Null | Self::NullArray | Self::Deferred(_), Protocol::Resp3) => {

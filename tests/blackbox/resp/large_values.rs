@@ -1,9 +1,8 @@
-//! Commands that use a small part of a large collection cause little traffic, because nodes do not send each other the
-//! whole collection.
+//! Large collections and strings: traffic between nodes, pages, and size limits.
 
-use super::Connection;
+use super::{Connection, encoded};
 use crate::harness::{
-    Cluster,
+    Cluster, Options,
     relay::{Relay, SharedLink, relayed_pair},
 };
 
@@ -32,7 +31,7 @@ fn traffic_bytes(relays: &[Relay]) -> usize {
 }
 
 #[tokio::test]
-async fn an_update_sends_only_the_bytes_that_have_changed() {
+async fn an_update_sends_only_the_elements_that_have_changed() {
     let (cluster, relays) = pair_with_set(&[]).await;
     let before = traffic_bytes(&relays);
     let mut connection = Connection::to(&cluster[0]).await;
@@ -68,12 +67,83 @@ async fn the_owner_executes_reads_for_a_node_without_a_copy() {
     }
     let sent = traffic_bytes(&relays) - before;
     assert!(sent < TRAFFIC_BYTES_MAX, "{sent} bytes");
-    // If the reply is large, the node without a copy fetches the whole value from the owner.
     for node in cluster.nodes() {
-        let first = format!("*{MEMBERS}\r\n$8\r\nmember:0\r\n");
-        Connection::to(node)
-            .await
-            .expect("SMEMBERS set\r\n", first)
+        let mut connection = Connection::to(node).await;
+        connection
+            .expect("SMEMBERS set\r\n", format!("*{MEMBERS}\r\n"))
             .await;
     }
+}
+
+#[tokio::test]
+async fn http_returns_a_collection_in_pages_at_any_node() {
+    let (cluster, _relays) = pair_with_set(&[]).await;
+    let (mut members, mut cursor) = (std::collections::BTreeSet::new(), "0".to_owned());
+    for node in cluster.nodes().iter().cycle().take(MEMBERS / 500) {
+        let page = node
+            .http(&format!("/v1/keys/set?cursor={cursor}&count=500"))
+            .await;
+        let page = page.expect("a response");
+        assert_eq!(page.header("x-shardcache-elements"), Some("10000"));
+        members.extend(serde_json::from_slice::<Vec<String>>(&page.body).expect("an array"));
+        cursor = page
+            .header("x-shardcache-cursor")
+            .expect("a cursor")
+            .to_owned();
+    }
+    assert_eq!((members.len(), cursor.as_str()), (MEMBERS, "0"));
+}
+
+#[tokio::test]
+async fn a_long_string_reaches_all_nodes_and_http_names_its_limit() {
+    let cluster = Cluster::start(4, Options::default()).await;
+    let text = String::from_iter((0..300_000).map(|number| format!("{number:9} ")));
+    let mut connection = Connection::to(&cluster[0]).await;
+    connection
+        .expect(encoded('*', &["SET", "page", &text]), "+OK\r\n")
+        .await;
+    connection
+        .expect("APPEND page end\r\n", ":3000003\r\n")
+        .await;
+    for node in cluster.nodes() {
+        let reply = format!("$3000003\r\n{text}end\r\n");
+        Connection::to(node)
+            .await
+            .expect("GET page\r\n", reply)
+            .await;
+    }
+    let refused = cluster[1].http("/v1/keys/page").await.expect("a response");
+    assert_eq!(refused.status, 400);
+    assert!(String::from_utf8_lossy(&refused.body).contains("server.cache.max_value_size"));
+}
+
+#[tokio::test]
+async fn a_value_above_the_limit_changes_nothing_and_is_counted() {
+    let cluster = Cluster::start(
+        1,
+        Options::default().setting("server.resp.max_value_size", "8KiB"),
+    )
+    .await;
+    let (mut connection, element) = (Connection::to(&cluster[0]).await, "x".repeat(5000));
+    assert_eq!(
+        connection.line(&format!("RPUSH queue {element}")).await,
+        ":1"
+    );
+    for command in [
+        format!("RPUSH queue {element}"),
+        format!("SET queue {element}{element}"),
+    ] {
+        let error = connection.line(&command).await;
+        assert!(
+            error.contains("8192") && error.contains("server.resp.max_value_size"),
+            "{error}"
+        );
+    }
+    assert_eq!(connection.line("LLEN queue").await, ":1");
+    assert_eq!(
+        cluster[0]
+            .figure("shardcache_values_too_large_total", &[])
+            .await,
+        2
+    );
 }

@@ -112,9 +112,9 @@ async fn a_script_cannot_write_more_than_the_limit_of_a_transaction() {
     let cluster = Cluster::launch([node]).await;
     cluster.wait_until_ready().await;
     let mut connection = Connection::to(&cluster[0]).await;
-    let script = "for i = 1, 70 do redis.call('setrange', 'large:' .. i, 1000000, 'x') end";
+    let script = "for i = 1, 140 do redis.call('setrange', 'large:' .. i, 1000000, 'x') end";
     let reply = connection.line(&format!("EVAL \"{script}\" 0")).await;
-    assert!(reply.contains("at most 64 MiB"), "{reply}");
+    assert!(reply.contains("at most 128 MiB"), "{reply}");
     assert_eq!(connection.line("EXISTS large:1").await, ":0");
 }
 

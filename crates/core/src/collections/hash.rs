@@ -1,88 +1,157 @@
-//! Hashes: fields with values, in the order in which the fields were first set.
+//! Hashes: fields with values. Up to 512 fields keep the order in which they were first set.
+//!
+//! In a tree, the payload of a field is its *insertion number* (a varint) and its value.
 
 use bytes::Bytes;
 
 use super::{
-    layout::{Entry, Layout, Malformed, ValueFormat},
-    table::Table,
+    layout::{Entry, Layout, ValueFormat},
+    named::{self, ORDERED_MAX, Page, Probe},
+    packed::Packed,
+    table::{Rows, Storage, Table, Target, collection},
+};
+use crate::tree::{
+    Tree, TreeKind,
+    format::{number, take_number},
 };
 
-/// The format of a hash. Older releases of shard-cache read and write the same format, but without the index of offsets
-/// that `layout.rs` describes.
 pub(super) const LAYOUT: Layout = Layout {
     mark: b"\xffshard-cache hash 1\n",
     value: ValueFormat::Bytes,
 };
 
-/// A hash whose fields are stored together in one value.
 #[derive(Clone, Debug)]
 pub struct Hash(Table);
 
-impl Default for Hash {
-    fn default() -> Self {
-        Self(Table::new(&LAYOUT))
-    }
-}
+collection!(Hash);
 
 impl Hash {
-    pub fn read(value: &Bytes) -> Result<Self, Malformed> {
-        Table::read(value, &LAYOUT).map(Self)
-    }
-
-    pub fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     pub fn get(&self, name: &[u8]) -> Option<Bytes> {
-        let entry = self.0.named(name)?;
-        Some(self.0.part(entry.value))
+        let value = match &self.0.storage {
+            Storage::Packed(packed) => packed.named(name)?.value,
+            Storage::Tree(tree) => split_payload(Probe::new(name).find(tree).1?).1,
+        };
+        Some(self.0.part(value))
     }
 
     /// Sets a field. Returns whether it is new.
     pub fn insert(&mut self, name: &[u8], value: &[u8]) -> bool {
-        let entry = Entry { name, value };
-        let position = self.0.position_of(name);
-        match position {
-            Some(position) => self.0.replace(position, entry),
-            None => self.0.insert(self.len(), entry),
-        }
-        position.is_none()
+        let new = Some(Entry { name, value });
+        let is_new = match self.0.target(new, grow) {
+            Target::Packed(packed) => {
+                let position = packed.position_of(name);
+                if position
+                    .and_then(|it| packed.nth(it))
+                    .is_some_and(|it| it.value == value)
+                {
+                    return false;
+                }
+                let end = packed.len();
+                packed.splice(position.map_or(end..end, |it| it..it + 1), new);
+                position.is_none()
+            }
+            Target::Tree(tree) => {
+                let probe = Probe::new(name);
+                let (rank, old) = probe.find(tree);
+                let (insertion, removed) = match old.map(split_payload) {
+                    Some((_, old)) if old == value => return false,
+                    Some((insertion, _)) => (insertion, 1),
+                    None => (next_insertion(tree), 0),
+                };
+                probe.put(tree, rank..rank + removed, [&number(insertion), value]);
+                removed == 0
+            }
+        };
+        self.0.note_change(new);
+        is_new
     }
 
     /// Removes a field. Returns whether it existed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
-        let position = self.0.position_of(name);
-        if let Some(position) = position {
-            self.0.remove(position..position + 1);
+        let existed = match self.0.target(None, grow) {
+            Target::Packed(packed) => {
+                let position = packed.position_of(name);
+                position.map(|it| packed.splice(it..it + 1, None)).is_some()
+            }
+            Target::Tree(tree) => named::remove(tree, name),
+        };
+        if existed {
+            self.0.note_change(None);
         }
-        position.is_some()
+        existed
     }
 
-    /// The field at a position in the order of [`Hash::iter`], with its value.
+    /// The field at a position in an arbitrary order, with its value.
     pub fn nth(&self, position: usize) -> Option<(Bytes, Bytes)> {
-        let entry = self.0.nth(position)?;
-        Some(field(&self.0, entry))
+        let unordered = |tree| Rows::of(&Tree::sequences(tree)[0], decode);
+        self.0.iter(unordered, field).nth(position)
     }
 
-    /// Fields with their values, in the order in which the fields were first set.
+    /// Fields with their values.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + ExactSizeIterator {
-        self.0.iter(field)
+        self.0.iter(rows, field)
     }
 
-    pub fn into_value(self) -> Bytes {
-        self.0.into_value()
-    }
-
-    /// The size of the value that [`Hash::into_value`] returns.
-    pub fn value_bytes(&self) -> usize {
-        self.0.value_bytes()
+    /// The page of about `count` fields that begins at `cursor`.
+    pub fn scan(&self, cursor: u64, count: usize) -> Page<(Bytes, Bytes)> {
+        let item = |entry: Entry<'_>| field(&self.0, without_insertion(entry));
+        named::scan(&self.0, (cursor, count), || self.iter().collect(), item)
     }
 }
 
 fn field(table: &Table, entry: Entry<'_>) -> (Bytes, Bytes) {
     (table.part(entry.name), table.part(entry.value))
+}
+
+/// The insertion number and the value.
+fn split_payload(mut payload: &[u8]) -> (usize, &[u8]) {
+    (take_number(&mut payload).unwrap_or(0), payload)
+}
+
+fn without_insertion(entry: Entry<'_>) -> Entry<'_> {
+    let (_, value) = split_payload(entry.value);
+    Entry { value, ..entry }
+}
+
+fn decode(entry: &[u8]) -> Entry<'_> {
+    without_insertion(named::decode(entry))
+}
+
+fn insertion_of(entry: &[u8]) -> usize {
+    split_payload(named::decode(entry).value).0
+}
+
+/// The insertion number of a new field. All fields beyond [`ORDERED_MAX`] have the number 0.
+fn next_insertion(tree: &Tree) -> usize {
+    let ordered = Some(&tree.sequences()[0]).filter(|it| it.len() < ORDERED_MAX);
+    let last = ordered.and_then(|it| it.iter().map(insertion_of).max());
+    last.map_or(0, |last| last.saturating_add(1))
+}
+
+/// The fields in the order of insertion.
+fn ordered(tree: &Tree) -> Vec<Entry<'_>> {
+    let mut entries = Vec::from_iter(tree.sequences()[0].iter());
+    entries.sort_by_cached_key(|entry| insertion_of(entry));
+    entries.into_iter().map(decode).collect()
+}
+
+fn rows(tree: &Tree) -> Rows<'_> {
+    match &tree.sequences()[0] {
+        sequence if sequence.len() > ORDERED_MAX => Rows::of(sequence, decode),
+        _ => Rows::Collected(ordered(tree).into_iter()),
+    }
+}
+
+fn grow(packed: &Packed) -> Tree {
+    let (mut tree, is_ordered) = (Tree::new(TreeKind::Hash), packed.len() <= ORDERED_MAX);
+    let fields = packed.entries().enumerate().map(|(position, entry)| {
+        let insertion = number(if is_ordered { position } else { 0 });
+        (entry.name, [&insertion, entry.value].concat())
+    });
+    named::fill(&mut tree, fields);
+    tree
+}
+
+pub(super) fn pack(tree: &Tree) -> Bytes {
+    LAYOUT.pack(ordered(tree).into_iter())
 }

@@ -5,20 +5,77 @@ use bytes::Bytes;
 use serde::Serializer as _;
 use serde_json::{Serializer, Value as Json, json};
 
-use super::{Hash, Kind, List, Set, SortedSet, kind_of};
+use super::{Collection as _, Hash, Kind, List, Set, SortedSet, kind_of};
+use crate::value::Value;
 
 /// Formats a collection as JSON. Returns `None` for plain strings and malformed values.
 ///
 /// A hash becomes an object, a list or set an array of strings, and a sorted set an object of members and scores.
 /// Infinite scores are the strings "inf" and "-inf". Bytes that are not UTF-8 become `{"base64": "..."}`. The keys of
 /// an object must be strings, so invalid bytes in them become the Unicode replacement character.
-pub fn to_json(value: &Bytes) -> Option<String> {
+pub fn to_json(value: &Value) -> Option<String> {
     match kind_of(value)? {
         Kind::Hash => object(Hash::read(value).ok()?.iter(), |value| text(&value)),
         Kind::Set => array(Set::read(value).ok()?.iter()),
         Kind::List => array(List::read(value).ok()?.iter()),
         Kind::SortedSet => object(SortedSet::read(value).ok()?.iter(), score),
     }
+}
+
+/// A part of a collection.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct JsonPage {
+    /// The elements of the page, in the format of [`to_json`].
+    pub json: String,
+    /// The number of elements in the whole collection.
+    pub len: usize,
+    /// Where the next page begins. 0 after the last page.
+    pub cursor: u64,
+}
+
+/// Formats the page of about `count` elements that begins at `cursor`. If elements are large, it has only as many as
+/// fit into `bytes_max` bytes on average.
+///
+/// The cursor of a list or a sorted set is a position, so that its pages are in order. That of a hash or a set is a
+/// cursor of `scan`.
+pub fn page_to_json(
+    value: &Value,
+    cursor: u64,
+    count: usize,
+    bytes_max: usize,
+) -> Option<JsonPage> {
+    let start = usize::try_from(cursor).unwrap_or(usize::MAX);
+    let count_of = |len: usize| {
+        count
+            .min(bytes_max / (value.size() / len.max(1)).max(1))
+            .max(1)
+    };
+    let next = |len: usize| Some(start.saturating_add(count_of(len))).filter(|it| *it < len);
+    let next = |len: usize| next(len).unwrap_or(0) as u64;
+    let (json, len, cursor) = match kind_of(value)? {
+        Kind::Hash => {
+            let hash = Hash::read(value).ok()?;
+            let page = hash.scan(cursor, count_of(hash.len()));
+            let json = object(page.elements.into_iter(), |value| text(&value));
+            (json, hash.len(), page.cursor)
+        }
+        Kind::Set => {
+            let set = Set::read(value).ok()?;
+            let page = set.scan(cursor, count_of(set.len()));
+            (array(page.elements.into_iter()), set.len(), page.cursor)
+        }
+        Kind::List => {
+            let list = List::read(value).ok()?;
+            let elements = list.iter().skip(start).take(count_of(list.len()));
+            (array(elements), list.len(), next(list.len()))
+        }
+        Kind::SortedSet => {
+            let set = SortedSet::read(value).ok()?;
+            let members = set.iter().skip(start).take(count_of(set.len()));
+            (object(members, score), set.len(), next(set.len()))
+        }
+    };
+    json.map(|json| JsonPage { json, len, cursor })
 }
 
 fn object<T>(entries: impl Iterator<Item = (Bytes, T)>, json: fn(T) -> Json) -> Option<String> {

@@ -1,4 +1,4 @@
-//! The format that all collections share.
+//! The format of packed collections.
 //!
 //! ```text
 //! mark | entries | 0xffffffff | offsets in order | offsets by name | count | index mark
@@ -14,8 +14,6 @@
 //! the order of the collection. Older releases, which do not know the index, stop reading a hash at 0xffffffff.
 //!
 //! Only hashes and sorted sets have offsets sorted by name. A set needs none, because it is already ordered by name.
-
-use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -56,6 +54,12 @@ pub(super) enum ValueFormat {
 pub(super) struct Entry<'a> {
     pub(super) name: &'a [u8],
     pub(super) value: &'a [u8],
+}
+
+impl<'a> Entry<'a> {
+    pub(super) const fn of_name(name: &'a [u8]) -> Self {
+        Self { name, value: &[] }
+    }
 }
 
 /// The positions of the entries in a value. `order` has their offsets in the order of the collection.
@@ -177,13 +181,6 @@ impl Layout {
         entry.map_or_else(Entry::default, |(entry, _)| entry)
     }
 
-    /// The bytes that an entry occupies. Empty for a damaged entry.
-    pub(super) fn extent(&self, bytes: &[u8], offset: Offset) -> Range<usize> {
-        let start = position(offset).min(bytes.len());
-        let rest = self.split(&bytes[start..]);
-        start..rest.map_or(start, |(_, rest)| bytes.len() - rest.len())
-    }
-
     /// Appends an entry. Returns its offset, or `None` if the value would exceed 4 GiB.
     pub(super) fn append(&self, bytes: &mut Vec<u8>, entry: Entry<'_>) -> Option<Offset> {
         let start = offset(bytes.len())?;
@@ -204,27 +201,25 @@ impl Layout {
         lengths * size_of::<Offset>() + entry.name.len() + entry.value.len()
     }
 
-    /// The size of the index of a value with `count` entries.
-    pub(super) fn index_bytes(&self, count: usize) -> usize {
-        if count < INDEXED_FROM {
-            return 0;
+    /// Packs entries that are in the order of the collection, with an index if they need one.
+    pub(super) fn pack<'a>(&self, entries: impl Iterator<Item = Entry<'a>>) -> Bytes {
+        let mut bytes = self.mark.to_vec();
+        let order = Vec::from_iter(entries.filter_map(|entry| self.append(&mut bytes, entry)));
+        if order.len() >= INDEXED_FROM {
+            let mut names = Vec::from_iter(order.iter().copied().filter(|_| self.has_names()));
+            names.sort_by_cached_key(|offset| self.entry(&bytes, *offset).name);
+            bytes.extend_from_slice(&END);
+            bytes.extend_from_slice(order.as_flattened());
+            bytes.extend_from_slice(names.as_flattened());
+            // There are fewer than 2^32 entries, because each one occupies at least 4 bytes of 4 GiB.
+            bytes.extend_from_slice(&offset(order.len()).unwrap_or(END));
+            bytes.extend_from_slice(INDEX_MARK);
         }
-        let offsets = count * (1 + usize::from(self.has_names()));
-        END.len() + (offsets + 1) * size_of::<Offset>() + INDEX_MARK.len()
-    }
-
-    /// Appends the index. `names` is empty for collections without offsets by name.
-    pub(super) fn append_index(bytes: &mut Vec<u8>, order: &[Offset], names: &[Offset]) {
-        bytes.extend_from_slice(&END);
-        bytes.extend_from_slice(order.as_flattened());
-        bytes.extend_from_slice(names.as_flattened());
-        // There are fewer than 2^32 entries, because each one occupies at least 4 bytes of 4 GiB.
-        bytes.extend_from_slice(&offset(order.len()).unwrap_or(END));
-        bytes.extend_from_slice(INDEX_MARK);
+        bytes.into()
     }
 
     /// Whether there are offsets by name.
-    pub(super) fn has_names(&self) -> bool {
+    fn has_names(&self) -> bool {
         self.value != ValueFormat::Nothing
     }
 }

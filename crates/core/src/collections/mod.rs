@@ -1,31 +1,43 @@
-//! Hashes, sets, lists and sorted sets, each packed into one immutable value.
+//! Hashes, sets, lists and sorted sets.
 //!
-//! Each type has a `read` function, which parses a value without copying it. The first change copies the entries into a
-//! buffer, and `into_value` returns the new value. `layout.rs` describes the format.
+//! A small collection is *packed* into one flat value, in the format of `layout.rs`. A change that makes it larger turns
+//! it into a tree, in which changes and look-ups take logarithmic time. Each type has a `read` function, which copies
+//! nothing, and `into_value`, which returns the changed value.
 //!
-//! Clients can write any value over gRPC. If the entries of a value don't fit its format, `read` returns [`Malformed`].
-//! If the index of offsets at the end of a large value is damaged, look-ups may miss entries, and entries at wrong
-//! offsets read as empty. Even then, `iter` returns exactly `len` entries.
+//! Older releases pack collections of any size, with an index. Such a value stays as it is until its next change, and
+//! [`flatten`] writes one for these releases.
 //!
-//! Offsets have 32 bits. A change that would extend a collection beyond 4 GiB is ignored.
+//! Clients can write any flat value over gRPC. If the entries of a value don't fit its format, `read` returns
+//! [`Malformed`]. If the index is damaged, look-ups may miss entries, and entries at wrong offsets read as empty. Even
+//! then, `iter` returns exactly `len` entries.
 
-mod gaps;
 mod hash;
 mod json;
 mod layout;
 mod list;
+mod named;
+mod packed;
 mod set;
 mod sorted_set;
 mod table;
 #[cfg(test)]
 mod tests;
 
-pub use hash::Hash;
-pub use json::to_json;
-pub use layout::Malformed;
-pub use list::List;
-pub use set::Set;
-pub use sorted_set::SortedSet;
+use bytes::Bytes;
+
+pub use self::{
+    hash::Hash,
+    json::{JsonPage, page_to_json, to_json},
+    layout::Malformed,
+    list::List,
+    named::Page,
+    set::Set,
+    sorted_set::SortedSet,
+};
+use crate::{tree::TreeKind, value::Value};
+
+/// Largest element, with its name and its value, in bytes. One message between nodes must have room for it.
+pub const ELEMENT_BYTES_MAX: usize = 8 << 20;
 
 /// The type of a collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,14 +48,57 @@ pub enum Kind {
     SortedSet,
 }
 
-/// The type of the collection that a value contains, or `None` for a plain string. Reads only the first bytes.
-pub fn kind_of(value: &[u8]) -> Option<Kind> {
-    let kinds = [
-        (&hash::LAYOUT, Kind::Hash),
-        (&set::LAYOUT, Kind::Set),
-        (&list::LAYOUT, Kind::List),
-        (&sorted_set::LAYOUT, Kind::SortedSet),
-    ];
-    let mut kinds = kinds.into_iter();
-    kinds.find_map(|(layout, kind)| value.starts_with(layout.mark).then_some(kind))
+/// What the four types have in common. The default is an empty collection.
+pub trait Collection: Default {
+    fn read(value: &Value) -> Result<Self, Malformed>;
+
+    fn into_value(self) -> Value;
+
+    fn len(&self) -> usize;
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// `None` if nothing has changed since `read`. Otherwise the size of the largest new element, in bytes.
+    fn largest_change(&self) -> Option<usize>;
+}
+
+/// The type of the collection that a value contains, or `None` for a string. Reads only the first bytes.
+#[inline]
+pub fn kind_of(value: &Value) -> Option<Kind> {
+    match value {
+        Value::Flat { bytes, .. } => {
+            let kinds = [
+                (&hash::LAYOUT, Kind::Hash),
+                (&set::LAYOUT, Kind::Set),
+                (&list::LAYOUT, Kind::List),
+                (&sorted_set::LAYOUT, Kind::SortedSet),
+            ];
+            let mut kinds = kinds.into_iter();
+            kinds.find_map(|(layout, kind)| bytes.starts_with(layout.mark).then_some(kind))
+        }
+        Value::Tree(tree) => match tree.kind() {
+            TreeKind::Text | TreeKind::Bytes => None,
+            TreeKind::List => Some(Kind::List),
+            TreeKind::Set => Some(Kind::Set),
+            TreeKind::Hash => Some(Kind::Hash),
+            TreeKind::SortedSet => Some(Kind::SortedSet),
+        },
+    }
+}
+
+/// The bytes of a value as older releases store it. Copies a tree. Equal trees have equal results.
+#[inline]
+pub fn flatten(value: Value) -> Bytes {
+    match value {
+        Value::Flat { bytes, .. } => bytes,
+        Value::Tree(ref tree) => match tree.kind() {
+            TreeKind::Text | TreeKind::Bytes => value.slice(0..usize::MAX),
+            TreeKind::List => list::pack(tree),
+            TreeKind::Set => set::pack(tree),
+            TreeKind::Hash => hash::pack(tree),
+            TreeKind::SortedSet => sorted_set::pack(tree),
+        },
+    }
 }

@@ -11,6 +11,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use proptest::{prelude::*, sample::Index};
 
 use super::*;
+use crate::value::Form;
 
 type Field = (Bytes, Bytes);
 
@@ -48,7 +49,7 @@ impl Change {
     }
 }
 
-/// Sequences of changes that build either a small collection, or one of about 100 entries, which has an index.
+/// Sequences of changes that build either a small collection, or a tree of about 100 entries.
 fn changes() -> impl Strategy<Value = Vec<Change>> {
     prop_oneof![Just((6u32, 40)), Just((150, 400))].prop_flat_map(|(names, changes_max)| {
         let name = (0..names).prop_map(|name| format!("{name:x}").into());
@@ -66,27 +67,36 @@ fn changes() -> impl Strategy<Value = Vec<Change>> {
     })
 }
 
-/// Serializes a collection and reads it back. Skips empty collections, because they have no stored value.
+fn flat(bytes: impl Into<Bytes>) -> Value {
+    let (bytes, form) = (bytes.into(), Form::Bytes);
+    Value::Flat { bytes, form }
+}
+
+/// Reads a collection back from its value. If its length is even, the value passes through an older release. Skips empty
+/// collections, because they have no stored value.
 macro_rules! reread {
     ($type:ident, $collection:ident) => {
         if !$collection.is_empty() {
-            let predicted = $collection.value_bytes();
-            let value = $collection.into_value();
-            assert_eq!(value.len(), predicted);
+            let is_flattened = $collection.len() % 2 == 0;
+            let mut value = $collection.into_value();
+            if is_flattened {
+                value = flat(flatten(value));
+            }
             assert_eq!(kind_of(&value), Some(Kind::$type));
             $collection = $type::read(&value).expect("it was just written");
+            assert_eq!($collection.largest_change(), None);
         }
     };
 }
 
 /// Serializes a hash without an index, as older releases do.
-fn earlier_hash(fields: &[Field]) -> Bytes {
+fn earlier_hash(fields: &[Field]) -> Value {
     let mut value = hash::LAYOUT.mark.to_vec();
     for part in fields.iter().flat_map(|(name, value)| [name, value]) {
         value.put_u32(u32::try_from(part.len()).expect("parts are short"));
         value.put_slice(part);
     }
-    value.into()
+    flat(value)
 }
 
 /// The fields that older releases, which do not know the index, find in a hash.
@@ -106,10 +116,15 @@ fn fields_in_earlier_release(value: &Bytes) -> Vec<Field> {
 fn check_hash(hash: &Hash, expected: &[Field]) {
     assert_eq!(hash.len(), expected.len());
     assert_eq!(hash.iter().collect::<Vec<_>>(), expected);
-    for (position, (name, value)) in expected.iter().enumerate() {
+    for (name, value) in expected {
         assert_eq!(hash.get(name).as_ref(), Some(value));
-        assert_eq!(hash.nth(position), Some((name.clone(), value.clone())));
     }
+    let by_position = (0..expected.len()).filter_map(|position| hash.nth(position));
+    assert!(
+        BTreeSet::from_iter(by_position)
+            .iter()
+            .eq(BTreeSet::from_iter(expected))
+    );
     assert_eq!(hash.get(b"none"), None);
 }
 
@@ -158,7 +173,7 @@ proptest! {
                 check_hash(&hash, &expected);
                 reread!(Hash, hash);
                 check_hash(&hash, &expected);
-                let fields = fields_in_earlier_release(&hash.clone().into_value());
+                let fields = fields_in_earlier_release(&flatten(hash.clone().into_value()));
                 prop_assert_eq!(fields.len(), expected.len());
                 prop_assert!(fields.iter().all(|field| expected.contains(field)));
                 if is_earlier {
@@ -184,7 +199,7 @@ proptest! {
                 prop_assert!(set.iter().eq(&expected));
                 reread!(Set, set);
                 prop_assert!(set.iter().eq(&expected));
-                prop_assert_eq!(set.nth(0), expected.first().cloned());
+                prop_assert_eq!(&BTreeSet::from_iter((0..set.len()).filter_map(|it| set.nth(it))), &expected);
             }
         }
     }
@@ -258,5 +273,54 @@ proptest! {
                 check_sorted_set(&set, &expected, score);
             }
         }
+    }
+}
+
+fn set_of(names: Range<u32>) -> Set {
+    let mut set = Set::default();
+    for name in names {
+        set.insert(name.to_string().as_bytes());
+    }
+    set
+}
+
+#[test]
+fn a_scan_returns_each_member_that_exists_throughout() {
+    let (mut set, mut seen, mut cursor) = (set_of(0..2000), BTreeSet::new(), 0);
+    for added in 2000.. {
+        let page = set.scan(cursor, 10);
+        assert!(page.cursor < 1 << 53);
+        assert!(page.elements.len() == 10 || page.cursor == 0);
+        for member in &page.elements[..page.elements.len() / 2] {
+            set.remove(member);
+        }
+        set.insert(added.to_string().as_bytes());
+        seen.extend(page.elements);
+        cursor = page.cursor;
+        if cursor == 0 {
+            break;
+        }
+    }
+    assert!(set_of(0..2000).iter().all(|member| seen.contains(&member)));
+}
+
+#[test]
+fn the_size_of_a_tree_is_that_of_its_packed_form() {
+    let names = Vec::from_iter((0..1000).map(|it| format!("member:{it}")));
+    let (mut hash, mut list, mut scores) = (Hash::default(), List::default(), SortedSet::default());
+    for name in names.iter().map(String::as_bytes) {
+        hash.insert(name, name);
+        list.push_back(name);
+        scores.insert(name, 1.0);
+    }
+    let set = set_of(0..1000).into_value();
+    for value in [
+        hash.into_value(),
+        list.into_value(),
+        scores.into_value(),
+        set,
+    ] {
+        let (size, packed) = (value.size(), flatten(value).len());
+        assert!(size.abs_diff(packed) < packed / 50, "{size} and {packed}");
     }
 }

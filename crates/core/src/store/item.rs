@@ -4,9 +4,10 @@
 //! changes. Two removals have no item, because a restore repeats them: dropping the oldest ghost, and sweeping records
 //! below a floor or a flush.
 
-use super::{Form, MissCause};
+use super::{Form, MissCause, Value};
 use crate::{
     key::{Database, Slot},
+    tree::Tree,
     version::Version,
 };
 
@@ -34,6 +35,7 @@ pub struct ValueItem<'a> {
     pub form: Form,
     /// Whether an atomic update has made the value.
     pub is_updated: bool,
+    /// Empty for a tree.
     pub bytes: &'a [u8],
 }
 
@@ -75,9 +77,16 @@ impl Item<'_> {
 pub trait ItemSink: Send + Sync + 'static {
     fn append(&self, item: Item<'_>);
 
-    /// Appends a large value that replaces the value `base`. The sink may keep only their difference.
-    fn append_change(&self, value: ValueItem<'_>, base: (Version, &[u8]));
+    /// Appends a large value or a tree, which replaces `base`. The sink may keep only their difference.
+    fn append_large(&self, item: ValueItem<'_>, value: &Value, base: Option<(Version, Value)>);
+
+    /// Appends a tree that was changed in place. The bytes of the item are the changes since the version `base`.
+    fn append_changes(&self, item: ValueItem<'_>, base: Version);
 
     /// Appends items that repeat what the store holds.
     fn append_checkpoint(&self, items: &[Item<'_>]);
+
+    /// As [`Self::append_checkpoint`], for a tree. The sink may write it later, and then calls
+    /// [`Store::checkpoint_tree`](super::Store::checkpoint_tree).
+    fn append_checkpoint_tree(&self, item: ValueItem<'_>, tree: &Tree);
 }

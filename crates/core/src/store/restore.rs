@@ -63,34 +63,42 @@ impl<'s, 'i> Restorer<'s, 'i> {
         }
     }
 
-    /// Applies a value whose bytes `patch` computes from the key's value with the version `base`.
+    /// Whether this thread applies the items of a key.
+    pub fn owns(&self, key: &[u8]) -> bool {
+        self.is_own(self.position(key))
+    }
+
+    /// Applies the value that `compute` returns. It gets the key's value with the version `base`, if there is one.
     ///
-    /// If that value is missing, leaves a ghost. This happens if it did not fit, or if it precedes the beginning of the log.
-    /// In the second case, a checkpoint with the whole value follows.
-    pub fn push_change(
+    /// Without a result, leaves a ghost. This happens if the base did not fit, or if it precedes the beginning of the
+    /// log. In the second case, a checkpoint with the whole value follows.
+    pub fn push_computed(
         &mut self,
-        value: ValueItem<'_>,
-        base: Version,
-        patch: impl FnOnce(&[u8]) -> Option<Vec<u8>>,
+        item: ValueItem<'_>,
+        base: Option<Version>,
+        compute: impl FnOnce(Option<Value>) -> Option<Value>,
     ) {
-        let (position, bytes) = (self.position(value.key), value.key);
+        let (position, bytes) = (self.position(item.key), item.key);
         if !self.is_own(position) {
             return;
         }
         self.apply_batch();
-        let shard = self.store.shard(position.slot());
-        let base = lock(shard).value_at(&Probe { position, bytes }, base);
-        let patched = base.and_then(|base| patch(&base));
-        let item = match &patched {
-            Some(bytes) => Item::Value(ValueItem { bytes, ..value }),
-            None => Item::Ghost(GhostItem {
-                position: position.0,
-                version: value.version,
-                cause: MissCause::Evicted,
-                is_own: true,
+        let (shard, probe) = (self.store.shard(position.slot()), Probe { position, bytes });
+        let base = base.and_then(|_| lock(shard).held_value(&probe, base));
+        match compute(base.and_then(|base| base.value().cloned())) {
+            Some(value) => self.store.restore_with(position, |shard| {
+                self.store.restore_value(shard, &probe, (&item, &value));
             }),
-        };
-        self.store.restore(position, item);
+            None => self.store.restore(
+                position,
+                Item::Ghost(GhostItem {
+                    position: position.0,
+                    version: item.version,
+                    cause: MissCause::Evicted,
+                    is_own: true,
+                }),
+            ),
+        }
     }
 
     pub fn apply_batch(&mut self) {
@@ -113,11 +121,15 @@ impl<'s, 'i> Restorer<'s, 'i> {
 
 impl Store {
     fn restore(&self, position: Position, item: Item<'_>) {
-        let shard = &mut *lock(self.shard(position.slot()));
         let probe = |bytes| Probe { position, bytes };
-        let wal = shard.wal.take();
-        match item {
-            Item::Value(value) => self.restore_value(shard, &probe(value.key), &value),
+        self.restore_with(position, |shard| match item {
+            Item::Value(item) => {
+                let value = Value::Flat {
+                    bytes: Bytes::copy_from_slice(item.bytes),
+                    form: item.form,
+                };
+                self.restore_value(shard, &probe(item.key), (&item, &value));
+            }
             Item::Tombstone(key, version) => {
                 if Some(version) > shard.floor_of(position.slot()) {
                     self.change(shard, |it| it.add_tombstone(&probe(key), version));
@@ -139,7 +151,15 @@ impl Store {
             Item::Bound(Bound::Promised, slot, version) => shard.raise_promised(slot, version),
             Item::DropSlot(slot) => self.change(shard, |it| it.drop_slot(slot)),
             Item::Flush(..) => {}
-        }
+        });
+    }
+
+    /// Makes a change without logging it, and evicts values if the store then exceeds its limits by too much.
+    #[inline]
+    fn restore_with(&self, position: Position, change: impl FnOnce(&mut Shard)) {
+        let shard = &mut *lock(self.shard(position.slot()));
+        let wal = shard.wal.take();
+        change(shard);
         shard.wal = wal;
         let Amount { entries, bytes } = self.capacity();
         let tolerated = Amount {
@@ -149,17 +169,18 @@ impl Store {
         while self.evict_above(shard, tolerated) {}
     }
 
-    fn restore_value(&self, shard: &mut Shard, probe: &Probe, item: &ValueItem<'_>) {
-        let value = Value {
-            bytes: Bytes::copy_from_slice(item.bytes),
-            form: item.form,
-        };
+    fn restore_value(
+        &self,
+        shard: &mut Shard,
+        probe: &Probe,
+        (item, value): (&ValueItem<'_>, &Value),
+    ) {
         let entry = Entry {
-            value: &value,
+            value,
             version: item.version,
             expires_at: item.expires_at,
             is_updated: item.is_updated,
-            separate: Separate::of(probe.bytes, item.bytes),
+            separate: Separate::of_value(probe.bytes, value),
         };
         let (state, after) = (
             shard.key_state(probe, item.version, 0),

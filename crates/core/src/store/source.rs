@@ -9,6 +9,19 @@ use super::{
 use crate::planted;
 use crate::version::Version;
 
+/// The kind of request that a write to an owner belongs to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Origin {
+    /// A client's Set or Delete.
+    Client,
+    /// Write-back (read repair) of the newest version that a read found.
+    Read,
+    /// The accept round of an atomic update. If the owner is in a different configuration than the coordinator, it does
+    /// not store this record. In the same situation, it does store client writes and write-backs, although its answer
+    /// does not count towards a quorum.
+    Update,
+}
+
 /// The origin of a record. It decides whether storing the record is an access, and may evict other values.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {

@@ -294,7 +294,7 @@ impl Coordinator {
                             key: write.key.clone(),
                             record: write.record.clone(),
                             origin: Origin::Client,
-                            patch: None,
+                            substitute: None,
                         },
                     };
                     if owner.node_id == self.own {

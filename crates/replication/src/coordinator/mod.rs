@@ -17,6 +17,7 @@
 //! - `batch`: several Sets that share one exchange.
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
 //! - `leases`: reserves the keys of a transaction, so that owners refuse other atomic updates of them.
+//! - `large_values`: patches, references and fetches instead of whole values.
 //! - `out_of_memory`: writes that owners reject because they may not evict.
 //! - `recorder`: receives the events of a request, for metrics, spans and explanations.
 //! - `explanation`: a report on how a request was executed, for clients that ask for one.
@@ -28,6 +29,7 @@ pub mod explanation;
 mod hedge;
 mod hot_keys;
 mod in_flight;
+mod large_values;
 mod leases;
 mod out_of_memory;
 pub mod pending;
@@ -85,9 +87,9 @@ use crate::{
         update_queue::UpdateQueues,
     },
     key::{Key, Slot},
-    operation::{Lease, Projection},
-    patch::Patch,
+    operation::{Lease, Projection, Substitute},
     ring::slot::{Configuration, Quorums},
+    staging::Staging,
     store::{Body, Record, Store},
     telemetry::{Lookup, Metrics, Op, OperationOutcome},
     transport::{LinkState, PeerTransport},
@@ -191,6 +193,7 @@ pub struct Coordinator {
     /// Until this time of the monotonic clock, Sets are executed one by one and not in batches.
     batching_paused_until_millis: AtomicU64,
     store: Arc<Store>,
+    staging: Arc<Staging>,
     wal: Wal,
     workers: Arc<dyn Workers>,
     /// Lets the coordinator pass an `Arc` of itself to the tasks that process update queues.
@@ -210,9 +213,8 @@ struct Attempt<'a> {
     /// A read-only function of the value, such as a Redis command. If the value is large, an owner may execute the
     /// function and return its reply instead of the value.
     function: Option<&'a Arc<dyn Function>>,
-    /// Set in the second (accept) round of an atomic update, if owners can compute the new value from the previous one.
-    /// Owners other than this node are then sent the patch.
-    patch: Option<&'a Arc<Patch>>,
+    /// What the other owners are sent instead of the value of a write.
+    substitute: Option<&'a Arc<Substitute>>,
     /// Set if the attempt belongs to a transaction with leases.
     lease: Option<&'a Lease>,
 }
@@ -231,7 +233,7 @@ impl<'a> Attempt<'a> {
             recorder,
             ballot: None,
             function: None,
-            patch: None,
+            substitute: None,
             lease: None,
         }
     }
@@ -285,6 +287,7 @@ impl Coordinator {
             updates,
             batching_paused_until_millis: AtomicU64::new(0),
             store: context.store,
+            staging: Arc::clone(context.replica.staging()),
             wal: context.wal,
             workers: context.workers,
             weak_self: weak_self.clone(),

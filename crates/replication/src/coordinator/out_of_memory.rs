@@ -6,7 +6,7 @@ use crate::{
     coordinator::{Attempt, Coordinator, rounds::RoundsOutcome},
     operation::{Failure, OperationReply, ReadReply},
     protocol::Feature,
-    store::{Body, Record},
+    store::{Body, Record, Value},
     update::{self, NotUpdated, Update, UpdateError, UpdateOutcome},
     version::Version,
 };
@@ -25,8 +25,7 @@ impl Coordinator {
         has_time
     }
 
-    /// Runs the accept round again, without the updates that need more room. Call this only if no owner can have stored
-    /// the record of the first accept round, because both records have the same ballot.
+    /// Runs the accept round without the updates that need more room, after an owner has rejected their result.
     ///
     /// The round runs even if no update is left, so that the owners' promises end. Otherwise rejected updates would use
     /// up `updates.promises_max`, and block the deletes that free memory.
@@ -37,24 +36,24 @@ impl Coordinator {
         (current, newest): (Option<Record>, Option<Version>),
         versions: &[Version],
     ) -> RoundsOutcome {
-        let bytes_max = current.as_ref().map(Record::payload_bytes);
+        let memory_of = |record: &Record| record.value().map_or(0, Value::memory_bytes);
+        let bytes_max = current.as_ref().map(memory_of);
         let (mut is_rejected, mut is_changed) = (vec![false; updates.len()], false);
         let admit = |index: usize, new: &Record| {
-            let fits = new.body == Body::Tombstone || Some(new.payload_bytes()) <= bytes_max;
+            let fits = new.body == Body::Tombstone || Some(memory_of(new)) <= bytes_max;
             is_rejected[index] = !fits;
             is_changed |= fits;
             fits
         };
-        let (found, limit) = ((current.clone(), newest), self.updates.value_bytes_max);
+        let (found, limit) = ((current.clone(), newest), self.updates.values);
         let (mut record, outcomes) = update::apply_admitted(updates, found, versions, limit, admit);
         if current.is_none() && !is_changed {
             // A tombstone for each rejected key would only fill `tombstones.bytes_max`.
             record = Record::ghost(record.version);
         }
-        let base = current.filter(|it| it.payload_bytes() > self.updates.large_value_bytes);
-        let patch = base.and_then(|base| self.patch(attempt.placement, &base, &record));
+        let patch = current.and_then(|base| self.patch(attempt, &base, &record));
         let attempt = Attempt {
-            patch: patch.as_ref(),
+            substitute: patch.as_ref(),
             ..attempt
         };
         let mut results = match self.accept_round(attempt, (record, outcomes)).await {

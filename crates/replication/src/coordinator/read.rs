@@ -31,6 +31,7 @@ use crate::{
     store::{Body, Record},
     telemetry::HedgeOutcome,
     update::Function,
+    value::FLAT_BYTES_MAX,
 };
 
 /// Timeout for fetching the record from an owner that is known to hold it. After this time, the read asks a quorum
@@ -113,7 +114,7 @@ enum QuorumResult {
 }
 
 /// The next step after a read quorum has answered.
-enum Resolution {
+pub(super) enum Resolution {
     /// Return this result to the client. If the consistency level requires it, a write quorum holds the version.
     Answer(CommandResult),
     /// The newest record was removed before it could be fetched. Ask again.
@@ -287,7 +288,7 @@ impl Coordinator {
         let Attempt {
             placement, options, ..
         } = attempt;
-        let (newest, degraded) = (replies.newest, replies.is_degraded);
+        let (mut newest, degraded) = (replies.newest, replies.is_degraded);
         let done = CommandResult {
             version: newest.version(),
             degraded,
@@ -295,6 +296,24 @@ impl Coordinator {
             ..CommandResult::default()
         };
         let is_due = |holders| !degraded && self.must_write_back(placement, holders, options);
+        if self.supports_trees()
+            && (attempt.function.is_some() || projection == Projection::Version)
+        {
+            let is_due = |version| {
+                is_due(if Some(version) == done.version {
+                    replies.holders
+                } else {
+                    0
+                })
+            };
+            match self
+                .resolve_at_holder((attempt, projection), newest, is_due, &done)
+                .await
+            {
+                ControlFlow::Break(resolution) => return Ok(resolution),
+                ControlFlow::Continue(answer) => newest = answer,
+            }
+        }
         let is_ghost = matches!(newest, Newest::Ghost(_));
         let fetched = self.record_of(attempt, newest).await;
         let Some(record) = fetched.record else {
@@ -310,6 +329,13 @@ impl Coordinator {
         };
         if is_due(holders) {
             attempt.recorder.note(Event::WriteBack);
+            let reference = self.own_reference(&record);
+            let attempt = Attempt {
+                substitute: reference.as_ref(),
+                // A fetch may have outlasted the deadline.
+                options: options.for_transfer(2 * record.payload_bytes()),
+                ..attempt
+            };
             match Box::pin(self.write_back(attempt, &record)).await {
                 Some(WriteOutcome::Acknowledged) => {}
                 Some(WriteOutcome::Reconfigured) => return Ok(Resolution::Reconfigured),
@@ -363,6 +389,10 @@ impl Coordinator {
                 is_large,
                 ..
             } => {
+                if let Some(record) = self.staging.construct(attempt.key, version) {
+                    let (record, permit) = (Some(record), None);
+                    return FetchedRecord { record, permit };
+                }
                 // The caller needs the record, not the reply of a function.
                 let attempt = Attempt {
                     function: None,
@@ -579,6 +609,11 @@ impl Coordinator {
             }
         }
         let record = match newest {
+            Newest::Value {
+                version,
+                record: None,
+                ..
+            } if self.supports_trees() => self.fetch_offered(attempt, holder, version).await,
             Newest::Value { record, .. } => record,
             Newest::Nothing | Newest::Gone(_) | Newest::Ghost(_) | Newest::Unsure => None,
         };
@@ -599,7 +634,7 @@ impl Coordinator {
         }
     }
 
-    async fn query_holder(
+    pub(super) async fn query_holder(
         &self,
         attempt: Attempt<'_>,
         holder: u8,
@@ -670,8 +705,13 @@ impl Coordinator {
         };
         let (projection, function) = match attempt.function {
             _ if owner.node_id == self.own => (projection.for_local_copy(), None),
-            Some(function) if projection == PROMPT_RECORD && self.supports_functions() => {
-                let bytes_max = u32::try_from(self.updates.large_value_bytes).unwrap_or(u32::MAX);
+            // Large arguments do not fit into a message.
+            Some(function)
+                if projection == PROMPT_RECORD
+                    && self.supports_functions()
+                    && function.payload_bytes() <= FLAT_BYTES_MAX =>
+            {
+                let bytes_max = u32::try_from(self.updates.values.large_bytes).unwrap_or(u32::MAX);
                 let bytes_max = bytes_max.clamp(1, PROMPT_VALUE_BYTES_MAX);
                 (
                     Projection::RecordUpTo(bytes_max),

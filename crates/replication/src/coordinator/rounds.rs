@@ -28,7 +28,6 @@ use crate::{
     },
     key::Key,
     operation::{Failure, Lease, Projection, QueuedUpdate},
-    patch::Patch,
     store::{Body, Lookup, Record},
     transport::LinkState,
     update::{self, NotUpdated, State, Update, UpdateError, UpdateOutcome},
@@ -60,6 +59,13 @@ pub(super) enum Tries {
     Once,
     /// Updates are tried until their deadline, or until other updates have preempted them `updates.tries_max` times.
     UntilDeadline,
+}
+
+/// Whether updates may need more memory than the present value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Growth {
+    Allowed,
+    Refused,
 }
 
 /// The result of each update that took part in a pair of rounds.
@@ -131,10 +137,18 @@ impl Coordinator {
         options: RequestOptions,
         (limit, lease): (Tries, Option<&Lease>),
     ) -> Result<UpdateResults, UpdateError> {
-        let (mut tries, mut preempted) = (0u32, 0);
+        let (mut tries, mut preempted, mut growth) = (0u32, 0, Growth::Allowed);
         loop {
-            let pause = match self.try_rounds(key, updates, options, lease).await? {
+            let pause = match self
+                .try_rounds(key, updates, options, (lease, growth))
+                .await?
+            {
                 RoundsOutcome::Done(outcomes) => return Ok(outcomes),
+                // The other record needs another ballot, because a version identifies exactly one value.
+                RoundsOutcome::OutOfMemory if growth == Growth::Allowed => {
+                    growth = Growth::Refused;
+                    continue;
+                }
                 RoundsOutcome::OutOfMemory => {
                     return Err(UpdateError::NotApplied(NotUpdated::OutOfMemory));
                 }
@@ -185,7 +199,7 @@ impl Coordinator {
                 current,
                 newest,
                 now_millis,
-                value_bytes_max: self.updates.value_bytes_max,
+                limits: self.updates.values,
             };
             let version = newest.unwrap_or_default();
             let outcomes = updates
@@ -238,7 +252,7 @@ impl Coordinator {
         key: &Key,
         updates: &[&Update],
         options: RequestOptions,
-        lease: Option<&Lease>,
+        (lease, growth): (Option<&Lease>, Growth),
     ) -> Result<RoundsOutcome, UpdateError> {
         let placement = self.placement(key).map_err(not_applied)?;
         let requirement = self.prepare_requirement(&placement);
@@ -292,42 +306,23 @@ impl Coordinator {
         let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
         let newest = fetched.record.as_ref().map(|record| record.version);
         let current = fetched.record.filter(|record| record.is_live(now_millis));
-        let is_large = |record: &&Record| record.payload_bytes() > self.updates.large_value_bytes;
-        let base = current.as_ref().filter(is_large).cloned();
-        let found = (current, newest);
-        let applied = update::apply_all(
-            updates,
-            found.clone(),
-            &versions,
-            self.updates.value_bytes_max,
-        );
-        let patch = base.and_then(|base| self.patch(&placement, &base, &applied.0));
+        let base = current.clone();
+        if growth == Growth::Refused {
+            let accepted =
+                self.accept_without_growth(attempt, updates, (current, newest), &versions);
+            return Ok(Box::pin(accepted).await);
+        }
+        let applied = update::apply_all(updates, (current, newest), &versions, self.updates.values);
+        let patch = base.and_then(|base| self.patch(attempt, &base, &applied.0));
         let attempt = Attempt {
-            patch: patch.as_ref(),
+            substitute: patch.as_ref(),
             ..attempt
         };
         // The accept round runs even if no condition is met and the value stays as it is. The newest record may be on
         // one owner only. It must reach a quorum, so that later reads return the value that this client has seen.
-        let mut outcomes = self.accept_round(attempt, applied).await;
-        if matches!(outcomes, Ok(RoundsOutcome::OutOfMemory)) {
-            let accepted = self.accept_without_growth(attempt, updates, found, &versions);
-            outcomes = Ok(Box::pin(accepted).await);
-        }
+        let outcomes = self.accept_round(attempt, applied).await;
         drop(fetched.permit);
         outcomes
-    }
-
-    /// Returns a patch from which the other owners can compute `new` from `base`. Returns `None` if there are no other
-    /// owners, if a member does not support patches, or if the patch would be too large.
-    pub(super) fn patch(
-        &self,
-        placement: &Placement,
-        base: &Record,
-        new: &Record,
-    ) -> Option<Arc<Patch>> {
-        let has_peers = placement.configuration.sole_owner() != Some(self.own);
-        let patch = (has_peers && self.supports_functions()).then(|| Patch::between(base, new));
-        patch.flatten().map(Arc::new)
     }
 
     /// The prepare round needs a cover: enough owners to intersect every write quorum and every other prepare round.
@@ -458,7 +453,7 @@ impl Coordinator {
     /// may have computed its value without seeing this record.
     async fn precedes_newer(&self, attempt: Attempt<'_>, record: &Record) -> bool {
         let attempt = Attempt {
-            patch: None,
+            substitute: None,
             ..attempt
         };
         let confirmed = Box::pin(self.write_back(attempt, record)).await;

@@ -21,8 +21,9 @@ use crate::{
         RecordReply, WriteReply,
     },
     ring::slot::{SlotConfiguration, Vote},
-    store::{Body, Record},
+    store::{Body, Edit, Record},
     telemetry::{Op, OperationOutcome},
+    tree::Tree,
     update::Compute,
     version::Version,
 };
@@ -88,11 +89,33 @@ impl SingleOwner<'_> {
                 key,
                 compute: &mut *compute,
                 version: coordinator.version_at(local.now.wall_millis),
-                value_bytes_max: coordinator.updates.value_bytes_max,
+                limits: coordinator.updates.values,
             })
         })?;
         self.note_key(key);
         Some(())
+    }
+
+    /// Changes the key's tree in place, by at most `growth_bytes`. `change` gets the tree, its expiry and the present
+    /// hybrid time. Returns `None` without calling it if the key needs [`Self::update`].
+    pub fn edit(
+        &self,
+        key: &Key,
+        growth_bytes: usize,
+        change: &mut dyn FnMut(Tree, Option<u64>, u64) -> Tree,
+    ) -> Option<()> {
+        let coordinator = self.coordinator;
+        let local = coordinator.local_slot_at(key, || self.now)?;
+        let version = coordinator.version_at(local.now.wall_millis);
+        let edit = Edit {
+            version,
+            growth_bytes,
+            change: &mut |tree, expires_at| change(tree, expires_at, version.stamp.millis()),
+        };
+        coordinator
+            .store
+            .edit(key, edit)
+            .then(|| self.note_key(key))
     }
 
     /// The time since this `SingleOwner` was created.
@@ -281,7 +304,7 @@ impl Coordinator {
             key: key.clone(),
             record,
             origin,
-            patch: None,
+            substitute: None,
         };
         self.execute_locally(local, options, kind).map(to_write)
     }

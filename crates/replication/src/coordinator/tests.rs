@@ -139,7 +139,8 @@ impl TestCluster {
     /// The value that a read returns. Empty if there is none.
     async fn value(&self) -> Bytes {
         let hit = self.get().await.expect("the read succeeds").hit;
-        hit.map(|hit| hit.value.bytes).unwrap_or_default()
+        hit.map(|hit| hit.value.slice(0..usize::MAX))
+            .unwrap_or_default()
     }
 
     /// Waits until no operation to an owner is in flight.
@@ -190,7 +191,7 @@ fn set_to(value: &'static str) -> Command {
 }
 
 fn text(value: &'static str) -> Value {
-    Value {
+    Value::Flat {
         bytes: Bytes::from_static(value.as_bytes()),
         form: Form::Text,
     }
@@ -206,7 +207,7 @@ fn record(clock: &LeapClock, ahead_millis: u64, value: &'static str) -> Record {
 }
 
 fn value_of(read: &CommandResult) -> Option<&[u8]> {
-    read.hit.as_ref().map(|hit| hit.value.bytes.as_ref())
+    Some(read.hit.as_ref()?.value.flat()?)
 }
 
 #[tokio::test]
@@ -433,7 +434,7 @@ async fn concurrent_fetches_of_large_values_are_limited() {
     let world = TestCluster::new();
     let large = PROMPT_VALUE_BYTES_MAX as usize + 1;
     let newest = Record {
-        body: crate::store::Body::Value(Value {
+        body: crate::store::Body::Value(Value::Flat {
             bytes: vec![b'x'; large].into(),
             form: Form::Bytes,
         }),
@@ -635,7 +636,7 @@ async fn an_operation_whose_deadline_has_passed_is_not_applied() {
             key: key(),
             record: record(&world.clock, 0, "late"),
             origin: crate::operation::Origin::Client,
-            patch: None,
+            substitute: None,
         },
     };
     let replica = &world.nodes[1].replica;

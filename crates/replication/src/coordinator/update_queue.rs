@@ -47,7 +47,9 @@ use crate::{
     transport::{Completions as _, LinkState},
     update::{
         Change, Condition, DecodeFunction, Expiry, NotUpdated, Update, UpdateError, UpdateOutcome,
+        ValueLimits,
     },
+    value::FLAT_BYTES_MAX,
 };
 
 /// Limits for the updates that share one pair of rounds: their number, and the total bytes of their values.
@@ -85,13 +87,7 @@ pub struct UpdateLimits {
     pub queue_max: u32,
     /// An update fails after other writes of the key have preempted it between its two rounds this many times.
     pub tries_max: u32,
-    /// Maximum size of the value that results from an update, in bytes.
-    pub value_bytes_max: usize,
-    /// Values above this size in bytes count as large, and are not sent between nodes where that can be avoided.
-    ///
-    /// An update of a large value sends only a patch to the other owners. For a read-only Redis command, an owner
-    /// executes the command and returns its reply instead of the value.
-    pub large_value_bytes: usize,
+    pub values: ValueLimits,
     /// Decodes the functions in updates that other nodes forward. A function, such as a Redis command, computes the new
     /// value from the current one.
     pub decode_function: DecodeFunction,
@@ -348,6 +344,7 @@ impl Coordinator {
         if !self.may_update() {
             return Err(UpdateError::NotApplied(NotUpdated::OldMember).into());
         }
+        let options = options.for_transfer(update.payload_bytes());
         let queued = QueuedUpdate {
             update,
             deadline: options.deadline,
@@ -478,11 +475,18 @@ impl Coordinator {
     async fn execute_groups(&self, key: &Key, groups: Vec<Group>) {
         let is_forwarded = |group: &Group| group.reply_to.0 != self.own;
         let has_function = |group: &Group| group.updates.iter().any(|it| it.update.is_function());
+        let is_large = |group: &Group| {
+            group
+                .updates
+                .iter()
+                .any(|it| it.update.payload_bytes() > FLAT_BYTES_MAX)
+        };
         let is_bound_here = groups.iter().any(is_forwarded)
+            || groups.iter().any(is_large)
             || groups.iter().any(has_function) && !self.supports_functions();
         // Updates that were forwarded to this node are executed here, even if this node is not the first reachable
         // owner, so that no update is forwarded twice. Functions are also executed here while a member runs an older
-        // release that does not support them.
+        // release that does not support them. Large arguments do not fit into a message.
         let first = if is_bound_here {
             None
         } else {
@@ -517,7 +521,12 @@ impl Coordinator {
         }
         let mut results = results.into_iter();
         for (reply_to, count) in destinations {
-            self.report(reply_to, results.by_ref().take(count).collect());
+            let mut results = Vec::from_iter(results.by_ref().take(count));
+            if reply_to.0 != self.own {
+                (results.iter_mut().flatten())
+                    .for_each(|outcome| self.stage_large_part(key, outcome));
+            }
+            self.report(reply_to, results);
         }
     }
 
@@ -598,7 +607,21 @@ impl Coordinator {
         }
         handle.wait().await;
         match handle.update_results() {
-            Some(Ok(results)) if results.len() == count => Some(results),
+            Some(Ok(mut results)) if results.len() == count => {
+                for result in &mut results {
+                    if let Ok(
+                        outcome @ UpdateOutcome {
+                            staged: Some(_), ..
+                        },
+                    ) = result
+                        && let Err(error) =
+                            Box::pin(self.fetch_staged_part((key, owner, deadline), outcome)).await
+                    {
+                        *result = Err(error);
+                    }
+                }
+                Some(results)
+            }
             Some(Err(Failure::NotSent)) => None,
             Some(Ok(_) | Err(_)) | None => Some(vec![Err(OUTCOME_UNKNOWN); count]),
         }

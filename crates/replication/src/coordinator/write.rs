@@ -23,7 +23,7 @@ use crate::{
         request::{CommandResult, RequestError, RequestOptions, Unavailable},
     },
     key::Key,
-    operation::{Kind, Operation},
+    operation::{Kind, Operation, Substitute},
     store::{Body, Record},
     update::NotUpdated,
     version::Version,
@@ -117,6 +117,7 @@ impl Coordinator {
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
         if let Some(local) = self.local_slot(key, recorder)
+            && self.staging.large_tree(&record).is_none()
             && let Some(done) = self.set_at(local, key, record.clone(), options)
         {
             return Ok(done);
@@ -296,11 +297,22 @@ impl Coordinator {
     /// Sends a record to all owners and waits for the outcome.
     pub(super) async fn attempt_write(
         &self,
-        attempt: Attempt<'_>,
+        mut attempt: Attempt<'_>,
         requirement: QuorumRequirement,
         on_newer: OnNewer,
         record: &Record,
     ) -> Result<AttemptResult, Unavailable> {
+        let mut _logged = None;
+        if let Some(tree) = self
+            .staging
+            .large_tree(record)
+            .filter(|_| attempt.substitute.is_none())
+        {
+            attempt.options = attempt.options.for_transfer(tree.bytes());
+            if self.wal.is_enabled() {
+                _logged = Box::pin(self.log_ahead(attempt, tree)).await;
+            }
+        }
         let Attempt {
             placement,
             key,
@@ -358,6 +370,9 @@ impl Coordinator {
         let peer_health = |peer| self.transport.peer_health(peer, now.monotonic);
         let preference = Preference::new(placement, self.own, peer_health);
         let awaited = preference.prompt_copies(requirement);
+        // Only with a reference to another node does this node lack the value.
+        let is_foreign =
+            |it: &Substitute| matches!(it, Substitute::Reference(source) if *source != self.own);
         let submit = |position: u8, node_id| {
             #[cfg(feature = "planted-bugs")]
             if on_newer == OnNewer::Restamp && self.is_left_out(placement, node_id) {
@@ -374,7 +389,10 @@ impl Coordinator {
                     key: key.clone(),
                     record: record.clone(),
                     origin: on_newer.origin(),
-                    patch: attempt.patch.filter(|_| node_id != self.own).cloned(),
+                    substitute: attempt
+                        .substitute
+                        .filter(|it| node_id != self.own || is_foreign(it))
+                        .cloned(),
                 },
             };
             let is_awaited = awaited.contains(position);

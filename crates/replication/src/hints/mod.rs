@@ -26,6 +26,7 @@ use crate::{
     key::Key,
     ring::Ring,
     slot_set::SlotSet,
+    staging::StagingLimits,
     store::{Body, Record, Value},
     sync::{Mutex, lock},
     telemetry::{HintDropReason, Metrics, RetryReason},
@@ -45,6 +46,8 @@ pub struct PendingHints {
     marks: Mutex<BTreeMap<NodeId, SlotSet>>,
     origins: HintOrigins,
     slots: u16,
+    /// A larger tree gets no hint. Its target repairs the slot instead, and fetches only what it lacks of the tree.
+    tree_bytes_max: usize,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
 }
@@ -61,8 +64,18 @@ impl PendingHints {
             marks: Mutex::default(),
             origins: HintOrigins::default(),
             slots,
+            tree_bytes_max: StagingLimits::default().inline_bytes_max,
             clock,
             metrics,
+        }
+    }
+
+    #[must_use]
+    pub fn with_staging_limits(self, limits: StagingLimits) -> Self {
+        let tree_bytes_max = limits.inline_bytes_max;
+        Self {
+            tree_bytes_max,
+            ..self
         }
     }
 
@@ -75,6 +88,12 @@ impl PendingHints {
     pub fn add(&self, target: NodeId, key: &Key, record: &Record) -> bool {
         #[cfg(feature = "planted-bugs")]
         if crate::planted::drops_hints() {
+            return false;
+        }
+        let tree = record.value().and_then(Value::tree);
+        if tree.is_some_and(|tree| tree.bytes() > self.tree_bytes_max) {
+            let key = key.clone();
+            self.mark(&[DroppedHint { target, key }]);
             return false;
         }
         let (key, record) = unshared(key, record);
@@ -225,11 +244,11 @@ impl PendingHints {
 /// possibly for hours.
 fn unshared(key: &Key, record: &Record) -> (Key, Record) {
     let body = match &record.body {
-        Body::Value(Value { bytes, form }) => Body::Value(Value {
+        Body::Value(Value::Flat { bytes, form }) => Body::Value(Value::Flat {
             bytes: Bytes::copy_from_slice(bytes),
             form: *form,
         }),
-        Body::Tombstone => Body::Tombstone,
+        Body::Value(Value::Tree(_)) | Body::Tombstone => record.body.clone(),
     };
     (
         Key::new(Bytes::copy_from_slice(key.bytes())),

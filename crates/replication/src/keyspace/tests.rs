@@ -101,7 +101,7 @@ impl TestCluster {
     }
 
     async fn set(&self, key: Key) {
-        let value = Value {
+        let value = Value::Flat {
             bytes: Bytes::from_static(b"value"),
             form: Form::Bytes,
         };
@@ -337,7 +337,7 @@ async fn an_update_that_read_before_a_flush_fails_after_it() {
     let computed = Record {
         version: ballot,
         expires_at: None,
-        body: Body::Value(Value {
+        body: Body::Value(Value::Flat {
             bytes: Bytes::from_static(b"computed"),
             form: Form::Bytes,
         }),

@@ -110,8 +110,9 @@ impl Copier {
         let root_of = |slot: Slot| roots.get(&slot).copied();
         while !copy.is_complete() {
             let merge = |records, now| replica.merge(root_of, records, now);
-            let page = copy.next_page(&self.context, &mut self.limiter, merge);
-            let page = with_timeout(&**clock, page).await?;
+            let page = with_timeout(&**clock, copy.request_page(&self.context)).await?;
+            let page = copy.merge_page(page, (&self.context, &mut self.limiter), merge);
+            let page = page.await?;
             metrics.repair_bytes.inc_by(page.bytes);
             metrics.repair_records.inc_by(page.merged.stored);
             let ahead = page.merged.refused;

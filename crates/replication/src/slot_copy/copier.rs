@@ -21,10 +21,12 @@ use crate::{
     replica::MergeResult,
     ring::RingMember,
     slot_set::SlotSet,
-    store::{Inventory, Record, Remnants, ScanPage, Store},
+    staging::{NotFetched, Wanted},
+    store::{Applied, Inventory, Record, Remnants, ScanPage, Store},
     telemetry::traces::{self, KeyValue, Span},
     transport::records::{self, NotRecords},
-    transport::{CallError, PageRequest},
+    transport::{CallError, Page, PageRequest},
+    version::Version,
 };
 
 /// Maximum number of slots in one copy.
@@ -87,33 +89,46 @@ impl SlotCopy {
         self.cursor.is_none()
     }
 
-    /// Requests the next page once, and merges it. The future can be dropped at any time.
-    pub(crate) async fn next_page(
-        &mut self,
-        context: &NodeContext,
-        limiter: &mut RateLimiter,
-        merge: impl FnOnce(Vec<(Key, Record)>, Now) -> MergeResult,
-    ) -> Result<CopiedPage, CopyError> {
+    /// Requests the next page once. The future can be dropped at any time.
+    pub(crate) async fn request_page(&mut self, context: &NodeContext) -> Result<Page, CopyError> {
         // Backpressure: the next page waits until the disk has taken the previous one.
         context.wal.commit(()).await.into_inner();
-        let clock = &context.clock;
-        let asked = *self.asked.get_or_insert_with(|| clock.monotonic());
+        self.asked.get_or_insert_with(|| context.clock.monotonic());
         let request = PageRequest {
             slots: self.slots.clone(),
             cursor: self.cursor.unwrap_or_default(),
             bytes_max: PAGE_BYTES_MAX,
             held: self.held.clone(),
         };
-        let called = context.transport.pull_slots(self.source, request);
-        let mut page = called.await?;
-        let bytes = page.records.len();
-        let records = records::decode(&page.records)?;
+        Ok(context.transport.pull_slots(self.source, request).await?)
+    }
+
+    /// Fetches the large values that the requested page refers to, and merges it. Fetches have their own timeouts.
+    pub(crate) async fn merge_page(
+        &mut self,
+        mut page: Page,
+        (context, limiter): (&NodeContext, &mut RateLimiter),
+        merge: impl FnOnce(Vec<(Key, Record)>, Now) -> MergeResult,
+    ) -> Result<CopiedPage, CopyError> {
+        let (clock, mut bytes) = (&context.clock, page.records.len());
+        let mut records = records::decode(&page.records)?;
+        for (key, version) in page.references {
+            let Some(record) = self.resolve(context, &key, version).await? else {
+                context.store.add_to_listing(&mut page.remnants, &key);
+                continue;
+            };
+            // If this node has another version, the fetch has usually transferred only a small part.
+            if context.store.held_value(&key, None).is_none() {
+                bytes += record.payload_bytes();
+            }
+            records.push((key, record));
+        }
         let count = records.len() as u64;
         (context.store).complete_listing(&mut page.remnants, &records);
         let merged = merge(records, clock.now());
         let now = clock.monotonic();
-        let pause = limiter.charge(bytes, now.saturating_sub(asked), now);
-        self.asked = None;
+        let took = now.saturating_sub(self.asked.take().unwrap_or(now));
+        let pause = limiter.charge(bytes, took, now);
         self.add_remnants(page.remnants);
         self.cursor = page.next_cursor;
         Ok(CopiedPage {
@@ -122,6 +137,30 @@ impl SlotCopy {
             merged,
             pause,
         })
+    }
+
+    /// Fetches a value that a page refers to. `None` if a merge would not store it, because this node has its version
+    /// or a newer one.
+    async fn resolve(
+        &self,
+        context: &NodeContext,
+        key: &Key,
+        version: Version,
+    ) -> Result<Option<Record>, CallError> {
+        let verdict = context.store.verdict(key, version, None);
+        if let Some(Applied::Same | Applied::Newer { .. } | Applied::Refused) = verdict {
+            return Ok(None);
+        }
+        let fetched = context.replica.staging().obtain(Wanted {
+            key: key.clone(),
+            version,
+            source: self.source.node_id,
+            will_be_stored: true,
+        });
+        let failed = |error: NotFetched| CallError::Unreachable {
+            reason: error.to_string(),
+        };
+        fetched.await.map(Some).map_err(failed)
     }
 
     fn add_remnants(&mut self, mut remnants: Remnants) {

@@ -124,10 +124,11 @@ impl Pull {
                 ..
             } = &self.context;
             let merge = |records, now| replica.take_over(|_slot| Some(root), records, now);
-            match copy
-                .next_page(&self.context, &mut self.limiter, merge)
-                .await
-            {
+            let page = async {
+                let page = copy.request_page(&self.context).await?;
+                (copy.merge_page(page, (&self.context, &mut self.limiter), merge)).await
+            };
+            match page.await {
                 Ok(page) => {
                     backoff.succeed();
                     records += page.records;

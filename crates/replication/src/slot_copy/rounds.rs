@@ -286,8 +286,11 @@ impl SlotHandoff {
         let mut tries = 1;
         loop {
             let merge = |records, now| replica.take_over(roots(slots), records, now);
-            let page = copy.next_page(&self.context, &mut self.limiter, merge);
-            match with_timeout(&**clock, page).await {
+            let page = async {
+                let page = with_timeout(&**clock, copy.request_page(&self.context)).await?;
+                (copy.merge_page(page, (&self.context, &mut self.limiter), merge)).await
+            };
+            match page.await {
                 Err(CopyError::Call(_)) if tries < PAGE_TRIES_MAX => {
                     tries += 1;
                     let pause = backoff.fail(clock.monotonic(), &mut self.rng);

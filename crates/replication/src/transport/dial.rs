@@ -72,6 +72,12 @@ pub trait Connection: Send {
         request: peer::SurveyRequest,
     ) -> BoxFuture<Result<peer::SurveyResponse, Status>>;
 
+    /// Requests a part of a large value.
+    fn fetch(
+        self: Box<Self>,
+        request: peer::FetchRequest,
+    ) -> BoxFuture<Result<peer::FetchResponse, Status>>;
+
     /// Delivers hints.
     fn deliver(
         self: Box<Self>,

@@ -218,6 +218,13 @@ impl Connection for GrpcConnection {
         Box::pin(async move { Ok(self.client.survey(request).await?.into_inner()) })
     }
 
+    fn fetch(
+        mut self: Box<Self>,
+        request: peer::FetchRequest,
+    ) -> BoxFuture<Result<peer::FetchResponse, Status>> {
+        Box::pin(async move { Ok(self.client.fetch(request).await?.into_inner()) })
+    }
+
     fn deliver(
         mut self: Box<Self>,
         request: peer::DeliverRequest,

@@ -14,18 +14,21 @@
 //! the link reconnects meanwhile: a peer whose disk hangs accepts connections, but answers nothing. An unanswered clock
 //! probe also stalls the link.
 //!
-//! **Patches.** A patch contains only the bytes in which a new value differs from the previous value, its *base*. After
-//! sending a write as a patch, the link keeps the write until the peer answers. If the peer lacks the base, the link
-//! queues the write again with the whole value. The coordinator only sees the second answer.
+//! **Patches and references.** The link keeps a write with such a substitute until the peer answers. If the peer cannot
+//! construct the value, the link repeats the write with a reference, which makes the peer fetch the value. It repeats
+//! this until the deadline, after growing pauses. The coordinator only sees the last answer.
 //!
 //! **Clock probes.** If a peer has answered nothing for two seconds, the link sends an empty batch, whose answer has
 //! the time of the peer's clock. The node uses it to measure the clock skew.
 
 use std::{collections::VecDeque, sync::Arc, task::Waker, time::Duration};
 
+use shard_cache_membership::identity::NodeId;
+
 use crate::{
     clock::Monotonic,
-    operation::{Failure, Kind, Operation, OperationReply, ReadReply, WriteReply},
+    operation::{Failure, Kind, Operation, OperationReply, ReadReply, Substitute, WriteReply},
+    store::Value,
     sync::{
         Mutex,
         atomic::{AtomicU8, Ordering},
@@ -60,17 +63,16 @@ const SAMPLE_PAUSE: Duration = Duration::from_millis(100);
 /// If a peer has answered nothing for this long, the link sends a clock probe.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
-/// After the peer has lacked the base of a patch, the link sends whole values instead of patches for this long.
-///
-/// For a key with frequent updates, resending only the failed write is not enough. By the time it arrives, the next
-/// update of the key has begun, and the peer has promised to store no version below that update's ballot. The peer
-/// therefore rejects the resent write. It then lacks the base of the next patch as well, and catches up only if a write
-/// has the whole value on its first attempt.
-const PATCH_PAUSE: Duration = Duration::from_millis(20);
+/// The pause before a write is repeated is the time since its first attempt, divided by this number.
+const REPEAT_DIVISOR: u32 = 8;
+/// An estimate of the memory that a version of a tree does not share with the next one, in bytes.
+const TREE_VERSION_BYTES: usize = 8 * 1024;
 
-/// Limits of a link.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LinkLimits {
+pub(super) struct LinkSettings {
+    /// Called when the link needs a call of [`Link::flush`] for repeated writes.
+    pub(super) want_flush: Box<dyn Fn() + Send + Sync>,
+    /// This node, which the link names in references.
+    pub(super) own: NodeId,
     /// Maximum size of the queue, in bytes.
     pub(super) queue_bytes_max: usize,
     /// If the oldest operation is unanswered for longer than this, the link counts as stalled.
@@ -79,7 +81,7 @@ pub(super) struct LinkLimits {
 
 /// One link to a peer.
 pub(super) struct Link {
-    limits: LinkLimits,
+    settings: LinkSettings,
     /// Metrics of the operations on this link.
     requests: Arc<PeerRequests>,
     state: Mutex<State>,
@@ -95,13 +97,14 @@ struct State {
     connected: bool,
     stalled: bool,
     queue: VecDeque<Queued>,
-    /// Size of the queue in bytes. Includes writes that are in flight as patches, because the link keeps their values.
+    /// Writes that the link repeats, each with the time at which it joins the queue.
+    repeats: Vec<(Monotonic, Queued)>,
+    /// Size of the queue in bytes. Includes writes with substitutes until their last answer, because the link keeps their
+    /// values.
     queued_bytes: usize,
     /// Size of the operations that were queued since the last call of `State::flush`, in bytes. For a write with a
     /// patch, the size of the patch counts instead of the key and value.
     deferred_bytes: usize,
-    /// Until this time, writes are sent without patches.
-    patches_paused_until: Monotonic,
     /// Whether the queue is to be sent now. Otherwise its operations are deferred.
     is_flushing: bool,
     /// Whether sending is paused until a new connection replaces the current one.
@@ -133,6 +136,8 @@ pub(super) struct Queued {
     pub(super) operation: Operation,
     bytes: usize,
     at: Monotonic,
+    /// When it was queued for the first time.
+    since: Monotonic,
     reported: bool,
 }
 
@@ -141,25 +146,53 @@ struct InFlight {
     kind: ReplicaOp,
     at: Monotonic,
     reported: bool,
-    /// For a write that was sent as a patch, a copy with the whole value. It is sent if the peer lacks the base.
-    unpatched: Option<Box<Queued>>,
+    /// For a write with a substitute, a copy that is sent if the peer cannot construct the value.
+    kept: Option<Box<Queued>>,
 }
 
 impl Queued {
-    /// Returns a copy of the operation without its patch. `None` if the operation has no patch.
-    fn unpatched(&self) -> Option<Box<Self>> {
-        let Kind::Write { patch: Some(_), .. } = self.operation.kind else {
+    /// A copy of a write with a substitute. `None` for other operations.
+    fn kept(&self) -> Option<Box<Self>> {
+        let Kind::Write {
+            substitute: Some(_),
+            ..
+        } = self.operation.kind
+        else {
             return None;
         };
-        let mut operation = self.operation.clone();
-        remove_patch(&mut operation);
+        let operation = self.operation.clone();
         Some(Box::new(Self { operation, ..*self }))
+    }
+
+    /// Replaces a patch by a reference to `own`. Returns whether the write had a patch.
+    fn refer_to(&mut self, own: NodeId) -> bool {
+        let Kind::Write {
+            substitute: Some(substitute),
+            ..
+        } = &mut self.operation.kind
+        else {
+            return false;
+        };
+        let is_patch = matches!(**substitute, Substitute::Patch(_));
+        if is_patch {
+            *substitute = Arc::new(Substitute::Reference(own));
+        }
+        is_patch
     }
 }
 
-fn remove_patch(operation: &mut Operation) {
-    if let Kind::Write { patch, .. } = &mut operation.kind {
-        *patch = None;
+/// The memory that a write with a substitute keeps allocated besides its payload, in bytes.
+fn retained_bytes(operation: &Operation) -> usize {
+    match &operation.kind {
+        Kind::Write {
+            record,
+            substitute: Some(_),
+            ..
+        } => match record.value() {
+            Some(Value::Tree(tree)) => tree.bytes().min(TREE_VERSION_BYTES),
+            Some(Value::Flat { .. }) | None => record.payload_bytes(),
+        },
+        _ => 0,
     }
 }
 
@@ -183,9 +216,9 @@ pub(super) enum Drained {
 }
 
 impl Link {
-    pub(super) fn new(limits: LinkLimits, requests: Arc<PeerRequests>) -> Self {
+    pub(super) fn new(settings: LinkSettings, requests: Arc<PeerRequests>) -> Self {
         Self {
-            limits,
+            settings,
             requests,
             state: Mutex::new(State::default()),
             reach: AtomicU8::new(LinkState::Down as u8),
@@ -221,45 +254,45 @@ impl Link {
         }
     }
 
-    /// Sends deferred operations.
-    pub(super) fn flush(&self) {
-        let writer = lock(&self.state).flush();
+    /// Sends deferred operations, and the repeated writes that are due. Returns whether further ones wait.
+    pub(super) fn flush(&self, now: Monotonic) -> bool {
+        let mut state = lock(&self.state);
+        let State { repeats, queue, .. } = &mut *state;
+        let due = repeats.extract_if(.., |(due, _)| *due <= now);
+        queue.extend(due.map(|(_, write)| Queued { at: now, ..write }));
+        let (writer, has_repeats) = (state.flush(), !state.repeats.is_empty());
+        drop(state);
         writer.into_iter().for_each(Waker::wake);
+        has_repeats
     }
 
     fn queue(
         &self,
         state: &mut State,
-        mut operation: Operation,
+        operation: Operation,
         now: Monotonic,
     ) -> Result<(), NotSent> {
-        if now < state.patches_paused_until {
-            remove_patch(&mut operation);
-        }
-        let bytes = operation.kind.payload_bytes() + OPERATION_OVERHEAD_BYTES;
+        let sent_bytes = operation.kind.payload_bytes() + OPERATION_OVERHEAD_BYTES;
+        let bytes = sent_bytes + retained_bytes(&operation);
         let kind = kind_of(&operation);
         if !state.connected {
             self.count(kind, ReplicaOutcome::Unreachable);
             return Err(NotSent::Disconnected);
         }
-        if state.queued_bytes + bytes > self.limits.queue_bytes_max {
+        if state.queued_bytes + bytes > self.settings.queue_bytes_max {
             self.count(kind, ReplicaOutcome::Unreachable);
             return Err(NotSent::QueueFull {
                 queued_bytes: state.queued_bytes,
-                queue_bytes_max: self.limits.queue_bytes_max,
+                queue_bytes_max: self.settings.queue_bytes_max,
             });
         }
         state.queued_bytes += bytes;
-        state.deferred_bytes += match &operation.kind {
-            Kind::Write {
-                patch: Some(patch), ..
-            } => patch.instructions.len() + OPERATION_OVERHEAD_BYTES,
-            _ => bytes,
-        };
+        state.deferred_bytes += sent_bytes;
         state.queue.push_back(Queued {
             operation,
             bytes,
             at: now,
+            since: now,
             reported: false,
         });
         Ok(())
@@ -351,8 +384,8 @@ impl Link {
             }
             operations += 1;
             batch_bytes += queued.bytes;
-            let unpatched = queued.unpatched();
-            if unpatched.is_none() {
+            let kept = queued.kept();
+            if kept.is_none() {
                 *queued_bytes -= queued.bytes;
             }
             in_flight.push_back(InFlight {
@@ -360,7 +393,7 @@ impl Link {
                 kind: kind_of(&queued.operation),
                 at: now,
                 reported: queued.reported,
-                unpatched,
+                kept,
             });
         }
         *is_flushing = operations < queue.len();
@@ -403,14 +436,20 @@ impl Link {
             let round_trip = now.saturating_sub(answered.at);
             self.requests.duration.observe(round_trip);
             self.count(answered.kind, outcome_of(&reply));
-            let unpatched = state.in_flight.pop_front().and_then(|it| it.unpatched);
+            let kept = state.in_flight.pop_front().and_then(|it| it.kept);
             state.measure(round_trip);
             quickest = Some(quickest.map_or(round_trip, |quickest| quickest.min(round_trip)));
-            match unpatched {
-                Some(write) if matches!(reply, OperationReply::Failed(Failure::NoBase)) => {
-                    state.patches_paused_until = now + PATCH_PAUSE;
-                    state.queue.push_back(*write);
-                    writer = writer.or(state.flush());
+            let lacks_value = matches!(reply, OperationReply::Failed(Failure::NoBase));
+            match kept {
+                Some(mut write) if lacks_value && now < write.operation.deadline => {
+                    if write.refer_to(self.settings.own) {
+                        state.queue.push_back(*write);
+                        writer = writer.or(state.flush());
+                    } else {
+                        let pause = now.saturating_sub(write.since) / REPEAT_DIVISOR;
+                        state.repeats.push((now + pause, *write));
+                        (self.settings.want_flush)();
+                    }
                     continue;
                 }
                 Some(write) => state.queued_bytes -= write.bytes,
@@ -464,7 +503,7 @@ impl Link {
             (_, None, Some(queued)) => queued.at,
             (_, None, None) => return Vec::new(),
         };
-        state.stalled |= now.saturating_sub(oldest) > self.limits.stall_timeout;
+        state.stalled |= now.saturating_sub(oldest) > self.settings.stall_timeout;
         self.publish(&state);
         if !state.stalled {
             return Vec::new();
@@ -617,7 +656,8 @@ impl State {
             (in_flight.token, Failure::Broken)
         });
         let mut tokens: Vec<_> = sent.collect();
-        tokens.extend(lost_state.queue.into_iter().map(|queued| {
+        let repeats = lost_state.repeats.into_iter().map(|(_, write)| write);
+        tokens.extend(lost_state.queue.into_iter().chain(repeats).map(|queued| {
             lost(kind_of(&queued.operation));
             (queued.operation.token, Failure::NotSent)
         }));

@@ -37,7 +37,9 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use shard_cache_membership::identity::NodeId;
-use shard_cache_proto::peer::{NotifyRequest, NotifyResponse, ReportRequest, ReportResponse};
+use shard_cache_proto::peer::{
+    FetchRequest, FetchResponse, NotifyRequest, NotifyResponse, ReportRequest, ReportResponse,
+};
 use thiserror::Error;
 
 pub use frames::{Frames, Keepalive, PREAMBLE};
@@ -48,7 +50,7 @@ pub use streams::{MESSAGE_BYTES_MAX, StreamTransport, StreamTransportConfig, Tra
 
 use crate::{
     clock::{BoxFuture, Monotonic, Now},
-    key::{Database, Slot},
+    key::{Database, Key, Slot},
     operation::{Operation, OperationReply, OwnUpdate},
     ring::{
         RingMember,
@@ -173,6 +175,13 @@ pub trait PeerTransport: Send + Sync + 'static {
         survey: Survey,
     ) -> BoxFuture<Result<SurveyResult, CallError>>;
 
+    /// Requests a part of a large value.
+    fn fetch(
+        &self,
+        peer: NodeId,
+        request: FetchRequest,
+    ) -> BoxFuture<Result<FetchResponse, CallError>>;
+
     /// Delivers hints to a peer. Returns the indexes of the records that the peer refused. The peer has accepted the
     /// rest.
     ///
@@ -295,6 +304,8 @@ pub struct PageRequest {
 pub struct Page {
     /// The records, as [`records`] encodes them.
     pub records: Bytes,
+    /// Further values of the page, which this node must fetch from the peer.
+    pub references: Vec<(Key, Version)>,
     /// Flushes, ghosts, floors, marks and promises of the same slots.
     pub remnants: Remnants,
     /// The cursor of the next page. `None` on the last page.

@@ -20,6 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     clock::{Clock, Monotonic},
+    operation::{Kind, Substitute},
+    staging::Staging,
     telemetry::{Direction, Metrics},
     transport::{
         link::{Drained, Link, Queued},
@@ -61,6 +63,8 @@ pub struct Outgoing {
     pub(super) hybrid: Arc<HybridClock>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) wal: Wal,
+    pub(super) staging: Arc<Staging>,
+    pub(super) own: NodeId,
     /// This node's boot id.
     pub(super) sender: u64,
 }
@@ -70,20 +74,44 @@ pub(super) struct NextBatch {
     head: peer::Batch,
     queued: Logged<VecDeque<Queued>>,
     now: Monotonic,
+    accepts_trees: bool,
 }
 
 impl NextBatch {
     /// Encodes the batch into `out`, one operation at a time, so that no second copy of all operations exists.
     pub(super) fn put(self, out: &mut BytesMut) {
-        let Self { head, queued, now } = self;
+        let Self {
+            head,
+            queued,
+            now,
+            accepts_trees,
+        } = self;
         head.encode_raw(out);
         for queued in queued.into_inner() {
             wire::put_operation(queued.operation, now, out);
+        }
+        if accepts_trees {
+            wire::put_accepts_trees(out);
         }
     }
 }
 
 impl Outgoing {
+    /// Stages the value of a write that refers to this node, so that the peer can fetch it.
+    #[inline]
+    fn offer(&self, queued: &Queued) {
+        if let Kind::Write {
+            key,
+            record,
+            substitute: Some(substitute),
+            ..
+        } = &queued.operation.kind
+            && **substitute == Substitute::Reference(self.own)
+        {
+            self.staging.offer(key, record);
+        }
+    }
+
     /// Returns the next batch, or `None` if the connection was closed or replaced.
     pub(super) fn poll_batch(&self, context: &mut Context<'_>) -> Poll<Option<NextBatch>> {
         let now = self.clock.now();
@@ -93,6 +121,7 @@ impl Outgoing {
             Drained::Empty => Poll::Pending,
             Drained::Batch(queued) => {
                 let count = queued.len() as u64;
+                queued.iter().for_each(|it| self.offer(it));
                 let relies = |it: &Queued| it.operation.kind.relies_on_sender();
                 let queued = match self.wal.has_unwritten() && queued.iter().any(relies) {
                     true => self.wal.write(queued),
@@ -107,9 +136,11 @@ impl Outgoing {
                         receiver: self.peer.target.boot_id.0,
                         clock: self.hybrid.now(now.wall_millis).raw(),
                         operations: Vec::new(),
+                        accepts_trees: false,
                     },
                     queued,
                     now: now.monotonic,
+                    accepts_trees: self.staging.is_supported(),
                 }))
             }
         }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     key::Key,
     store::{Body, Form, Record, Value},
+    tree::Tree,
     version::{Stamp, Version},
 };
 
@@ -36,6 +37,8 @@ enum WireBody {
     Tombstone,
     Text(Bytes),
     Bytes(Bytes),
+    /// Since version 12 of the protocol between nodes. Older releases reject the whole batch.
+    Tree(Bytes),
 }
 
 /// Encodes records.
@@ -63,7 +66,10 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<(Key, Record)>, NotRecords> {
         let reason = format!("{} bytes follow the records", bytes.len() - used);
         return Err(NotRecords { reason });
     }
-    Ok(wire.into_iter().map(from_wire).collect())
+    let records = wire.into_iter().map(from_wire).collect::<Option<_>>();
+    records.ok_or_else(|| NotRecords {
+        reason: "a tree is incomplete".to_owned(),
+    })
 }
 
 fn to_wire(key: &Key, record: &Record) -> WireRecord {
@@ -74,7 +80,8 @@ fn to_wire(key: &Key, record: &Record) -> WireRecord {
         expires_at: record.expires_at,
         body: match &record.body {
             Body::Tombstone => WireBody::Tombstone,
-            Body::Value(Value { bytes, form }) => match form {
+            Body::Value(Value::Tree(tree)) => WireBody::Tree(tree.encode().into()),
+            Body::Value(Value::Flat { bytes, form }) => match form {
                 Form::Text => WireBody::Text(bytes.clone()),
                 Form::Bytes => WireBody::Bytes(bytes.clone()),
             },
@@ -82,8 +89,8 @@ fn to_wire(key: &Key, record: &Record) -> WireRecord {
     }
 }
 
-fn from_wire(wire: WireRecord) -> (Key, Record) {
-    let value = |bytes, form| Body::Value(Value { bytes, form });
+fn from_wire(wire: WireRecord) -> Option<(Key, Record)> {
+    let value = |bytes, form| Body::Value(Value::Flat { bytes, form });
     let record = Record {
         version: Version::new(Stamp::from_raw(wire.stamp), wire.writer),
         expires_at: wire.expires_at,
@@ -91,9 +98,10 @@ fn from_wire(wire: WireRecord) -> (Key, Record) {
             WireBody::Tombstone => Body::Tombstone,
             WireBody::Text(bytes) => value(bytes, Form::Text),
             WireBody::Bytes(bytes) => value(bytes, Form::Bytes),
+            WireBody::Tree(bytes) => Body::Value(Value::Tree(Tree::patched(None, &bytes)?)),
         },
     };
-    (Key::new(wire.key), record)
+    Some((Key::new(wire.key), record))
 }
 
 #[cfg(test)]

@@ -32,13 +32,13 @@ use crate::{
     clock::{BoxFuture, Clock, Monotonic, Now},
     clock_skew::{PeerClocks, Sample},
     key::Slot,
-    operation::{Operation, OperationReply, OwnUpdate},
+    operation::{Kind, Operation, OperationReply, OwnUpdate, Substitute},
     replica::Replica,
     ring::{
         RingMember,
         table::{Question, Reply},
     },
-    store::Fingerprint,
+    store::{Fingerprint, Value},
     survey::{Survey, SurveyResult},
     telemetry::{
         BreakerState, Direction, LogLimiter, Metrics, PeerRequests, ReplicaOp, ReplicaOutcome,
@@ -47,7 +47,7 @@ use crate::{
         CallError, Completions, HintBatch, LinkState, NotSent, Page, PageRequest, PeerHealth,
         PeerTransport, PushPull, SlotComparison,
         dial::{Connection, Dialer, LinkConnection},
-        link::{Link, LinkLimits, kind_of, outcome_of},
+        link::{Link, LinkSettings, kind_of, outcome_of},
         peer_link::{Outgoing, PeerLink, PeerTarget},
         slots, surveys,
         wire::{self, Malformed},
@@ -95,8 +95,8 @@ pub struct StreamTransportConfig {
 /// The transport over one long-lived connection per peer.
 pub struct StreamTransport {
     shared: Arc<Shared>,
-    /// Notified when a link begins to defer operations.
-    deferring: Notify,
+    /// Notified when a link begins to defer operations, or has a write to repeat.
+    deferring: Arc<Notify>,
     /// Uses a fixed hash seed, so that simulations are deterministic.
     peers: DashMap<NodeId, Arc<PeerLink>, FixedState>,
 }
@@ -148,7 +148,7 @@ impl StreamTransport {
                 node: transport_parts,
                 warnings: LogLimiter::default(),
             }),
-            deferring: Notify::new(),
+            deferring: Arc::default(),
             peers: DashMap::with_hasher(FixedState::default()),
         }
     }
@@ -158,8 +158,11 @@ impl StreamTransport {
         loop {
             self.deferring.notified().await;
             self.shared.node.clock.sleep(DEFERRAL).await;
+            let now = self.shared.node.clock.monotonic();
             for peer in &self.peers {
-                peer.link.flush();
+                if peer.link.flush(now) {
+                    self.deferring.notify_one();
+                }
             }
         }
     }
@@ -248,7 +251,12 @@ impl PeerTransport for StreamTransport {
             let peer = Arc::new(PeerLink {
                 node_id: *node_id,
                 link: Link::new(
-                    LinkLimits {
+                    LinkSettings {
+                        want_flush: {
+                            let deferring = Arc::clone(&self.deferring);
+                            Box::new(move || deferring.notify_one())
+                        },
+                        own: self.shared.config.own,
                         queue_bytes_max: self.shared.config.queue_bytes_max,
                         stall_timeout: self.shared.config.stall_timeout,
                     },
@@ -278,7 +286,7 @@ impl PeerTransport for StreamTransport {
     fn submit(
         &self,
         peer: NodeId,
-        operation: Operation,
+        mut operation: Operation,
         now: Now,
         is_awaited: bool,
     ) -> Result<(), NotSent> {
@@ -288,6 +296,7 @@ impl PeerTransport for StreamTransport {
             shared.node.completions.complete(operation.token, answer);
             return Ok(());
         }
+        shared.make_sendable(&mut operation);
         let peer = self.peers.get(&peer).ok_or(NotSent::Disconnected)?;
         match self.queue(&peer, [operation], now, is_awaited).pop() {
             Some((_token, refusal)) => Err(refusal),
@@ -311,13 +320,14 @@ impl PeerTransport for StreamTransport {
     fn submit_together(
         &self,
         peer: NodeId,
-        operations: Vec<Operation>,
+        mut operations: Vec<Operation>,
         now: Now,
         is_awaited: bool,
     ) -> Vec<u64> {
         if operations.is_empty() {
             return Vec::new();
         }
+        (operations.iter_mut()).for_each(|it| self.shared.make_sendable(it));
         let Some(peer) = self.peers.get(&peer) else {
             return operations.iter().map(|it| it.token).collect();
         };
@@ -411,10 +421,12 @@ impl PeerTransport for StreamTransport {
             cursor: page.cursor,
             bytes_max: u32::try_from(page.bytes_max).unwrap_or(u32::MAX),
             held: page.held.terms().to_vec(),
+            accepts_trees: shared.node.replica.staging().is_supported(),
         };
         self.call(peer.node_id, request, Connection::pull_slots, |response| {
             Ok(Page {
                 remnants: wire::decode_remnants(&response),
+                references: wire::decode_references(&response.references),
                 records: response.records,
                 next_cursor: response.next_cursor,
             })
@@ -503,6 +515,14 @@ impl PeerTransport for StreamTransport {
         })
     }
 
+    fn fetch(
+        &self,
+        peer: NodeId,
+        request: peer::FetchRequest,
+    ) -> BoxFuture<Result<peer::FetchResponse, CallError>> {
+        self.call(peer, move |_, _| request, Connection::fetch, Ok)
+    }
+
     fn deliver(&self, peer: NodeId, delivery: HintBatch) -> BoxFuture<Result<Vec<u32>, CallError>> {
         let request = move |shared: &Shared, target: PeerTarget| peer::DeliverRequest {
             sender: shared.node.boot.load(Ordering::Acquire),
@@ -553,6 +573,29 @@ impl PeerTransport for StreamTransport {
 }
 
 impl Shared {
+    /// Replaces the tree of a write by a flat value while a member runs an older release, and else by a reference if it
+    /// is large.
+    #[inline]
+    fn make_sendable(&self, operation: &mut Operation) {
+        if let Kind::Write {
+            record,
+            substitute: substitute @ None,
+            ..
+        } = &mut operation.kind
+            && let Some(Value::Tree(_)) = record.value()
+        {
+            let staging = self.node.replica.staging();
+            if let Some(flat) = (!staging.is_supported())
+                .then(|| wire::flattened(record))
+                .flatten()
+            {
+                *record = flat;
+            } else if staging.large_tree(record).is_some() {
+                *substitute = Some(Arc::new(Substitute::Reference(self.config.own)));
+            }
+        }
+    }
+
     /// Executes an operation on the node's own store.
     fn execute_own(&self, operation: &Operation, now: Now) -> OperationReply {
         let answer = self.node.replica.handle(operation, now);
@@ -674,6 +717,8 @@ impl Shared {
             hybrid: Arc::clone(&node.hybrid),
             metrics: Arc::clone(&node.metrics),
             wal: node.wal.clone(),
+            staging: Arc::clone(node.replica.staging()),
+            own: self.config.own,
             sender: node.boot.load(Ordering::Acquire),
         }
     }

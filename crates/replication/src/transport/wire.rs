@@ -1,10 +1,12 @@
 //! Encodes operations and answers as protobuf messages.
 
 mod operations;
+mod references;
 mod remnants;
 mod updates;
 
-pub use operations::{Batch, decode_batch, put_operation, read_batch};
+pub use operations::{Batch, decode_batch, put_accepts_trees, put_operation, read_batch};
+pub use references::{decode_references, encode_references, flattened, sendable_reply};
 pub(super) use remnants::decode_database;
 pub use remnants::{decode_flushed, decode_remnants, encode_flushed, encode_remnants};
 
@@ -20,6 +22,7 @@ use crate::{
         slot::{Carry, Vote},
     },
     store::{Absence, Body, Form, MissCause, Record, Value},
+    tree::Tree,
     version::{Stamp, Version},
 };
 
@@ -43,6 +46,8 @@ pub enum Malformed {
     RecordKind { kind: i32 },
     #[error("a patch has no base, or a write that is no patch has one")]
     Base,
+    #[error("a tree is incomplete")]
+    Tree,
     #[error("an update has no change")]
     NoChange,
     #[error("the fields of an operation are truncated, unknown or not in order")]
@@ -279,13 +284,14 @@ pub(super) fn decode_configuration(configuration: peer::Configuration) -> SlotCo
     }
 }
 
-fn encode_record(record: Record) -> peer::Record {
+pub fn encode_record(record: Record) -> peer::Record {
     let (kind, value) = match record.body {
         Body::Tombstone => (peer::record::Kind::Tombstone, Bytes::new()),
-        Body::Value(Value { bytes, form }) => match form {
+        Body::Value(Value::Flat { bytes, form }) => match form {
             Form::Text => (peer::record::Kind::Text, bytes),
             Form::Bytes => (peer::record::Kind::Bytes, bytes),
         },
+        Body::Value(Value::Tree(tree)) => (peer::record::Kind::Tree, tree.encode().into()),
     };
     peer::Record {
         stamp: record.version.stamp.raw(),
@@ -296,9 +302,9 @@ fn encode_record(record: Record) -> peer::Record {
     }
 }
 
-fn decode_record(record: peer::Record) -> Result<Record, Malformed> {
-    let version = decode_version(&record);
-    let form = match record.kind() {
+pub fn decode_record(record: peer::Record) -> Result<Record, Malformed> {
+    let (version, kind, bytes) = (decode_version(&record), record.kind(), record.value);
+    let value = match kind {
         peer::record::Kind::Tombstone => {
             return Ok(Record {
                 version,
@@ -306,8 +312,17 @@ fn decode_record(record: peer::Record) -> Result<Record, Malformed> {
                 body: Body::Tombstone,
             });
         }
-        peer::record::Kind::Text => Form::Text,
-        peer::record::Kind::Bytes => Form::Bytes,
+        peer::record::Kind::Text => Value::Flat {
+            bytes,
+            form: Form::Text,
+        },
+        peer::record::Kind::Bytes => Value::Flat {
+            bytes,
+            form: Form::Bytes,
+        },
+        peer::record::Kind::Tree => {
+            Value::Tree(Tree::patched(None, &bytes).ok_or(Malformed::Tree)?)
+        }
         peer::record::Kind::VersionOnly
         | peer::record::Kind::Ghost
         | peer::record::Kind::Unsure => {
@@ -317,25 +332,22 @@ fn decode_record(record: peer::Record) -> Result<Record, Malformed> {
     Ok(Record {
         version,
         expires_at: Some(record.expires_at).filter(|at| *at > 0),
-        body: Body::Value(Value {
-            bytes: record.value,
-            form,
-        }),
+        body: Body::Value(value),
     })
 }
 
-pub(super) const fn encode_ballot(version: Version) -> peer::Ballot {
+pub const fn encode_ballot(version: Version) -> peer::Ballot {
     peer::Ballot {
         stamp: version.stamp.raw(),
         writer: version.writer,
     }
 }
 
-pub(super) const fn decode_ballot(ballot: peer::Ballot) -> Version {
+pub const fn decode_ballot(ballot: peer::Ballot) -> Version {
     Version::new(Stamp::from_raw(ballot.stamp), ballot.writer)
 }
 
-fn encode_version(version: Version) -> peer::Record {
+pub(crate) fn encode_version(version: Version) -> peer::Record {
     peer::Record {
         stamp: version.stamp.raw(),
         writer: version.writer,
@@ -363,9 +375,10 @@ fn decode_absence(record: &peer::Record) -> Result<Absence, Malformed> {
         peer::record::Kind::Tombstone => Ok(Absence::Gone(version)),
         peer::record::Kind::Ghost => Ok(Absence::Ghost(version)),
         peer::record::Kind::Unsure => Ok(Absence::Unsure(version)),
-        peer::record::Kind::Text | peer::record::Kind::Bytes | peer::record::Kind::VersionOnly => {
-            Err(Malformed::RecordKind { kind: record.kind })
-        }
+        peer::record::Kind::Text
+        | peer::record::Kind::Bytes
+        | peer::record::Kind::Tree
+        | peer::record::Kind::VersionOnly => Err(Malformed::RecordKind { kind: record.kind }),
     }
 }
 

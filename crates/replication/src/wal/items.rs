@@ -11,7 +11,8 @@ use crate::{
 };
 
 const VALUE: u8 = 1;
-const PATCH: u8 = 2;
+/// Only in format version 1.
+const BYTE_PATCH: u8 = 2;
 const TOMBSTONE: u8 = 3;
 const GHOST: u8 = 4;
 const PROMISE: u8 = 5;
@@ -26,6 +27,8 @@ pub(super) const COMMANDS: u8 = 13;
 pub(super) const MARKS: u8 = 14;
 const CLOCK: u8 = 15;
 const END: u8 = 16;
+const CHANGES: u8 = 17;
+const TREE_PART: u8 = 18;
 /// A reader skips unknown kinds from this one on.
 const OPTIONAL: u8 = 128;
 pub(super) const FORMER_BOOTS: u8 = 128;
@@ -49,10 +52,31 @@ pub(super) const VALUE_OVERHEAD_BYTES: u64 = 34;
 pub(super) const TOMBSTONE_OVERHEAD_BYTES: u64 = 21;
 pub(super) const GHOST_BYTES: u64 = 31;
 
+/// The first `count` parts of the tree with this id.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Parts {
+    pub(super) id: u64,
+    pub(super) count: u32,
+}
+
+/// The value to which changes apply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Base {
+    EmptyTree,
+    /// The key's value with this version.
+    Stored(Version),
+    /// A tree that earlier items have appended in parts.
+    Logged(Parts),
+}
+
 pub(super) enum Decoded<'a> {
     Store(Item<'a>),
     /// A value whose bytes are the difference to the key's value with this version.
-    Patch(ValueItem<'a>, Version),
+    BytePatch(ValueItem<'a>, Version),
+    /// A value whose bytes are its changes since the base (see `patch`).
+    Changes(ValueItem<'a>, Base),
+    /// The key, and the changes that append a part to the tree that is [`Base::Logged`].
+    TreePart(&'a [u8], Parts, &'a [u8]),
     /// An item for `super::state` to decode: its kind and its body.
     State(u8, &'a [u8]),
     /// The WAL has all of a part from this position on. See `super::schedule`.
@@ -130,10 +154,39 @@ fn number_of<T: PartialEq>(all: &[T], one: T) -> u8 {
     all.iter().position(|it| *it == one).unwrap_or(0) as u8
 }
 
-pub(super) fn put_patch(out: &mut Vec<u8>, patch: &ValueItem<'_>, base: Version) {
-    put(out, PATCH, |out| {
-        put_version(out, base);
-        put_value(out, patch);
+fn put_parts(out: &mut Vec<u8>, parts: Parts) {
+    out.put_u64_le(parts.id);
+    out.put_u32_le(parts.count);
+}
+
+fn parts(body: &mut Fields<'_>) -> Option<Parts> {
+    let (id, count) = (body.u64()?, body.u32()?);
+    Some(Parts { id, count })
+}
+
+pub(super) fn put_changes(out: &mut Vec<u8>, item: &ValueItem<'_>, base: Base) {
+    put(out, CHANGES, |out| {
+        match base {
+            Base::EmptyTree => out.push(0),
+            Base::Stored(version) => {
+                out.push(1);
+                put_version(out, version);
+            }
+            Base::Logged(parts) => {
+                out.push(2);
+                put_parts(out, parts);
+            }
+        }
+        put_value(out, item);
+    });
+}
+
+/// Appends the part of a tree that follows the parts `before`.
+pub(super) fn put_tree_part(out: &mut Vec<u8>, key: &[u8], before: Parts, changes: &[u8]) {
+    put(out, TREE_PART, |out| {
+        put_parts(out, before);
+        put_bytes(out, key);
+        out.extend_from_slice(changes);
     });
 }
 
@@ -179,9 +232,22 @@ pub(super) fn next<'a>(items: &mut Fields<'a>) -> Option<Decoded<'a>> {
         CUTOFF => Item::Bound(Bound::Cutoff, Slot(body.u16()?), body.version()?),
         DROP_SLOT => Item::DropSlot(Slot(body.u16()?)),
         FLUSH => Item::Flush(Database::new(body.u8()?)?, body.version()?),
-        PATCH => {
+        BYTE_PATCH => {
             let base = body.version()?;
-            return Some(Decoded::Patch(value(body)?, base));
+            return Some(Decoded::BytePatch(value(body)?, base));
+        }
+        CHANGES => {
+            let base = match body.u8()? {
+                0 => Base::EmptyTree,
+                1 => Base::Stored(body.version()?),
+                2 => Base::Logged(parts(&mut body)?),
+                _ => return None,
+            };
+            return Some(Decoded::Changes(value(body)?, base));
+        }
+        TREE_PART => {
+            let (before, key) = (parts(&mut body)?, body.bytes()?);
+            return Some(Decoded::TreePart(key, before, body.0));
         }
         SLOT_STATE | ROSTER | COMMANDS | MARKS | FORMER_BOOTS => {
             return Some(Decoded::State(kind, body.0));

@@ -9,18 +9,21 @@ use futures_util::future::join_all;
 use shard_cache_membership::identity::BootId;
 
 use super::{
+    byte_patch,
     disk::{self, Disk},
     fields::Fields,
-    items::{self, COMMANDS, Decoded, FORMER_BOOTS, MARKS, ROSTER, SLOT_STATE},
+    items::{self, Base, COMMANDS, Decoded, FORMER_BOOTS, MARKS, ROSTER, SLOT_STATE},
     reader::{self, ReadError, Segments, Tail},
     schedule::Schedule,
     segment::Header,
     state::{self, Marks, SavedRing},
+    trees::Snapshots,
 };
 use crate::{
     patch,
     ring::{operator_commands::OperatorCommands, table::SavedSlot},
-    store::{Item, Restorer, Store},
+    store::{Item, Restorer, Store, Value},
+    tree::Tree,
     version::Stamp,
 };
 
@@ -81,6 +84,7 @@ struct Latest {
     has_ended: bool,
     /// The number of segments at the end whose recoveries were interrupted.
     interrupted: usize,
+    snapshots: Snapshots,
 }
 
 /// Loads a WAL into an empty store, on all threads of the disk. After an error, the store has an arbitrary part of it.
@@ -160,12 +164,44 @@ impl Latest {
                     restorer.push(item);
                 }
             }
-            Decoded::Patch(value, base) => {
+            Decoded::BytePatch(item, base) => {
                 self.records += 1;
-                self.newest = self.newest.max(value.version.stamp);
-                let patch = |base: &[u8]| patch::patched(base, value.bytes);
+                self.newest = self.newest.max(item.version.stamp);
+                let patched = |base: Option<Value>| {
+                    let (bytes, form) = (
+                        byte_patch::patched(base?.flat()?, item.bytes)?.into(),
+                        item.form,
+                    );
+                    Some(Value::Flat { bytes, form })
+                };
                 if let Some(restorer) = restorer {
-                    restorer.push_change(value, base, patch);
+                    restorer.push_computed(item, Some(base), patched);
+                }
+            }
+            Decoded::Changes(item, base) => {
+                self.records += 1;
+                self.newest = self.newest.max(item.version.stamp);
+                let of_tree = |tree| Tree::patched(tree, item.bytes).map(Value::Tree);
+                match (restorer, base) {
+                    (None, _) => {}
+                    (Some(restorer), Base::EmptyTree) => {
+                        restorer.push_computed(item, None, |_| of_tree(None))
+                    }
+                    (Some(restorer), Base::Stored(version)) => {
+                        restorer.push_computed(item, Some(version), |base| {
+                            patch::patched(base?, item.bytes)
+                        });
+                    }
+                    (Some(restorer), Base::Logged(parts)) => {
+                        restorer.push_computed(item, None, |_| {
+                            of_tree(Some(self.snapshots.take(parts)?))
+                        });
+                    }
+                }
+            }
+            Decoded::TreePart(key, before, changes) => {
+                if restorer.is_some_and(|it| it.owns(key)) {
+                    self.snapshots.add_part(before, changes);
                 }
             }
             Decoded::State(SLOT_STATE, body) => {

@@ -7,6 +7,7 @@
 
 mod aside;
 mod buffer;
+mod byte_patch;
 mod directory;
 mod disk;
 mod fields;
@@ -24,6 +25,9 @@ mod segment;
 mod state;
 #[cfg(test)]
 mod tests;
+mod tree_room;
+mod tree_writer;
+mod trees;
 mod upkeep;
 mod writer;
 
@@ -50,6 +54,7 @@ pub use self::{
     schedule::SizeLimit,
     segment::{FORMAT_VERSION, Header, Identity},
     state::{Marks, SavedPeer, SavedRing},
+    trees::LoggedTree,
     upkeep::CheckpointSlot,
 };
 use self::{
@@ -88,6 +93,7 @@ struct Shared {
     /// The body of the last roster, commands, marks and former boot ids, by the kind of their item.
     state: Mutex<BTreeMap<u8, Vec<u8>>>,
     marks: Mutex<Marks>,
+    checkpoint: Mutex<Option<upkeep::Checkpoint>>,
 }
 
 impl Wal {
@@ -107,6 +113,7 @@ impl Wal {
             synced_at: Mutex::new(clock.monotonic()),
             state: Mutex::default(),
             marks: Mutex::default(),
+            checkpoint: Mutex::default(),
             writer: Arc::new(Writer::new(disk, (identity, limit), clock, metrics)),
         })))
     }

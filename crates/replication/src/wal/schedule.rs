@@ -93,7 +93,7 @@ impl Schedule {
 
     /// Makes all parts due that need items before a position.
     pub(super) fn rewrite_before(&mut self, position: u64) {
-        self.due_before = position;
+        self.due_before = self.due_before.max(position);
     }
 
     pub(super) fn is_rewriting(&self) -> bool {

@@ -4,6 +4,7 @@ mod aside;
 mod faults;
 mod format;
 mod successors;
+mod trees;
 
 use std::time::Duration;
 
@@ -152,7 +153,7 @@ fn value(number: u64, bytes: Vec<u8>) -> Record {
     Record {
         version: version(number),
         expires_at: None,
-        body: Body::Value(Value { bytes, form }),
+        body: Body::Value(Value::Flat { bytes, form }),
     }
 }
 
@@ -168,11 +169,16 @@ fn change(store: &Store, step: u64, random: &mut StdRng) {
             store.raise_cutoff(key.slot(SLOTS), version(step / 2));
         }
         50..100 => {
-            // The WAL stores large values of updates as differences.
-            let (key, mut bytes) = (self::key(step % 2), vec![b'x'; 5000]);
-            bytes[step as usize % 5000] = b'y';
+            // The WAL stores the changes of a tree.
+            let key = self::key(step % 2);
+            let held = store
+                .held_value(&key, None)
+                .and_then(|it| it.value().cloned());
+            let base = held.filter(|it| it.tree().is_some());
+            let base = base.unwrap_or_else(|| Value::string(vec![b'x'; 5000].into(), Form::Text));
+            let body = Body::Value(base.overwritten(step as usize % 5000, (b"y", Form::Text), 0));
             if store.promise(&key, version(step), NOW).is_ok() {
-                store.update(&key, value(step, bytes), NOW);
+                store.update(&key, Record { body, ..record }, NOW);
             }
         }
         kind => {

@@ -9,6 +9,8 @@ use super::{
     Shared,
     buffer::lock,
     disk, items,
+    schedule::SizeLimit,
+    trees::PartWriter,
     writer::{Output, State},
 };
 use crate::{
@@ -35,6 +37,16 @@ const SLOT_BYTES: u64 = 128;
 
 /// Appends the state and the data of a slot.
 pub type CheckpointSlot = Arc<dyn Fn(Slot) + Send + Sync>;
+
+/// A checkpoint that has begun. It takes several slices if its slot has large trees.
+pub(super) struct Checkpoint {
+    generation: u64,
+    part: u16,
+    /// The position at which it began.
+    from: u64,
+    /// The tree that is being written.
+    tree: Option<PartWriter>,
+}
 
 impl Shared {
     pub(super) async fn sync_regularly(self: Arc<Self>) {
@@ -120,11 +132,19 @@ impl Shared {
     /// Writes some checkpoints if they are due. Returns the pause before the next call.
     pub(super) fn write_slice(&self, store: &Store, slot: &dyn Fn(Slot)) -> Duration {
         let (writer, live) = (&self.writer, self.live_bytes(store));
+        writer.trees.live_bytes.store(live, SeqCst);
         writer.write();
         let is_due = !self.is_recovering.load(SeqCst) && self.plan(&mut writer.output(), live);
+        let is_due = is_due || lock(&self.checkpoint).is_some();
         let until = writer.buffer.appended() + SLICE_BYTES.min(writer.limit.segment_bytes(live));
         for _ in (0..SLICE_PARTS).take_while(|_| is_due && writer.buffer.appended() < until) {
-            self.write_checkpoint(store, slot);
+            let running = lock(&self.checkpoint).take();
+            if running.is_none() && self.next_slot().is_some_and(|it| self.awaits_snapshot(it)) {
+                writer.write();
+                return SLICE_PAUSE;
+            }
+            let running = running.or_else(|| self.begin_checkpoint(store, slot));
+            *lock(&self.checkpoint) = running.and_then(|it| self.continue_checkpoint(it, store));
         }
         writer.write();
         match (is_due, writer.is_crowded.load(SeqCst)) {
@@ -136,7 +156,16 @@ impl Shared {
 
     /// Updates the state of the WAL for data of `live` bytes. Returns whether a checkpoint is due.
     fn plan(&self, output: &mut Output, live: u64) -> bool {
-        let (writer, limit) = (&self.writer, self.writer.limit);
+        let writer = &self.writer;
+        // The schedule takes all parts to have the same size, so the largest tree needs room of its own.
+        let max = writer
+            .limit
+            .max
+            .saturating_sub(writer.trees.largest.load(SeqCst).min(live / 4));
+        let limit = SizeLimit {
+            max,
+            ..writer.limit
+        };
         let now = writer.clock.now();
         match output.state {
             State::Open(_) if !limit.fits(live) => {
@@ -187,28 +216,79 @@ impl Shared {
         !awaits_deletion && files.schedule.is_due(files.end, live, limit)
     }
 
-    fn write_checkpoint(&self, store: &Store, slot: &dyn Fn(Slot)) {
+    fn next_slot(&self) -> Option<Slot> {
+        let State::Open(files) = &self.writer.output().state else {
+            return None;
+        };
+        Some(Slot(files.schedule.next()))
+    }
+
+    /// Appends the next part, except for its large trees.
+    pub(super) fn begin_checkpoint(
+        &self,
+        store: &Store,
+        slot: &dyn Fn(Slot),
+    ) -> Option<Checkpoint> {
         let writer = &self.writer;
         let output = writer.output();
         let State::Open(files) = &output.state else {
-            return;
+            return None;
         };
         let (generation, part, from) = (output.generation, files.schedule.next(), files.end);
         let is_slot = part < output.identity.slots;
         drop(output);
         if is_slot {
+            writer
+                .trees
+                .forget(|key| key.slot(self.slots) == Slot(part));
             slot(Slot(part));
         } else {
             let flushed = store.flushed().into_iter();
             flushed.for_each(|(database, version)| writer.append(Item::Flush(database, version)));
             self.repeat_state();
         }
+        let tree = None;
+        Some(Checkpoint {
+            generation,
+            part,
+            from,
+            tree,
+        })
+    }
+
+    /// Appends the next piece of a large tree. Returns `None` if it has ended the checkpoint instead.
+    pub(super) fn continue_checkpoint(
+        &self,
+        mut checkpoint: Checkpoint,
+        store: &Store,
+    ) -> Option<Checkpoint> {
+        let writer = &self.writer;
+        let deferred = || lock(&writer.trees.deferred).pop_front();
+        let next = || deferred().map(|(key, tree)| writer.trees.begin(key, tree));
+        let parts = checkpoint.tree.take().or_else(next);
         let mut output = writer.output();
-        let is_current = output.generation == generation;
-        if let (State::Open(files), true) = (&mut output.state, is_current) {
-            (writer.buffer).append(|out| items::put_checkpoint(out, part, from));
-            files.schedule.complete(from);
+        let is_current = output.generation == checkpoint.generation;
+        let (State::Open(files), true) = (&mut output.state, is_current) else {
+            lock(&writer.trees.deferred).clear();
+            return None;
+        };
+        let Some(mut parts) = parts else {
+            (writer.buffer)
+                .append(|out| items::put_checkpoint(out, checkpoint.part, checkpoint.from));
+            files.schedule.complete(checkpoint.from);
+            return None;
+        };
+        drop(output);
+        if let Some(bytes) = parts.append(&writer.trees, &writer.buffer) {
+            writer.checkpoint_bytes.fetch_add(bytes as u64, SeqCst);
+            checkpoint.tree = Some(parts);
+        } else {
+            // The log has the patches since the snapshot, but a restore may lack their base.
+            store.checkpoint_tree(parts.logged.key(), |item, tree| {
+                writer.put_checkpoint_changes(item, parts.logged.changes_to(tree));
+            });
         }
+        Some(checkpoint)
     }
 
     /// The size of a checkpoint of all parts.

@@ -20,17 +20,18 @@ use super::{
     buffer::{Buffer, lock},
     disk::Disk,
     files::Files,
-    items,
+    items::{self, Base},
     retire::Retirement,
     schedule::SizeLimit,
     segment::{FORMAT_VERSION, FRAME_HEADER_BYTES, Header, Identity},
+    trees::Trees,
 };
 use crate::{
     clock::{Clock, Monotonic},
-    patch,
     ring::roster::GIVEN_UP_MARK_MULTIPLE,
-    store::{Item, ItemSink, ValueItem},
+    store::{Item, ItemSink, Value, ValueItem},
     telemetry::{Metrics, WalSource},
+    tree::Tree,
     version::Version,
 };
 
@@ -83,13 +84,14 @@ pub(super) struct Writer {
     pub(super) limit: SizeLimit,
     machine_boot: String,
     pub(super) buffer: Buffer,
+    pub(super) trees: Trees,
     output: Mutex<Output>,
     syncing: Mutex<()>,
     /// The appended bytes that need no further write, and those that need no further sync.
     pub(super) written: AtomicU64,
     pub(super) synced: AtomicU64,
     /// The appended bytes of checkpoints, as far as the metrics do not have them yet.
-    checkpoint_bytes: AtomicU64,
+    pub(super) checkpoint_bytes: AtomicU64,
     /// The synced position. It never falls, and exceeds the end of each WAL that was given up.
     pub(super) durable_mark: AtomicU64,
     /// Whether writes must wait, because the WAL is near its limit.
@@ -116,6 +118,7 @@ impl Writer {
             metrics,
             limit,
             buffer: Buffer::new(),
+            trees: Trees::new(),
             output: Mutex::new(Output {
                 state: State::Loading { is_outdated: false },
                 identity,
@@ -153,6 +156,15 @@ impl Writer {
         if self.buffer.append(put) > BUFFER_BYTES_MAX {
             self.write();
         }
+    }
+
+    /// As [`Self::put`], for the items of a checkpoint.
+    pub(super) fn put_for_checkpoint(&self, put: impl FnOnce(&mut Vec<u8>)) {
+        self.put(|out| {
+            let before = out.len();
+            put(out);
+            (self.checkpoint_bytes).fetch_add((out.len() - before) as u64, SeqCst);
+        });
     }
 
     #[inline]
@@ -332,6 +344,7 @@ impl Writer {
         }
         self.end(output, State::Loading { is_outdated: true });
         self.write_buffer(output);
+        self.trees.forget(|_| true);
         let header = self.header(&output.identity, starts_empty);
         let start = self.durable_mark.load(SeqCst).max(1);
         let retired = self.retire(output);
@@ -348,26 +361,22 @@ impl ItemSink for Writer {
         self.put(|out| items::put_item(out, &item));
     }
 
-    fn append_change(&self, value: ValueItem<'_>, (version, base): (Version, &[u8])) {
-        match patch::difference(base, value.bytes).as_deref() {
-            Some(bytes) => {
-                self.put(|out| items::put_patch(out, &ValueItem { bytes, ..value }, version))
-            }
-            None => self.append(Item::Value(value)),
-        }
+    fn append_large(&self, item: ValueItem<'_>, value: &Value, base: Option<(Version, Value)>) {
+        self.put_large(item, value, base);
+    }
+
+    fn append_changes(&self, item: ValueItem<'_>, base: Version) {
+        self.put(|out| items::put_changes(out, &item, Base::Stored(base)));
+    }
+
+    fn append_checkpoint_tree(&self, item: ValueItem<'_>, tree: &Tree) {
+        self.put_checkpoint_tree(item, tree);
     }
 
     fn append_checkpoint(&self, all: &[Item<'_>]) {
         // Requests wait for the buffer's lock, so it is released now and then.
         for some in all.chunks(64) {
-            self.buffer.append(|out| {
-                let before = out.len();
-                some.iter().for_each(|item| items::put_item(out, item));
-                (self.checkpoint_bytes).fetch_add((out.len() - before) as u64, SeqCst);
-            });
-        }
-        if self.buffer.len() > BUFFER_BYTES_MAX {
-            self.write();
+            self.put_for_checkpoint(|out| some.iter().for_each(|item| items::put_item(out, item)));
         }
     }
 }

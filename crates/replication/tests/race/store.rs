@@ -75,7 +75,7 @@ fn version(millis: u64) -> Version {
 /// A value that contains the time of its version.
 fn value(millis: u64) -> Record {
     let bytes = Bytes::copy_from_slice(&millis.to_le_bytes());
-    let body = Body::Value(Value {
+    let body = Body::Value(Value::Flat {
         bytes,
         form: Form::Bytes,
     });

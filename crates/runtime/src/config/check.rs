@@ -7,7 +7,7 @@ use shard_cache_membership::config::{AgentConfig, DOWN_MEMORY_MAX, Profile};
 
 use super::{
     durations::format_duration,
-    fields::{Config, GossipProfile, OnStop, SecurityMode, SyncPolicy},
+    fields::{Config, GossipProfile, OnStop, RESP_VALUE_BYTES_MAX, SecurityMode, SyncPolicy},
     sections_macro::{Section as _, Violation},
     units::format_size,
 };
@@ -15,6 +15,7 @@ use crate::version::DRIFT_MAX_MILLIS;
 
 /// Largest sum of key and value size, in bytes. It is below the size limit of messages between nodes.
 const ENTRY_BYTES_MAX: usize = 8 * 1024 * 1024;
+const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Time that `node.drain_timeout` must leave after `node.drain_notice` for the rest of a graceful shutdown. The node
 /// needs this time even if it has no data to hand over.
 const DRAIN_WORK_MIN: Duration = Duration::from_secs(4);
@@ -125,10 +126,24 @@ fn sizes(config: &Config, violations: &mut Violations) {
             size(key)
         )
     };
-    let fits = entry <= ENTRY_BYTES_MAX;
-    violations.require(fits, "server.cache.max_value_size", || {
-        format!("{} must be at most {}", sum(), size(ENTRY_BYTES_MAX))
+    violations.require(
+        value <= VALUE_BYTES_MAX,
+        "server.cache.max_value_size",
+        || format!("{} must be at most {}", size(value), size(VALUE_BYTES_MAX)),
+    );
+    violations.require(key < ENTRY_BYTES_MAX, "server.cache.max_key_size", || {
+        format!("{} must be less than {}", size(key), size(ENTRY_BYTES_MAX))
     });
+    if let Some(resp) = config.server.resp.max_value_size {
+        let fits = (1..=RESP_VALUE_BYTES_MAX).contains(&resp);
+        violations.require(fits, "server.resp.max_value_size", || {
+            format!(
+                "{} must be 1B to {}",
+                format_size(resp),
+                format_size(RESP_VALUE_BYTES_MAX)
+            )
+        });
+    }
     if let Some(memory) = cache.max_memory {
         violations.require(memory >= entry as u64, "server.cache.max_memory", || {
             format!(
@@ -139,7 +154,8 @@ fn sizes(config: &Config, violations: &mut Violations) {
         });
     }
     let queue = config.server.peer.queue_bytes_max;
-    let needed = entry.saturating_add(QUEUE_SLACK_BYTES);
+    // A larger value does not travel in one piece.
+    let needed = entry.min(ENTRY_BYTES_MAX).saturating_add(QUEUE_SLACK_BYTES);
     violations.require(queue >= needed, "server.peer.queue_bytes_max", || {
         format!(
             "{} is too small for the largest entry, which needs {}",
@@ -388,7 +404,7 @@ mod tests {
             ("server.http.port", |c| c.server.http.port = 8080),
             ("server.gossip.port", |c| c.server.gossip.port = 8081),
             ("server.cache.max_value_size", |c| {
-                c.server.cache.max_value_size = ENTRY_BYTES_MAX;
+                c.server.cache.max_value_size = VALUE_BYTES_MAX + 1;
             }),
             ("server.cache.max_memory", |c| {
                 c.server.cache.max_memory = Some(1024);

@@ -13,6 +13,9 @@ use super::{
     units,
 };
 
+/// Upper bound of `server.resp.max_value_size`.
+pub(super) const RESP_VALUE_BYTES_MAX: u64 = 512 * 1024 * 1024;
+
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 const HOUR: Duration = Duration::from_secs(3600);
@@ -148,6 +151,12 @@ sections! {
         #[check(rules::script_timeout)]
         #[serde(with = "units::duration")]
         pub script_timeout: Duration = Duration::from_millis(100),
+        /// Largest string or collection that Redis commands can create, at most 512MiB. One argument can have at most
+        /// 64MiB. Not set: a quarter of server.cache.max_memory, at most 512MiB, or server.cache.max_value_size if that
+        /// is larger or was set below 1MiB.
+        #[sample = "128MiB"]
+        #[serde(with = "units::optional_size")]
+        pub max_value_size: Option<u64> = None,
     }
 
     #[derive(Copy)]
@@ -198,7 +207,8 @@ sections! {
         #[sample = "100000"]
         #[serde(deserialize_with = "forms::optional_integer::<_, _, 0, 1_000_000_000_000>")]
         pub ghosts_max: Option<usize> = None,
-        /// Largest value. The node rejects larger ones. max_value_size + max_key_size must be at most 8MiB.
+        /// Largest value that gRPC and HTTP clients can write or read, at most 64MiB. For Redis clients, see
+        /// server.resp.max_value_size.
         #[check(rules::positive_size)]
         #[serde(with = "units::size")]
         pub max_value_size: usize = MIB,
@@ -494,7 +504,7 @@ sections! {
         /// takes 150 bytes and the size of the key. At the limit, updates of further keys fail with UNAVAILABLE.
         #[serde(deserialize_with = "forms::integer::<_, _, 1, 100_000_000>")]
         pub promises_max: usize = 65_536,
-        /// Values above this size stay on their owners: an update sends only the bytes that have changed, and an owner
+        /// Values above this size stay on their owners: an update sends only the parts that have changed, and an owner
         /// executes Redis commands that read a part of the value.
         #[serde(with = "units::size")]
         pub large_value_size: usize = 4 * KIB,
@@ -624,6 +634,19 @@ impl Config {
             .name
             .clone()
             .unwrap_or_else(|| format!("{}:{gossip_port}", machine::hostname()))
+    }
+
+    /// The effective `server.resp.max_value_size` of a node with this memory limit. `None` if
+    /// `server.cache.max_value_size` applies instead.
+    #[must_use]
+    pub fn resp_value_bytes_max(&self, memory_limit_bytes: u64) -> Option<usize> {
+        let (cache, usual) = (
+            self.server.cache.max_value_size,
+            Self::default().server.cache.max_value_size,
+        );
+        let share = (memory_limit_bytes / 4).min(RESP_VALUE_BYTES_MAX);
+        let default = Some(share).filter(|it| cache >= usual && *it > cache as u64);
+        usize::try_from(self.server.resp.max_value_size.or(default)?).ok()
     }
 
     /// Memory for entries, in bytes: `server.cache.max_memory`, or half of the memory of the machine or its cgroup.

@@ -313,7 +313,7 @@ labels! {
         /// The owner cannot answer until it has copied the slot, or until an unfinished atomic update of the key is
         /// completed or cancelled.
         Unsettled = "unsettled",
-        /// The owner lacked the value to which a patch applies. The write is sent again with the whole value.
+        /// The owner could not construct the value of a write. The node repeats the write with a reference.
         NoBase = "no_base",
         /// A Redis transaction on several keys holds the lease of the key. The request is sent again.
         Leased = "leased",

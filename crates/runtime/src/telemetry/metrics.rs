@@ -220,6 +220,18 @@ metrics! {
     repair_records: Counter,
     /// Bytes of records that this node copied from other owners, for anti-entropy.
     repair_bytes: Counter,
+    /// Fetches of large values from other nodes.
+    fetches: Counter,
+    /// Fetches that failed, because the source was unreachable or no longer had the version.
+    fetches_failed: Counter,
+    /// Bytes that this node has received in fetches of large values.
+    fetched_bytes: Counter,
+    /// Size of the large values that this node keeps for transfers, in bytes. They may share memory with stored values.
+    staged_bytes: Gauge,
+    /// Size of the recent patches that this node keeps for owners that have missed them, in bytes. At most 16 MiB.
+    backlog_bytes: Gauge,
+    /// Requests and commands that this node rejected because a value exceeded its size limit.
+    values_too_large: Counter,
     /// Keys that anti-entropy settled, or in a full cache found intact, after another owner had sent a value below this
     /// node's mark.
     repair_settled: Counter = "repair_keys_settled",

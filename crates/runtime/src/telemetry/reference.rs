@@ -102,8 +102,8 @@ Other values of labels that are not obvious:
   `handshakes` (there were too many TLS handshakes at once)
 - `replica_requests_total`: `newer` (the owner holds a newer version of the key), `wrong_config` (the owner and the
   coordinator know different owners of the slot), `drift` (a timestamp is too far ahead of a node's clock), `shed` (the
-  owner has no memory for the value), `no_base` (the owner lacks the value to which a patch applies, so the node sends
-  the whole value), `unsettled` (the owner first has to copy the slot, or an unfinished update of the
+  owner has no memory for the value), `no_base` (the owner lacks the value to which a patch or a reference applies, and
+  fetches it), `unsettled` (the owner first has to copy the slot, or an unfinished update of the
   key has to be completed), `leased` (a Redis transaction holds the lease of the key), `expired` (the deadline had passed
   when the request arrived), `unreachable` (the connection to the owner was lost, or its send queue was full)
 - `requests_shed_total`: `concurrency` (too many requests in progress), `cpu` (CPU utilisation too high), `transit` (no

@@ -2,8 +2,9 @@
 
 use super::{
     super::{
+        entry::Entry,
         row::ParseResult,
-        strings::{on_key, padded, store},
+        strings::{on_key, slice, store_part},
     },
     offset,
 };
@@ -51,6 +52,14 @@ impl Field {
     /// Length of the shortest string that contains the field.
     const fn end(self) -> usize {
         (self.offset + self.width).div_ceil(8)
+    }
+
+    /// The bytes of the string that contain the field, filled up with zeros, and the field's place in them.
+    fn window(self, entry: &Entry) -> Result<(Vec<u8>, Self), Fault> {
+        let mut bytes = slice(entry, self.offset / 8..self.end())?.to_vec();
+        bytes.resize(self.end() - self.offset / 8, 0);
+        let offset = self.offset % 8;
+        Ok((bytes, Self { offset, ..self }))
     }
 
     /// The 16 bytes that start at the field's first byte. Bytes past the end of the string count as 0.
@@ -183,18 +192,7 @@ fn operations(command: &Arguments) -> Result<Vec<Operation>, Fault> {
 
 pub(super) fn parse(command: &Arguments) -> ParseResult {
     let operations = operations(command)?;
-    let writes = operations.iter().filter(|it| it.action != Action::Get);
-    let Some(len_min) = writes.map(|it| it.field.end()).max() else {
-        return look(command, operations);
-    };
-    on_key(command, move |entry| {
-        // As in Redis, the string grows even if no number is stored.
-        let mut value = padded(entry, len_min)?;
-        let replies = operations.iter().map(|it| it.execute(&mut value));
-        let replies = replies.collect();
-        store(entry, value.into())?;
-        Ok(Reply::Array(replies))
-    })
+    execute_all(command, operations)
 }
 
 pub(super) fn parse_read_only(command: &Arguments) -> ParseResult {
@@ -204,14 +202,25 @@ pub(super) fn parse_read_only(command: &Arguments) -> ParseResult {
             "ERR BITFIELD_RO only supports the GET subcommand",
         ));
     }
-    look(command, operations)
+    execute_all(command, operations)
 }
 
-/// Builds the command for `operations` that are all GET.
-fn look(command: &Arguments, operations: Vec<Operation>) -> ParseResult {
+fn execute_all(command: &Arguments, operations: Vec<Operation>) -> ParseResult {
     on_key(command, move |entry| {
-        let value = entry.string()?.cloned().unwrap_or_default();
-        let numbers = operations.iter().map(|it| it.field.read(&value));
-        Ok(Reply::Array(numbers.map(Reply::count).collect()))
+        entry.string()?;
+        let replies = operations.iter().map(|operation| {
+            let (mut bytes, field) = operation.field.window(entry)?;
+            let reply = Operation {
+                field,
+                ..*operation
+            }
+            .execute(&mut bytes);
+            // As in Redis, the string grows even if no number is stored.
+            if operation.action != Action::Get {
+                store_part(entry, operation.field.offset / 8, &bytes)?;
+            }
+            Ok(reply)
+        });
+        replies.collect::<Result<_, _>>().map(Reply::Array)
     })
 }

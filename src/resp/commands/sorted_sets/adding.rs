@@ -1,14 +1,14 @@
 //! ZADD and ZINCRBY.
 
-use std::{cmp::Ordering, collections::BTreeMap};
+use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::{FEW, on_key, score, sort};
+use super::{on_key, score};
 use crate::{
     collections::SortedSet,
     resp::{
-        commands::row::ParseResult,
+        commands::{call::Call, entry::Entry, row::ParseResult},
         wire::{fault::Fault, parser::Arguments, reply::Reply},
     },
 };
@@ -121,48 +121,16 @@ fn add_all(
     condition: Condition,
     counts_changed: bool,
 ) -> ParseResult {
-    on_key(command, move |entry| {
-        let mut set = entry.sorted_set()?;
-        let Changes { added, changed } = if members.len() <= FEW {
-            add_few(&mut set, &members, condition)
-        } else {
-            add_many(&mut set, &members, condition)
-        };
-        if added + changed > 0 {
-            entry.put_sorted_set(set)?;
+    let add = move |set: &mut SortedSet| {
+        let mut changes = Changes::default();
+        for (score, member) in &members {
+            if condition == Condition::NONE || condition.holds(set.score(member), *score) {
+                changes.note(set.insert(member, *score), *score);
+            }
         }
-        Ok(Reply::Integer(if counts_changed {
-            added + changed
-        } else {
-            added
-        }))
-    })
-}
-
-fn add_few(set: &mut SortedSet, members: &[(f64, Bytes)], condition: Condition) -> Changes {
-    let mut changes = Changes::default();
-    for (score, member) in members {
-        if condition == Condition::NONE || condition.holds(set.score(member), *score) {
-            changes.note(set.insert(member, *score), *score);
-        }
-    }
-    changes
-}
-
-fn add_many(set: &mut SortedSet, members: &[(f64, Bytes)], condition: Condition) -> Changes {
-    let mut changes = Changes::default();
-    let mut scores: BTreeMap<Bytes, f64> = set.iter().collect();
-    for (score, member) in members {
-        let previous = scores.get(member).copied();
-        if condition.holds(previous, *score) {
-            scores.insert(member.clone(), *score);
-            changes.note(previous, *score);
-        }
-    }
-    let mut members: Vec<_> = scores.into_iter().collect();
-    sort(&mut members);
-    *set = SortedSet::from_sorted(&members);
-    changes
+        Reply::Integer(changes.added + i64::from(counts_changed) * changes.changed)
+    };
+    Ok(Call::adding(command, Entry::check_collections, add).into())
 }
 
 /// `ZINCRBY key increment member`

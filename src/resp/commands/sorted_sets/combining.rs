@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{replace, score, scored, sort};
 use crate::{
-    collections::{Set, SortedSet},
+    collections::{Collection as _, Set, SortedSet},
     resp::{
         commands::{
             call::Call,

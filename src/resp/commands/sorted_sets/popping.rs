@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::{on_key, ranges::select, scored};
+use crate::collections::Collection as _;
 use crate::resp::{
     commands::{call::Call, entry::Entry, row::ParseResult},
     wire::{fault::Fault, numbers::integer, parser::Arguments, reply::Reply},

@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::{on_key, on_sorted_set, replace, scored};
 use crate::{
-    collections::SortedSet,
+    collections::{Collection as _, SortedSet},
     resp::{
-        commands::{call::Call, row::ParseResult},
+        commands::{call::Call, entry::Entry, row::ParseResult},
         wire::{
             fault::Fault,
             numbers::{float, integer},
@@ -16,6 +16,7 @@ use crate::{
             reply::Reply,
         },
     },
+    store::Value,
 };
 
 /// Whether the limits of a range are ranks, scores or members.
@@ -259,15 +260,19 @@ impl Options {
 pub(super) fn range(command: &Arguments, form: Form) -> ParseResult {
     let options = Options::parse(command, 4, form)?;
     let (selection, has_scores) = (options.selection(command, 2)?, options.has_scores);
-    on_sorted_set(command, move |set| {
+    let counted = selection.clone();
+    let count = move |value: &Value| Some(counted.positions(&SortedSet::read(value).ok()?).len());
+    let list = move |entry: &mut Entry| {
+        let set = &entry.sorted_set()?;
         let (positions, is_reversed) = (selection.positions(set), selection.is_reversed);
-        if has_scores {
+        Ok(if has_scores {
             Reply::Pairs(select(set, positions, is_reversed, scored))
         } else {
             let member = |(member, _)| Reply::Bytes(member);
             Reply::Array(select(set, positions, is_reversed, member))
-        }
-    })
+        })
+    };
+    Ok(Call::listing(command, count, list).into())
 }
 
 /// `ZRANGESTORE destination source start stop`, with the options of ZRANGE except WITHSCORES.

@@ -93,8 +93,8 @@ pub(super) fn parse(command: &Arguments) -> ParseResult {
     let options = Options::parse(command);
     let names = vec![command.bytes(1), command.bytes(2)];
     Ok(Call::on_keys(command, names, move |entries| {
-        let string = |entry: &Entry| match entry.string() {
-            Ok(value) => Ok(value.cloned().unwrap_or_default()),
+        let string = |entry: &Entry| match entry.bytes() {
+            Ok(value) => Ok(value.unwrap_or_default()),
             Err(_) => Err(Fault::Other(
                 "ERR The specified keys must contain string values",
             )),

@@ -68,6 +68,7 @@ async fn exchange(
     let mut session = Session::new(sentinel, remote, local);
     let mut parser = Parser::new(Bounds {
         argument_bytes_max: COMMAND_BYTES_MAX,
+        argument_limit: "",
         command_bytes_max: COMMAND_BYTES_MAX,
     });
     let (mut input, mut command) = (BytesMut::new(), Arguments::default());

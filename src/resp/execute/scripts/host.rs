@@ -148,7 +148,7 @@ impl Host for SingleKey {
             Err(fault) => fault.into(),
             Ok(ParsedCommand::Call(call)) if call.uses_only(&self.name) => {
                 let reply = call.apply_to_one(&mut self.entry);
-                let value_bytes = self.entry.raw().map_or(0, Bytes::len);
+                let value_bytes = self.entry.accessed_bytes();
                 self.work.note_command(&call, value_bytes);
                 reply
             }
@@ -203,7 +203,8 @@ impl Keyspace {
         let keys: Vec<Key> = keys.collect::<Result<_, ApiError>>()?;
         let workspace = &mut self.state.workspace;
         let reply = workspace.apply(&keys, call);
-        self.work.note_command(call, workspace.bytes_of(&keys));
+        self.work
+            .note_command(call, workspace.bytes_of(&keys, Entry::accessed_bytes));
         if reply.is_none() {
             for key in &keys {
                 self.request(key);

@@ -74,7 +74,7 @@ impl Function for ConditionalChange {
     }
 
     fn payload_bytes(&self) -> usize {
-        self.new.value.as_ref().map_or(0, |value| value.bytes.len())
+        self.new.value.as_ref().map_or(0, crate::store::Value::size)
     }
 }
 
@@ -207,7 +207,7 @@ mod tests {
             expires_at: None,
             newest: present.newest,
             now_millis: 0,
-            value_bytes_max: 1,
+            limits: Default::default(),
         };
         change.apply(&input).new.is_some()
     }

@@ -158,7 +158,7 @@ impl Try<'_> {
                 self.state.reserve_memory();
                 self.state.answers.insert(asked, answer);
                 if self.state.workspace.is_too_large() {
-                    return Err(Unfinished::Failed(Fault::LargeValues.into()));
+                    return Err(Unfinished::Failed(self.state.workspace.size_fault().into()));
                 }
                 if clock.monotonic() >= end {
                     break;
@@ -175,7 +175,10 @@ impl Try<'_> {
         let Self {
             transaction, state, ..
         } = self;
-        let (mut missing, mut limit) = (Missing::default(), ReplyLimit::default());
+        let (mut missing, mut limit) = (
+            Missing::default(),
+            ReplyLimit::of_transaction(transaction.caller),
+        );
         let mut execute = |item: &Item| match item {
             Item::Answer(reply) => reply.clone(),
             Item::Call(keys, call) => state.workspace.apply(keys, call).unwrap_or(Reply::Null),
@@ -197,7 +200,7 @@ impl Try<'_> {
         if limit.is_exceeded() && transaction.is_exec {
             Err(Fault::LargeReplies)
         } else if state.workspace.is_too_large() {
-            Err(Fault::LargeValues)
+            Err(state.workspace.size_fault())
         } else if state.work.is_exceeded() {
             Err(Fault::SlowScripts)
         } else {
@@ -243,7 +246,7 @@ impl Try<'_> {
             }
             state.reserve_memory();
             if state.workspace.is_too_large() {
-                return Err(Unfinished::Failed(Fault::LargeValues.into()));
+                return Err(Unfinished::Failed(self.state.workspace.size_fault().into()));
             }
         }
         Ok(())

@@ -37,6 +37,9 @@ impl ValueBuilder<'_> {
             Reply::Error(text) => self.field(&self.state.fields.err, self.text(&*text)?)?,
             Reply::Integer(number) => Value::Integer(number),
             Reply::Bytes(bytes) => self.text(&bytes)?,
+            Reply::LongString(tree) => {
+                self.text(Vec::from_iter(tree.sequences()[0].pieces(0..tree.bytes())).concat())?
+            }
             Reply::Array(items) => self.array(items.into_iter().map(|item| self.reply(item)))?,
             Reply::Set(items) => self.set(items.into_iter().map(|item| self.reply(item)))?,
             Reply::Map(pairs) => {

@@ -3,10 +3,10 @@
 
 use super::*;
 
-/// A collection whose entries are named "0", "1", and so on.
+/// A packed collection whose entries are named "0", "1", and so on.
 fn sample(kind: Kind, entries: u32) -> Bytes {
     let names = (0..entries).map(|name| name.to_string());
-    match kind {
+    flatten(match kind {
         Kind::Hash => {
             let mut hash = Hash::default();
             for name in names {
@@ -35,11 +35,11 @@ fn sample(kind: Kind, entries: u32) -> Bytes {
             }
             set.into_value()
         }
-    }
+    })
 }
 
 /// Reads and changes a value that may be damaged. Entries may be missing, but nothing panics.
-fn use_damaged(value: &Bytes, at: usize) {
+fn use_damaged(value: &Value, at: usize) {
     let name = at.to_string();
     to_json(value);
     if let Ok(mut hash) = Hash::read(value) {
@@ -91,36 +91,36 @@ proptest! {
                 damaged[at] = byte;
             }
         }
-        use_damaged(&value.into(), at);
+        use_damaged(&flat(value), at);
     }
 }
 
 #[test]
 fn a_value_of_another_type_is_malformed() {
     for text in ["", "text", "\u{ff}sc-set\u{1}"] {
-        assert_eq!(kind_of(text.as_bytes()), None);
-        assert!(Set::read(&text.into()).is_err());
-        assert_eq!(to_json(&text.into()), None);
+        assert_eq!(kind_of(&flat(text)), None);
+        assert!(Set::read(&flat(text)).is_err());
+        assert_eq!(to_json(&flat(text)), None);
     }
-    assert!(List::read(&sample(Kind::Set, 3)).is_err());
+    assert!(List::read(&flat(sample(Kind::Set, 3))).is_err());
 }
 
 #[test]
 fn a_cut_value_is_malformed() {
     let value = sample(Kind::Set, 3);
-    assert!(Set::read(&value.slice(..value.len() - 1)).is_err());
+    assert!(Set::read(&flat(value.slice(..value.len() - 1))).is_err());
     let value = sample(Kind::Set, 50);
-    assert!(Set::read(&value.slice(..value.len() - 1)).is_err());
+    assert!(Set::read(&flat(value.slice(..value.len() - 1))).is_err());
 }
 
 #[test]
 fn reading_does_not_copy() {
     for entries in [3, 100] {
         let value = sample(Kind::Hash, entries);
-        let hash = Hash::read(&value).expect("it is a hash");
+        let hash = Hash::read(&flat(value.clone())).expect("it is a hash");
         let found = hash.get(b"2").expect("it is a field");
         assert!(value.as_ptr_range().contains(&found.as_ptr()));
-        assert_eq!(hash.into_value().as_ptr(), value.as_ptr());
+        assert_eq!(flatten(hash.into_value()).as_ptr(), value.as_ptr());
     }
 }
 
@@ -137,10 +137,11 @@ fn a_member_may_look_like_an_index() {
 #[test]
 fn the_last_field_of_an_older_release_may_end_with_an_index_of_the_other_fields() {
     let indexed = sample(Kind::Hash, 100);
-    let (fields, index) = indexed.split_at(indexed.len() - hash::LAYOUT.index_bytes(100));
+    // The end of the entries, two offsets for each field, the count, and the index mark.
+    let (fields, index) = indexed.split_at(indexed.len() - (4 + 800 + 4 + 8));
     let length = u32::try_from(index.len()).expect("it is short");
     let value = [fields, b"\0\0\0\x04last", &length.to_be_bytes(), index].concat();
-    let hash = Hash::read(&value.into()).expect("it is a hash");
+    let hash = Hash::read(&flat(value)).expect("it is a hash");
     assert_eq!(hash.len(), 101);
     assert_eq!(hash.get(b"last").as_deref(), Some(index));
 }
@@ -152,12 +153,12 @@ fn a_forged_index_does_not_repeat_a_large_entry() {
     for _ in 0..99 {
         list.push_back(b"");
     }
-    let mut value = list.into_value().to_vec();
+    let mut value = flatten(list.into_value()).to_vec();
     // The offsets end before the count and the index mark.
     let offsets = value.len() - 12 - 400..value.len() - 12;
     let first = u32::try_from(list::LAYOUT.mark.len()).expect("it is short");
     value[offsets].copy_from_slice(&first.to_be_bytes().repeat(100));
-    let list = List::read(&value.into()).expect("only the index is forged");
+    let list = List::read(&flat(value)).expect("only the index is forged");
     assert_eq!(list.iter().len(), 100);
     assert_eq!(
         list.iter().map(|element| element.len()).sum::<usize>(),
@@ -167,7 +168,7 @@ fn a_forged_index_does_not_repeat_a_large_entry() {
 
 #[test]
 fn collections_have_a_json_form() {
-    let json = |value: Bytes| to_json(&value).expect("it is a collection");
+    let json = |value: Value| to_json(&value).expect("it is a collection");
     let mut hash = Hash::default();
     hash.insert(b"b", b"\"text\"");
     hash.insert(b"a\xff", b"\xff");

@@ -8,7 +8,10 @@
 //! | 2 | length of the key | length of the key | slot |
 //! | 2 | length of the value | 0 | number of evictions before it, divided by 64 |
 
-use crate::version::{Stamp, Version};
+use crate::{
+    value::Form,
+    version::{Stamp, Version},
+};
 
 pub(super) const HEAD_BYTES: usize = 28;
 pub(super) const ALIGNMENT: usize = 4;
@@ -83,6 +86,14 @@ impl Head {
 
     pub(super) const fn is_value(&self) -> bool {
         !self.has(TOMBSTONE | GHOST)
+    }
+
+    pub(super) const fn form(&self) -> Form {
+        if self.has(TEXT) {
+            Form::Text
+        } else {
+            Form::Bytes
+        }
     }
 
     pub(super) fn expires_at(&self) -> Option<u64> {

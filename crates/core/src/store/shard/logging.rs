@@ -1,13 +1,14 @@
 //! Reports the changes and the contents of a shard to the write-ahead log.
 
 use super::{
-    Entry, Form, MissCause, Position, Probe, Shard,
-    head::{GHOST, Head, OWN, SEPARATE, TEXT, TOMBSTONE, UPDATED},
+    Entry, MissCause, Position, Probe, Shard,
+    head::{GHOST, Head, OWN, SEPARATE, TOMBSTONE, UPDATED},
     records::{Found, Stored, prefetch},
 };
 use crate::{
     key::Slot,
     store::item::{Bound, GhostItem, Item, ItemSink, ValueItem},
+    tree::Tree,
     version::Version,
 };
 
@@ -60,26 +61,39 @@ impl Shard {
             key: probe.bytes,
             version: entry.version,
             expires_at: entry.expires_at,
-            form: entry.value.form,
+            form: entry.value.form(),
             is_updated: entry.is_updated,
-            bytes: &entry.value.bytes,
+            bytes: entry.value.flat().map_or(&[], |it| it),
         };
         // Checkpoints omit values below the floor, so these cannot be a base.
         let is_base = |it: &Stored| {
             it.head.has(SEPARATE) && it.head.is_value() && Some(it.head.version) > self.floor(probe)
         };
-        match found.record.filter(|it| entry.is_updated && is_base(it)) {
-            Some(Stored { location, head, .. }) => {
-                let (_, base) = self.pages.contents(location, &head);
-                wal.append_change(value, (head.version, base));
-            }
-            None => wal.append(Item::Value(value)),
+        if entry.separate.is_none() {
+            return wal.append(Item::Value(value));
+        }
+        let base = found.record.filter(is_base);
+        let base = base.map(|it| (it.head.version, self.pages.value(it.location, &it.head)));
+        wal.append_large(value, entry.value, base);
+    }
+
+    /// See [`Store::checkpoint_tree`](crate::store::Store::checkpoint_tree).
+    pub(in crate::store) fn checkpoint_tree(
+        &self,
+        probe: &Probe,
+        log: impl FnOnce(ValueItem<'_>, &Tree),
+    ) {
+        if let Some(stored) = self.find(probe).record
+            && let Some(tree) = self.pages.tree(stored.location, &stored.head)
+            && let Some(Item::Value(item)) = self.item_of(&stored)
+        {
+            log(item, tree);
         }
     }
 
     /// Appends one page of a slot's contents, beginning at `from`. Returns where the next page begins.
     pub(in crate::store) fn checkpoint(&self, from: Position) -> Option<Position> {
-        let (slot, mut items) = (from.slot(), Vec::new());
+        let (slot, mut items, mut trees) = (from.slot(), Vec::new(), Vec::new());
         if from == Position::first(slot) {
             let bounds = [
                 (Bound::Floor, self.floor_of(slot)),
@@ -100,9 +114,19 @@ impl Shard {
                 break;
             }
             bytes += self.cost(&stored).bytes.max(stored.head.size());
-            items.extend(self.item_of(&stored));
+            match (
+                self.item_of(&stored),
+                self.pages.tree(stored.location, &stored.head),
+            ) {
+                (Some(Item::Value(item)), Some(tree)) => trees.push((item, tree)),
+                (item, _) => items.extend(item),
+            }
         }
-        self.wal.as_ref()?.append_checkpoint(&items);
+        let wal = self.wal.as_ref()?;
+        wal.append_checkpoint(&items);
+        for (item, tree) in trees {
+            wal.append_checkpoint_tree(item, tree);
+        }
         next
     }
 
@@ -130,7 +154,7 @@ impl Shard {
             key,
             version: head.version,
             expires_at: head.expires_at(),
-            form: [Form::Bytes, Form::Text][usize::from(head.has(TEXT))],
+            form: head.form(),
             is_updated: head.has(UPDATED),
             bytes,
         }))

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::head::{ALIGNMENT, DEAD, GHOST, HEAD_BYTES, Head, NEVER, SEPARATE};
 use crate::store::entry::Separate;
+use crate::{tree::Tree, value::Value};
 
 pub(super) const PAGE_BYTES: usize = 64 << 10;
 /// A page that begins with a larger record has twice the size, so that more records share its fixed cost.
@@ -148,12 +149,34 @@ impl Pages {
         (key, &rest[..head.value_bytes.into()])
     }
 
+    /// The tree of a record that has one.
+    #[inline]
+    pub(super) fn tree(&self, location: Location, head: &Head) -> Option<&Tree> {
+        let number = head.has(SEPARATE).then(|| self.separate_number(location))?;
+        self.separate[number].tree.as_ref()
+    }
+
+    /// Exchanges the tree of a separate record.
+    pub(super) fn replace_tree(&mut self, location: Location, tree: Option<Tree>) -> Option<Tree> {
+        let number = self.separate_number(location);
+        std::mem::replace(&mut self.separate[number].tree, tree)
+    }
+
     /// The value of a record, which stays valid after the record is removed.
-    pub(super) fn value(&self, location: Location, head: &Head) -> Bytes {
-        if head.has(SEPARATE) {
-            return self.separate[self.separate_number(location)].value.clone();
-        }
-        Bytes::copy_from_slice(self.contents(location, head).1)
+    #[inline]
+    pub(super) fn value(&self, location: Location, head: &Head) -> Value {
+        let bytes = match head
+            .has(SEPARATE)
+            .then(|| &self.separate[self.separate_number(location)])
+        {
+            Some(Separate {
+                tree: Some(tree), ..
+            }) => return Value::Tree(tree.clone()),
+            Some(separate) => separate.value.clone(),
+            None => Bytes::copy_from_slice(self.contents(location, head).1),
+        };
+        let form = head.form();
+        Value::Flat { bytes, form }
     }
 
     /// Overwrites the head of a record. Its size must stay the same.

@@ -3,13 +3,14 @@
 use std::ops::Range;
 
 use super::{
-    Amount, Form, Position, Probe, Separate, Shard, digest,
-    head::{GHOST, Head, NEVER, SEPARATE, TEXT, TOMBSTONE},
+    Amount, Position, Probe, Separate, Shard, digest,
+    head::{GHOST, Head, NEVER, SEPARATE, TOMBSTONE},
     pages::{Location, Pages, Queue},
 };
 use crate::{
     key::{Slot, key_hash},
-    store::{Body, ENTRY_OVERHEAD_BYTES, Record, TOMBSTONE_OVERHEAD_BYTES, Value},
+    store::{Body, ENTRY_OVERHEAD_BYTES, Record, TOMBSTONE_OVERHEAD_BYTES},
+    tree::Tree,
 };
 
 /// A record in the shard. It is valid until the record is changed or the shard is compacted.
@@ -105,10 +106,7 @@ impl Shard {
     /// Copies a value or a tombstone.
     #[inline]
     pub(super) fn to_record(&self, Stored { location, head, .. }: &Stored) -> Record {
-        let value = head.is_value().then(|| Value {
-            bytes: self.pages.value(*location, head),
-            form: [Form::Bytes, Form::Text][usize::from(head.has(TEXT))],
-        });
+        let value = head.is_value().then(|| self.pages.value(*location, head));
         Record {
             version: head.version,
             expires_at: head.expires_at(),
@@ -125,7 +123,8 @@ impl Shard {
         let mut bytes = usize::from(head.key_bytes + head.value_bytes);
         if head.has(SEPARATE) {
             let (key, value) = self.pages.contents(*location, head);
-            bytes = key.len() + value.len();
+            let tree = self.pages.tree(*location, head);
+            bytes = key.len() + tree.map_or(value.len(), Tree::memory_bytes);
         }
         match head.is_value() {
             true => Amount::one(bytes + ENTRY_OVERHEAD_BYTES),
@@ -135,7 +134,7 @@ impl Shard {
 
     /// Adds a record to the digests, the amounts and the order of age, or takes it out of them.
     #[inline(always)]
-    fn account(&mut self, stored: &Stored, is_added: bool) {
+    pub(super) fn account(&mut self, stored: &Stored, is_added: bool) {
         let (Stored { position, head, .. }, cost) = (*stored, self.cost(stored));
         let span = self.span(position.slot());
         let fingerprint = &mut self.fingerprints[span];

@@ -1,9 +1,10 @@
 //! Repeats the changes of a shard that differ from those of a running node.
 
-use bytes::Bytes;
-
 use super::{Position, Probe, Shard};
-use crate::{store::item::GhostItem, version::Version};
+use crate::{
+    store::{Record, item::GhostItem},
+    version::Version,
+};
 
 impl Shard {
     /// Replaces the records at the ghost's position, except for newer ones.
@@ -17,10 +18,15 @@ impl Shard {
         self.add_ghost(position, None, (version, ghost.cause, ghost.is_own));
     }
 
-    /// The key's value if it has this version, even if it has expired or was flushed.
-    pub(in crate::store) fn value_at(&self, probe: &Probe, version: Version) -> Option<Bytes> {
+    /// See [`Store::held_value`](crate::store::Store::held_value).
+    pub(in crate::store) fn held_value(
+        &self,
+        probe: &Probe,
+        version: Option<Version>,
+    ) -> Option<Record> {
         let stored = self.find(probe).record?;
-        let is_wanted = stored.head.is_value() && stored.head.version == version;
-        is_wanted.then(|| self.pages.value(stored.location, &stored.head))
+        let is_wanted =
+            stored.head.is_value() && version.is_none_or(|it| it == stored.head.version);
+        is_wanted.then(|| self.to_record(&stored))
     }
 }

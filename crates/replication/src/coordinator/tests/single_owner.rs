@@ -8,9 +8,12 @@ use crate::update::{Change, Condition, NewValue};
 fn append_letter(inline: &SingleOwner<'_>) -> Option<usize> {
     let mut length = 0;
     inline.update(&key(), &mut |input| {
-        let before = input.value.map_or(&[][..], |value| &value.bytes);
+        let before = input
+            .value
+            .and_then(Value::flat)
+            .map_or(&[][..], |bytes| bytes);
         length = before.len();
-        let value = Value {
+        let value = Value::Flat {
             bytes: [before, b"a"].concat().into(),
             form: Form::Text,
         };

@@ -174,7 +174,7 @@ async fn an_owner_in_another_configuration_stores_writes_but_no_update() {
                 key: key(),
                 record: record(&world.clock, 0, "value"),
                 origin,
-                patch: None,
+                substitute: None,
             },
         };
         let reply = node.replica.handle(&operation, world.clock.now());

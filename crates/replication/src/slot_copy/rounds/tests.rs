@@ -128,7 +128,7 @@ async fn a_mark_that_rises_during_the_copy_hides_no_value() {
         Vec::from_iter(all.filter(|it| it.slot(SLOTS) == slot).take(count))
     };
     let large = Record {
-        body: Body::Value(Value {
+        body: Body::Value(Value::Flat {
             bytes: vec![0; 40_000].into(),
             form: Form::Bytes,
         }),

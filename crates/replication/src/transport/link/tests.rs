@@ -20,10 +20,16 @@ use crate::{
     test_nodes::record,
 };
 
-const LIMITS: LinkLimits = LinkLimits {
-    queue_bytes_max: 10 * 1024,
-    stall_timeout: Duration::from_millis(250),
-};
+const OWN: NodeId = NodeId(7);
+
+fn settings() -> LinkSettings {
+    LinkSettings {
+        want_flush: Box::new(|| ()),
+        own: OWN,
+        queue_bytes_max: 10 * 1024,
+        stall_timeout: Duration::from_millis(250),
+    }
+}
 
 const fn at(millis: u64) -> Monotonic {
     Duration::from_millis(millis)
@@ -61,10 +67,10 @@ const DONE: OperationReply = OperationReply::Write(WriteReply::Stored {
 });
 
 fn up() -> (Link, u64) {
-    up_within(LIMITS)
+    up_within(settings())
 }
 
-fn up_within(limits: LinkLimits) -> (Link, u64) {
+fn up_within(limits: LinkSettings) -> (Link, u64) {
     let link = Link::new(limits, Arc::default());
     let session = link.open();
     link.accept(session);
@@ -113,7 +119,7 @@ fn reply(link: &Link, tokens: &[u64], now: Monotonic) -> Result<Vec<u64>, Malfor
 #[test]
 fn operations_are_counted_by_how_they_ended_and_answers_are_timed() {
     let requests = Arc::new(PeerRequests::default());
-    let link = Link::new(LIMITS, Arc::clone(&requests));
+    let link = Link::new(settings(), Arc::clone(&requests));
     let reads = |outcome| requests.ended.get((ReplicaOp::Read, outcome)).get();
     assert!(submit(&link, operation(1, 1), at(0), None).is_err());
     assert_eq!(
@@ -150,7 +156,7 @@ impl Wake for Wakes {
 
 #[test]
 fn a_link_without_a_connection_refuses_at_once() {
-    let link = Link::new(LIMITS, Arc::default());
+    let link = Link::new(settings(), Arc::default());
     assert_eq!(
         submit(&link, operation(1, 1), at(0), None),
         Err(NotSent::Disconnected)
@@ -202,7 +208,7 @@ fn on_a_busy_link_a_deferrable_operation_waits_for_others_or_for_a_flush() {
     assert!(waits(&link, session, &waker));
     assert_eq!(defer(5, at(10)), Ok(true));
     assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
-    link.flush();
+    link.flush(at(0));
     assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
     assert_eq!(drained(&link, session, at(11)), [5]);
     assert_eq!(defer(6, at(12)), Ok(false), "the link is not busy any more");
@@ -211,9 +217,9 @@ fn on_a_busy_link_a_deferrable_operation_waits_for_others_or_for_a_flush() {
 
 #[test]
 fn large_operations_are_not_deferred() {
-    let (link, session) = up_within(LinkLimits {
+    let (link, session) = up_within(LinkSettings {
         queue_bytes_max: usize::MAX,
-        ..LIMITS
+        ..settings()
     });
     submit(&link, operation(1, 1), at(0), None).unwrap();
     assert_eq!(drained(&link, session, at(0)), [1]);
@@ -225,7 +231,7 @@ fn large_operations_are_not_deferred() {
 #[test]
 fn flushing_an_empty_queue_sends_nothing() {
     let (link, session) = up();
-    link.flush();
+    link.flush(at(0));
     assert!(waits(&link, session, Waker::noop()));
 }
 
@@ -240,7 +246,7 @@ fn a_full_queue_rejects_operations_and_names_the_limit() {
         }
     };
     let bytes = (1000 + OPERATION_OVERHEAD_BYTES) * usize::try_from(accepted).unwrap();
-    let queue_bytes_max = LIMITS.queue_bytes_max;
+    let queue_bytes_max = settings().queue_bytes_max;
     assert_eq!(
         refusal,
         NotSent::QueueFull {
@@ -379,9 +385,9 @@ fn an_idle_link_is_not_stalled() {
 
 #[test]
 fn a_batch_is_bounded_in_bytes_and_in_number() {
-    let (link, session) = up_within(LinkLimits {
+    let (link, session) = up_within(LinkSettings {
         queue_bytes_max: usize::MAX,
-        ..LIMITS
+        ..settings()
     });
     for token in 0..2000 {
         submit(&link, operation(token, 1), at(0), None).unwrap();
@@ -529,40 +535,46 @@ fn patch_write(token: u64) -> Operation {
     let record = record(Duration::ZERO);
     let patch = Patch {
         base: record.version,
-        instructions: Bytes::new(),
+        changes: Bytes::new(),
     };
     Operation {
         kind: Kind::Write {
             key: Key::new(Bytes::from(vec![b'k'; 6 * 1024])),
             record,
             origin: Origin::Update,
-            patch: Some(Arc::new(patch)),
+            substitute: Some(Arc::new(Substitute::Patch(patch))),
         },
         ..operation(token, 0)
     }
 }
 
-/// For each operation of the next batch, whether it is sent as a patch.
+/// For each operation of the next batch, whether it is sent as a patch, and not as a reference.
 fn drained_as_patches(link: &Link, session: u64) -> Vec<bool> {
     let Drained::Batch(batch) = link.drain(session, Waker::noop(), at(0)) else {
         return Vec::new();
     };
-    let is_patch = |it: &Queued| matches!(it.operation.kind, Kind::Write { patch: Some(_), .. });
+    let is_patch = |it: &Queued| match &it.operation.kind {
+        Kind::Write {
+            substitute: Some(it),
+            ..
+        } => **it != Substitute::Reference(OWN),
+        _ => panic!("the write has a substitute"),
+    };
     batch.iter().map(is_patch).collect()
 }
 
 #[test]
 fn patches_of_large_values_are_deferred_until_the_values_fill_a_batch() {
-    let (link, session) = up_within(LinkLimits {
+    let (link, session) = up_within(LinkSettings {
         queue_bytes_max: usize::MAX,
-        ..LIMITS
+        ..settings()
     });
     submit(&link, operation(1, 1), at(0), None).unwrap();
     assert_eq!(drained(&link, session, at(0)), [1]);
     for (token, sent) in [(2, vec![]), (3, vec![2])] {
         let mut write = patch_write(token);
         if let Kind::Write { record, .. } = &mut write.kind {
-            record.body = Body::Value(Value {
+            record.body = Body::Value(Value::Flat {
                 bytes: vec![0; BATCH_BYTES_MAX / 2].into(),
                 form: Form::Bytes,
             });
@@ -583,19 +595,60 @@ fn a_patch_counts_towards_the_queue_limit_until_it_is_answered() {
     assert!(submit(&link, patch_write(2), at(1), None).is_ok());
 }
 
-#[test]
-fn a_peer_without_the_base_of_a_patch_gets_whole_values_for_a_while() {
-    let (link, session) = up();
-    assert!(submit(&link, patch_write(1), at(0), None).is_ok());
-    assert_eq!(drained_as_patches(&link, session), [true]);
-    let no_base = [(1, OperationReply::Failed(Failure::NoBase))];
-    let recorded = link.record_replies(no_base, at(1), |replies| assert!(replies.is_empty()));
+/// Answers the write with the token 1 with `NoBase`. Returns whether the coordinator gets this answer.
+fn refuse(link: &Link, now: Monotonic) -> bool {
+    let (no_base, mut is_final) = ([(1, OperationReply::Failed(Failure::NoBase))], false);
+    let recorded = link.record_replies(no_base, now, |replies| is_final = !replies.is_empty());
     assert!(recorded.is_ok());
+    is_final
+}
+
+#[test]
+fn a_peer_without_the_base_of_a_patch_gets_references_until_the_deadline() {
+    let (link, session) = up();
+    let deadline = at(1000);
+    assert!(
+        submit(
+            &link,
+            Operation {
+                deadline,
+                ..patch_write(1)
+            },
+            at(0),
+            None
+        )
+        .is_ok()
+    );
+    assert_eq!(drained_as_patches(&link, session), [true]);
+    assert!(!refuse(&link, at(1)));
     assert_eq!(drained_as_patches(&link, session), [false]);
-    assert_eq!(reply(&link, &[1], at(2)), Ok(vec![1]));
-    for (token, now, is_patch) in [(2, at(2), false), (3, at(1) + PATCH_PAUSE, true)] {
-        assert!(submit(&link, patch_write(token), now, None).is_ok());
-        assert_eq!(drained_as_patches(&link, session), [is_patch]);
-        assert_eq!(reply(&link, &[token], now), Ok(vec![token]));
+    assert!(!refuse(&link, at(80)));
+    assert!(link.flush(at(89)));
+    assert!(drained_as_patches(&link, session).is_empty());
+    assert!(!link.flush(at(90)));
+    assert_eq!(drained_as_patches(&link, session), [false]);
+    assert!(refuse(&link, deadline));
+    assert!(submit(&link, patch_write(2), deadline, None).is_ok());
+}
+
+#[test]
+fn a_write_that_waits_for_its_repetition_fails_with_the_link() {
+    let (link, session) = up();
+    assert!(
+        submit(
+            &link,
+            Operation {
+                deadline: at(1000),
+                ..patch_write(1)
+            },
+            at(0),
+            None
+        )
+        .is_ok()
+    );
+    for _ in 0..2 {
+        drained_as_patches(&link, session);
+        assert!(!refuse(&link, at(1)));
     }
+    assert_eq!(link.close(session), [(1, Failure::NotSent)]);
 }

@@ -9,15 +9,17 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::{DecodeError, Message, encoding};
+use shard_cache_membership::identity::NodeId;
 use shard_cache_proto::peer;
 
 use super::{Malformed, budget_micros, decode_record, encode_record, expected, updates};
 use crate::{
     clock::Monotonic,
     key::{Key, Slot},
-    operation::{Kind, Lease, Operation, Origin, Projection},
+    operation::{Kind, Lease, Operation, Origin, Projection, Substitute},
     patch::Patch,
     ring::SlotConfiguration,
+    store::{Body, Record, Value},
     trace::TraceParent,
     version::{Stamp, Version},
 };
@@ -29,6 +31,10 @@ const FIXED: u8 = 1;
 const LENGTH: u8 = 2;
 /// Field number of `Batch.operations`.
 const BATCH_OPERATIONS: u8 = 4;
+/// Field numbers of the kinds of writes in `Operation`.
+const WRITE: u8 = 6;
+const OLDER_PATCH: u8 = 10;
+const LARGE_WRITE: u8 = 11;
 /// Typical size of a small operation, in bytes.
 const OPERATION_BYTES: usize = 96;
 
@@ -38,6 +44,8 @@ pub struct Batch {
     pub clock: u64,
     /// The operations in the order of the batch. Each has a token, which the sender uses to match the answer to it.
     pub operations: Vec<(u64, Result<Operation, Malformed>)>,
+    /// Whether replies may have trees.
+    pub accepts_trees: bool,
 }
 
 /// Decodes a batch from a frame, which is one length-prefixed message on the connection to a peer.
@@ -59,8 +67,13 @@ fn read_fields(frame: &Bytes, now: Monotonic) -> Result<Batch, Malformed> {
         let operation = read_operation(operation, now)?;
         operations.push((operation.token, Ok(operation)));
     }
+    let accepts_trees = fields.varint(5)? > 0;
     fields.end()?;
-    Ok(Batch { clock, operations })
+    Ok(Batch {
+        clock,
+        operations,
+        accepts_trees,
+    })
 }
 
 /// Converts a batch from its generated protobuf type.
@@ -73,7 +86,13 @@ pub fn decode_batch(batch: peer::Batch, now: Monotonic) -> Batch {
     Batch {
         clock: batch.clock,
         operations: operations.collect(),
+        accepts_trees: batch.accepts_trees,
     }
+}
+
+/// Ends an encoded batch whose replies may have trees.
+pub fn put_accepts_trees(out: &mut BytesMut) {
+    out.put_slice(&[5 << 3 | VARINT, 1]);
 }
 
 /// Appends an operation to an encoded batch.
@@ -120,11 +139,23 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             key,
             record,
             origin,
-            patch,
+            substitute,
         } => {
-            let mut record = encode_record(record);
-            if let Some(patch) = &patch {
-                record.value = patch.instructions.clone();
+            let substitute = substitute.as_deref();
+            let kind = match (substitute, record.value()) {
+                (None, Some(Value::Flat { .. }) | None) => WRITE,
+                (Some(Substitute::OlderPatch), _) => OLDER_PATCH,
+                _ => LARGE_WRITE,
+            };
+            let mut record = encode_record(match substitute {
+                None => record,
+                Some(_) => Record {
+                    body: Body::Value(Value::EMPTY),
+                    ..record
+                },
+            });
+            if let Some(Substitute::Patch(patch)) = substitute {
+                record.value = patch.changes.clone();
             }
             let mut of_value = Head::<40>::new();
             of_value.fixed(1, record.stamp);
@@ -138,11 +169,17 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             let mut end = Head::<24>::new();
             end.varint(3, u64::from(origin == Origin::Read));
             end.varint(4, u64::from(origin == Origin::Update));
-            if let Some(patch) = &patch {
-                end.version(5, patch.base);
+            match substitute {
+                Some(Substitute::Patch(patch)) => end.version(5, patch.base),
+                Some(Substitute::Reference(source)) => {
+                    end.begin(6, FIXED);
+                    end.put(&source.0.to_le_bytes());
+                }
+                Some(Substitute::OlderPatch) => end.version(5, Version::default()),
+                None => {}
             }
             put_parts(
-                if patch.is_some() { 10 } else { 6 },
+                kind,
                 &key,
                 &[of_record.bytes(), &record.value, end.bytes()],
                 out,
@@ -195,16 +232,18 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
     let mut configuration = fields.message(3)?.ok_or(Malformed::NoConfiguration)?;
     let budget = fields.varint(4)?;
     let trace = fields.message(5)?;
-    let kind = if let Some(write) = fields.message(6)? {
-        read_write(write, false)?
+    let kind = if let Some(write) = fields.message(WRITE)? {
+        read_write(write, WRITE)?
     } else if let Some(read) = fields.message(7)? {
         read_read(read)?
     } else if let Some(updates) = fields.message(8)? {
         Kind::Updates(Box::new(updates::decode(updates.decode()?, now)?))
     } else if let Some(updated) = fields.message(9)? {
         Kind::UpdateResults(Box::new(updates::decode_results(updated.decode()?)?))
-    } else if let Some(patch) = fields.message(10)? {
-        read_write(patch, true)?
+    } else if let Some(patch) = fields.message(OLDER_PATCH)? {
+        read_write(patch, OLDER_PATCH)?
+    } else if let Some(write) = fields.message(LARGE_WRITE)? {
+        read_write(write, LARGE_WRITE)?
     } else {
         return Err(Malformed::NoKind);
     };
@@ -228,7 +267,7 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
     Ok(operation)
 }
 
-fn read_write(mut fields: Fields<'_>, is_patch: bool) -> Result<Kind, Malformed> {
+fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
     let key = fields.bytes(1)?;
     let mut record = fields.message(2)?.ok_or(Malformed::NoRecord)?;
     let origin = match (fields.varint(3)? > 0, fields.varint(4)? > 0) {
@@ -237,6 +276,7 @@ fn read_write(mut fields: Fields<'_>, is_patch: bool) -> Result<Kind, Malformed>
         (false, true) => Origin::Update,
     };
     let base = fields.version(5)?;
+    let source = fields.optional_fixed(6)?;
     fields.end()?;
     let mut message = peer::Record {
         stamp: record.fixed(1)?,
@@ -246,18 +286,21 @@ fn read_write(mut fields: Fields<'_>, is_patch: bool) -> Result<Kind, Malformed>
         value: record.bytes(5)?,
     };
     record.end()?;
-    if base.is_some() != is_patch {
-        return Err(Malformed::Base);
-    }
-    let patch = base.map(|base| {
-        let instructions = std::mem::take(&mut message.value);
-        Arc::new(Patch { base, instructions })
-    });
+    let substitute = match (kind, base, source) {
+        (WRITE | LARGE_WRITE, None, None) => None,
+        (OLDER_PATCH, Some(_), None) => Some(Substitute::OlderPatch),
+        (LARGE_WRITE, Some(base), None) => {
+            let changes = std::mem::take(&mut message.value);
+            Some(Substitute::Patch(Patch { base, changes }))
+        }
+        (LARGE_WRITE, None, Some(source)) => Some(Substitute::Reference(NodeId(source))),
+        _ => return Err(Malformed::Base),
+    };
     Ok(Kind::Write {
         key: Key::new(key),
         record: decode_record(message)?,
         origin,
-        patch,
+        substitute: substitute.map(Arc::new),
     })
 }
 
@@ -377,12 +420,16 @@ impl<'a> Fields<'a> {
     }
 
     fn fixed(&mut self, number: u8) -> Result<u64, Malformed> {
+        Ok(self.optional_fixed(number)?.unwrap_or(0))
+    }
+
+    fn optional_fixed(&mut self, number: u8) -> Result<Option<u64>, Malformed> {
         if !self.is_next(number, FIXED) {
-            return Ok(0);
+            return Ok(None);
         }
         let (value, rest) = self.rest.split_first_chunk().ok_or(Malformed::Fields)?;
         self.rest = rest;
-        Ok(u64::from_le_bytes(*value))
+        Ok(Some(u64::from_le_bytes(*value)))
     }
 
     fn varint(&mut self, number: u8) -> Result<u64, Malformed> {

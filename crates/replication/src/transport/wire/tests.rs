@@ -17,8 +17,9 @@ pub(in crate::transport) fn any_version() -> impl Strategy<Value = Version> {
 pub(in crate::transport) fn any_record() -> impl Strategy<Value = Record> {
     let bytes = prop::collection::vec(any::<u8>(), 0..64).prop_map(Bytes::from);
     let form = prop_oneof![Just(Form::Text), Just(Form::Bytes)];
-    let value = (bytes, form, prop::option::of(1u64..))
-        .prop_map(|(bytes, form, expires_at)| (Body::Value(Value { bytes, form }), expires_at));
+    let value = (bytes, form, prop::option::of(1u64..)).prop_map(|(bytes, form, expires_at)| {
+        (Body::Value(Value::Flat { bytes, form }), expires_at)
+    });
     let body = prop_oneof![3 => value, 1 => Just((Body::Tombstone, None))];
     (any_version(), body).prop_map(|(version, (body, expires_at))| Record {
         version,
@@ -58,7 +59,7 @@ fn any_kind() -> impl Strategy<Value = Kind> {
             key,
             record,
             origin,
-            patch: None
+            substitute: None
         }),
         read.prop_map(|(key, projection, is_explained, ballot)| Kind::Read {
             key,
@@ -292,12 +293,15 @@ fn read() -> Operation {
 #[test]
 fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
     use peer::operation::Kind as WireKind;
+    use shard_cache_membership::identity::NodeId;
+
+    use crate::operation::Substitute;
     let version = Version::new(Stamp::from_raw(5), 6);
     let key = Key::new(Bytes::from_static(b"k"));
     let record = Record {
         version,
         expires_at: Some(8),
-        body: Body::Value(Value {
+        body: Body::Value(Value::Flat {
             bytes: Bytes::from_static(b"value"),
             form: Form::Text,
         }),
@@ -314,15 +318,15 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
             is_released: true,
         })),
     };
-    let write_kind = |patch| Kind::Write {
+    let write_kind = |substitute: Option<Substitute>| Kind::Write {
         key: key.clone(),
         record: record.clone(),
         origin: Origin::Update,
-        patch,
+        substitute: substitute.map(Into::into),
     };
     let patch = crate::patch::Patch {
         base: version,
-        instructions: Bytes::from_static(b"patch"),
+        changes: Bytes::from_static(b"patch"),
     };
     let wire_read = peer::Read {
         peek: true,
@@ -341,19 +345,35 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         write_back: false,
         update: true,
         base: None,
+        source: None,
     };
     let wire_patch = peer::Write {
         record: Some(peer::Record {
-            value: patch.instructions.clone(),
+            value: patch.changes.clone(),
             ..encode_record(record.clone())
         }),
         base: Some(encode_ballot(version)),
         ..wire_write.clone()
     };
+    let wire_reference = peer::Write {
+        record: Some(peer::Record {
+            value: Bytes::new(),
+            ..encode_record(record.clone())
+        }),
+        source: Some(9),
+        ..wire_write.clone()
+    };
     for (kind, expected) in [
         (read_kind, WireKind::Read(wire_read)),
         (write_kind(None), WireKind::Write(wire_write)),
-        (write_kind(Some(patch.into())), WireKind::Patch(wire_patch)),
+        (
+            write_kind(Some(Substitute::Patch(patch))),
+            WireKind::LargeWrite(wire_patch),
+        ),
+        (
+            write_kind(Some(Substitute::Reference(NodeId(9)))),
+            WireKind::LargeWrite(wire_reference),
+        ),
     ] {
         let expected = peer::Operation {
             token: 1,

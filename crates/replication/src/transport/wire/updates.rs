@@ -13,11 +13,13 @@ use shard_cache_proto::peer::{
 use super::{Malformed, budget_micros, decode_ballot, decode_record, encode_ballot, encode_record};
 use crate::{
     clock::Monotonic,
+    collections,
     key::Key,
     operation::{ForwardedUpdates, QueuedUpdate, UpdateResults},
     store::{Body, Record, Value},
     update::{
-        Change, Condition, Expiry, NotUpdated, UnchangedReason, Update, UpdateError, UpdateOutcome,
+        Change, Condition, Expiry, NotUpdated, StagedPart, UnchangedReason, Update, UpdateError,
+        UpdateOutcome,
     },
     version::Version,
 };
@@ -58,6 +60,7 @@ fn encode_update(queued: QueuedUpdate, now: Monotonic) -> peer::Update {
     peer::Update {
         budget_micros: budget_micros(queued.deadline, now),
         all: queued.needs_all,
+        omits_before: change == Change::Remove,
         condition: match condition {
             Condition::Always => None,
             Condition::Absent => Some(WireCondition::Absent(true)),
@@ -67,7 +70,7 @@ fn encode_update(queued: QueuedUpdate, now: Monotonic) -> peer::Update {
         },
         change: Some(match change {
             Change::Set(value) => WireChange::Set(encode_value(value)),
-            Change::Delete => WireChange::Delete(true),
+            Change::Delete | Change::Remove => WireChange::Delete(true),
             Change::Add(number) => WireChange::Add(number),
             Change::Append(value) => WireChange::Append(encode_value(value)),
             Change::Touch => WireChange::Touch(true),
@@ -94,6 +97,7 @@ fn decode_update(update: peer::Update, now: Monotonic) -> Result<QueuedUpdate, M
     };
     let change = match update.change.ok_or(Malformed::NoChange)? {
         WireChange::Set(value) => Change::Set(decode_value(value)?),
+        WireChange::Delete(_) if update.omits_before => Change::Remove,
         WireChange::Delete(_) => Change::Delete,
         WireChange::Add(number) => Change::Add(number),
         WireChange::Append(value) => Change::Append(decode_value(value)?),
@@ -141,6 +145,11 @@ fn encode_result(result: Result<UpdateOutcome, UpdateError>) -> WireResult {
             encoded.expires_at = resolved.expires_at.unwrap_or(0);
             encoded.number = resolved.number;
             encoded.reply = resolved.reply;
+            match resolved.staged {
+                Some(StagedPart::Before(it)) => encoded.staged_before = Some(encode_ballot(it)),
+                Some(StagedPart::Reply(it)) => encoded.staged_reply = Some(encode_ballot(it)),
+                None => {}
+            }
             encoded.stored = resolved.stored.into();
             match resolved.unmet {
                 None => Outcome::Applied,
@@ -226,6 +235,14 @@ fn decode_result(result: WireResult) -> Result<Result<UpdateOutcome, UpdateError
     Ok(Ok(UpdateOutcome {
         number: result.number.filter(|_| unmet.is_none()),
         reply: result.reply,
+        staged: (result
+            .staged_before
+            .map(decode_ballot)
+            .map(StagedPart::Before))
+        .or(result
+            .staged_reply
+            .map(decode_ballot)
+            .map(StagedPart::Reply)),
         unmet,
         found: result.found,
         before: result.before.map(decode_value).transpose()?,
@@ -237,10 +254,11 @@ fn decode_result(result: WireResult) -> Result<Result<UpdateOutcome, UpdateError
 
 /// Encodes a value as a record without a version.
 fn encode_value(value: Value) -> peer::Record {
+    let (form, bytes) = (value.form(), collections::flatten(value));
     encode_record(Record {
         version: Version::default(),
         expires_at: None,
-        body: Body::Value(value),
+        body: Body::Value(Value::Flat { bytes, form }),
     })
 }
 
@@ -264,7 +282,7 @@ mod tests {
     }
 
     fn value(form: Form) -> Value {
-        Value {
+        Value::Flat {
             bytes: Bytes::from_static(b"value"),
             form,
         }
@@ -327,6 +345,7 @@ mod tests {
                 before: Some(value(Form::Text)),
                 number,
                 reply: number.map(|_| Bytes::from_static(b":1\r\n")),
+                staged: number.map(|_| StagedPart::Reply(version())),
                 version: version(),
                 expires_at: Some(77),
                 stored: 2,

@@ -75,7 +75,6 @@ async fn with_all_items() -> MemoryDisk {
         bytes,
     };
     let base = vec![b'x'; 5000];
-    let changed = [&base[..], b"y"].concat();
     let ghost = GhostItem {
         position: 3 << 48 | 99,
         version: version(8),
@@ -99,7 +98,8 @@ async fn with_all_items() -> MemoryDisk {
     ] {
         sink.append(item);
     }
-    sink.append_change(value(b"key-3", 4, &changed), (version(3), &base));
+    let changed = [&base[..], b"y"].concat();
+    sink.append(Item::Value(value(b"key-3", 4, &changed)));
     (node.shared().writer).put(|out| items::put_checkpoint(out, 0, 1));
     node.wal.append_slot(Slot(4), &saved_slot());
     node.wal.save_ring(&saved_ring());
@@ -130,7 +130,7 @@ async fn assert_all_items(disk: &MemoryDisk) {
         (key(3), value(4, [&[b'x'; 5000][..], b"y"].concat())),
         (key(5), value(6, Vec::new())),
     ];
-    records[0].1.body = Body::Value(Value { bytes, form });
+    records[0].1.body = Body::Value(Value::Flat { bytes, form });
     records[1].1.expires_at = Some(5000);
     records[3].1.body = Body::Tombstone;
     assert_eq!(page.records, records);

@@ -1,0 +1,73 @@
+//! Changes the tree of a record in place.
+
+use super::{
+    Amount, KeyState, Probe, Revision, Shard,
+    head::{Head, UPDATED},
+    records::Stored,
+};
+use crate::{store::ValueItem, tree::Tree, version::Version};
+
+/// A change of a tree that only adds or replaces entries, and takes little time.
+pub struct Edit<'a> {
+    /// The version of the changed value.
+    pub version: Version,
+    /// The change adds at most this much to [`Tree::memory_bytes`].
+    pub growth_bytes: usize,
+    /// Gets the tree and its expiry. Returns the tree, changed or not.
+    pub change: &'a mut dyn FnMut(Tree, Option<u64>) -> Tree,
+}
+
+impl Shard {
+    /// The version of the key's value, if that is a live tree.
+    pub(in crate::store) fn tree_version(&self, state: &KeyState) -> Option<Version> {
+        let Stored { location, head, .. } = state.found.record.filter(|_| state.is_live)?;
+        self.pages.tree(location, &head).map(|_| head.version)
+    }
+
+    /// Executes an edit, and counts an access. The caller has checked the version and [`Self::tree_version`]. Returns
+    /// what the value counts afterwards.
+    pub(in crate::store) fn edit(
+        &mut self,
+        (probe, state): (&Probe, &KeyState),
+        edit: Edit<'_>,
+    ) -> Amount {
+        let Some(mut stored) = state.found.record else {
+            return state.held;
+        };
+        let Stored { location, head, .. } = stored;
+        self.account(&stored, false);
+        let mut changes = None;
+        if let Some(mut tree) = self.pages.replace_tree(location, None) {
+            tree.begin_recording();
+            tree = (edit.change)(tree, head.expires_at());
+            changes = tree.end_recording();
+            self.pages.replace_tree(location, Some(tree));
+        }
+        if let Some(changes) = changes {
+            let (version, flags) = (edit.version, head.flags | UPDATED);
+            stored.head = Head {
+                version,
+                flags,
+                ..head
+            };
+            self.pages.set_head(location, stored.head);
+            if let Some(wal) = &self.wal {
+                let item = ValueItem {
+                    key: probe.bytes,
+                    version,
+                    expires_at: head.expires_at(),
+                    form: head.form(),
+                    is_updated: true,
+                    bytes: &changes,
+                };
+                wal.append_changes(item, head.version);
+            }
+            self.note_change(probe, Revision::written(version));
+        }
+        self.account(&stored, true);
+        let cost = self.cost(&stored);
+        self.access(stored);
+        self.compact();
+        cost
+    }
+}

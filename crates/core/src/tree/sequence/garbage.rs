@@ -1,0 +1,78 @@
+//! Frees large sequences in slices. The last reference to a value can be dropped anywhere, also under the lock of a
+//! shard, and freeing 100 MiB takes milliseconds.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::{Node, Sequence, Subtree};
+
+/// The number of nodes that one drop or one call of [`free_garbage`] frees.
+const SLICE_NODES: usize = 512;
+/// Smaller sequences are always freed at once, in bytes.
+const DEFERRED_BYTES_MIN: usize = 1 << 20;
+/// If the waiting subtrees have more bytes, a drop frees its whole sequence. Nodes that other versions share count too,
+/// so a stream of updates frees its old versions itself.
+const WAITING_BYTES_MAX: usize = 256 << 20;
+
+/// The subtrees that wait to be freed. Like the allocator, the list belongs to the process.
+static GARBAGE: Mutex<Vec<Subtree>> = Mutex::new(Vec::new());
+
+fn free_slice(subtrees: &mut Vec<Subtree>) {
+    for _ in 0..SLICE_NODES {
+        match subtrees.pop().map(|subtree| subtree.node) {
+            Some(Node::Inner(node)) => subtrees.extend(Arc::into_inner(node).unwrap_or_default()),
+            Some(Node::Leaf(_)) => {}
+            None => return,
+        }
+    }
+}
+
+fn defer(subtrees: &mut Vec<Subtree>) {
+    if !subtrees.is_empty() {
+        let mut garbage = GARBAGE.lock().unwrap_or_else(PoisonError::into_inner);
+        if garbage.iter().map(|it| it.bytes).sum::<usize>() <= WAITING_BYTES_MAX {
+            garbage.append(subtrees);
+        }
+    }
+}
+
+/// Frees a slice of the sequences that were dropped. Returns whether there were any.
+pub fn free_garbage() -> bool {
+    let mut subtrees = std::mem::take(&mut *GARBAGE.lock().unwrap_or_else(PoisonError::into_inner));
+    let had_garbage = !subtrees.is_empty();
+    free_slice(&mut subtrees);
+    defer(&mut subtrees);
+    had_garbage
+}
+
+impl Drop for Sequence {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(root) = self.root.take_if(|root| root.bytes >= DEFERRED_BYTES_MIN) {
+            let mut subtrees = vec![root];
+            free_slice(&mut subtrees);
+            defer(&mut subtrees);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::Format;
+
+    #[test]
+    fn old_versions_do_not_pile_up() {
+        let (mut sequence, bytes) = (Sequence::new(Format::Bytes), 4 << 20);
+        sequence.splice(0..0, &vec![0; bytes]);
+        for _ in 0..4 * WAITING_BYTES_MAX / bytes {
+            let old = sequence.clone();
+            for rank in (0..bytes).step_by(bytes / 256) {
+                sequence.splice(rank..rank + 1, &[1]);
+            }
+            drop(old);
+        }
+        let waiting: usize = GARBAGE.lock().unwrap().iter().map(|it| it.bytes).sum();
+        assert!(waiting <= WAITING_BYTES_MAX + 2 * bytes, "{waiting}");
+        while free_garbage() {}
+    }
+}

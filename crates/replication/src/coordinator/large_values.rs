@@ -1,0 +1,282 @@
+//! Keeps large values out of the messages of a request. `docs/internals/large-values.md` has the rules.
+
+use std::{ops::ControlFlow, pin::pin, sync::Arc};
+
+use shard_cache_membership::identity::NodeId;
+
+use crate::{
+    clock::Monotonic,
+    coordinator::{
+        Attempt, Coordinator, PROMPT_RECORD, Placement, count_owners,
+        explanation::Event,
+        quorum::{Newest, WriteOutcome},
+        read::Resolution,
+        request::{CommandResult, RequestOptions, UpdateReply},
+    },
+    key::Key,
+    operation::{Projection, Substitute},
+    patch::Patch,
+    staging::{Wanted, transfer_time},
+    store::{Body, Form, Record, Value},
+    tree::Tree,
+    update::{StagedPart, UpdateError, UpdateOutcome, ValueLimits},
+    value::FLAT_BYTES_MAX,
+    version::Version,
+    wal::LoggedTree,
+};
+
+impl RequestOptions {
+    /// The options for a request that has to transfer this many bytes.
+    pub(super) fn for_transfer(self, bytes: usize) -> Self {
+        match bytes {
+            ..=FLAT_BYTES_MAX => self,
+            _ => Self {
+                deadline: self.deadline + transfer_time(bytes),
+                ..self
+            },
+        }
+    }
+}
+
+impl Coordinator {
+    /// Whether all members support trees, and thus values above `server.cache.max_value_size`.
+    #[must_use]
+    pub fn supports_trees(&self) -> bool {
+        self.staging.is_supported()
+    }
+
+    #[must_use]
+    pub const fn value_limits(&self) -> ValueLimits {
+        self.updates.values
+    }
+
+    fn is_owner(&self, placement: &Placement) -> bool {
+        count_owners(placement, |owner| owner == self.own) > 0
+    }
+
+    /// Returns a patch from which the other owners can compute `new` from `base`, and adds it to the backlog. Returns
+    /// `None` if there are no other owners, if a member does not support patches, or if the patch would be too large.
+    pub(super) fn patch(
+        &self,
+        attempt: Attempt<'_>,
+        base: &Record,
+        new: &Record,
+    ) -> Option<Arc<Substitute>> {
+        let has_peers = attempt.placement.configuration.sole_owner() != Some(self.own);
+        let is_large = base.payload_bytes() > self.updates.values.large_bytes;
+        if !(has_peers && is_large && self.supports_trees()) {
+            return None;
+        }
+        let patch = Patch::between((base.version, base.value()?), new.value()?)?;
+        self.staging.remember(attempt.key, new, &patch);
+        Some(Arc::new(Substitute::Patch(patch)))
+    }
+
+    /// A reference for the write-back of a large tree, which most owners have or can construct.
+    pub(super) fn own_reference(&self, record: &Record) -> Option<Arc<Substitute>> {
+        let is_large = record.value()?.tree()?.bytes() > self.updates.values.large_bytes;
+        (is_large && self.supports_trees()).then(|| Arc::new(Substitute::Reference(self.own)))
+    }
+
+    /// Writes a new tree to this node's log before the store takes it, so that the shard stays available meanwhile.
+    pub(super) async fn log_ahead(
+        &self,
+        attempt: Attempt<'_>,
+        tree: &Tree,
+    ) -> Option<Arc<LoggedTree>> {
+        let held = self.store.held_value(attempt.key, None);
+        let held = held.as_ref().and_then(Record::value).and_then(Value::tree);
+        let is_similar = held.is_some_and(|held| tree.difference(held, FLAT_BYTES_MAX).is_some());
+        match self.is_owner(attempt.placement) && !is_similar {
+            true => self.wal.log_tree(attempt.key, tree).await,
+            false => None,
+        }
+    }
+
+    /// Fetches the record that the owner at `holder` has offered.
+    pub(super) async fn fetch_offered(
+        &self,
+        attempt: Attempt<'_>,
+        holder: u8,
+        version: Version,
+    ) -> Option<Record> {
+        let owners = attempt.placement.configuration.owners();
+        let wanted = Wanted {
+            key: attempt.key.clone(),
+            version,
+            source: owners.get(usize::from(holder))?.node_id,
+            will_be_stored: self.is_owner(attempt.placement),
+        };
+        self.obtain_until(wanted, attempt.options.deadline).await
+    }
+
+    /// Waits for a record until the deadline, and then for as long as its size justifies.
+    async fn obtain_until(&self, wanted: Wanted, deadline: Monotonic) -> Option<Record> {
+        let key = wanted.key.clone();
+        let mut timeout = pin!(async {
+            self.clock
+                .sleep(deadline.saturating_sub(self.clock.monotonic()))
+                .await;
+            self.clock
+                .sleep(transfer_time(self.staging.fetch_size(&key)))
+                .await;
+        });
+        tokio::select! {
+            biased;
+            record = self.staging.obtain(wanted) => record.ok(),
+            () = &mut timeout => None,
+        }
+    }
+
+    /// Completes a read that needs no value, but only the reply of its function or the version, without fetching a large
+    /// value. Otherwise continues with what the owner of the newest version has answered.
+    ///
+    /// `is_due` tells whether a version must be written back. The owners then get a reference to its holder.
+    pub(super) async fn resolve_at_holder(
+        &self,
+        (attempt, projection): (Attempt<'_>, Projection),
+        mut newest: Newest,
+        is_due: impl Fn(Version) -> bool,
+        done: &CommandResult,
+    ) -> ControlFlow<Resolution, Newest> {
+        if let Newest::Value {
+            version,
+            record: None,
+            holder,
+            is_large: false,
+            ..
+        } = newest
+        {
+            match self.query_holder(attempt, holder, PROMPT_RECORD).await {
+                Some(answer @ Newest::Value { .. }) if answer.version() >= Some(version) => {
+                    newest = answer
+                }
+                _ => return ControlFlow::Break(Resolution::Retry),
+            }
+        }
+        let owners = attempt.placement.configuration.owners();
+        let (version, source, reply) = match &newest {
+            Newest::Value {
+                version,
+                record: None,
+                holder,
+                function_reply,
+                ..
+            } if function_reply.is_some() || projection == Projection::Version => (
+                *version,
+                owners.get(usize::from(*holder)),
+                function_reply.as_deref().cloned(),
+            ),
+            _ => return ControlFlow::Continue(newest),
+        };
+        if is_due(version) {
+            let Some(source) = source.map(|it| it.node_id).filter(|it| *it != self.own) else {
+                return ControlFlow::Continue(newest);
+            };
+            attempt.recorder.note(Event::WriteBack);
+            match self.write_back_from(attempt, version, source).await {
+                Some(WriteOutcome::Acknowledged) => {}
+                Some(WriteOutcome::Reconfigured) => {
+                    return ControlFlow::Break(Resolution::Reconfigured);
+                }
+                Some(WriteOutcome::Superseded { .. }) => {
+                    return ControlFlow::Break(Resolution::Superseded);
+                }
+                // The quorum may need this node, which does not repeat a write to itself.
+                Some(WriteOutcome::Open | WriteOutcome::Hopeless) | None => {
+                    return ControlFlow::Continue(newest);
+                }
+            }
+        }
+        let updated = reply.map(|reply| UpdateReply {
+            reply: Some(reply),
+            ..UpdateReply::default()
+        });
+        ControlFlow::Break(Resolution::Answer(CommandResult {
+            found: true,
+            version: Some(version),
+            degraded: done.degraded,
+            updated: updated.map(Box::new),
+            ..CommandResult::default()
+        }))
+    }
+
+    async fn write_back_from(
+        &self,
+        attempt: Attempt<'_>,
+        version: Version,
+        source: NodeId,
+    ) -> Option<WriteOutcome> {
+        let reference = Arc::new(Substitute::Reference(source));
+        let attempt = Attempt {
+            substitute: Some(&reference),
+            ..attempt
+        };
+        let record = Record {
+            version,
+            expires_at: None,
+            body: Body::Value(Value::EMPTY),
+        };
+        self.write_back(attempt, &record).await
+    }
+
+    /// Stages a part of the outcome of a forwarded update if it is too large for a message.
+    pub(super) fn stage_large_part(&self, key: &Key, outcome: &mut UpdateOutcome) {
+        if outcome.payload_bytes() <= self.staging.limits.inline_bytes_max || !self.supports_trees()
+        {
+            return;
+        }
+        // No record has this version.
+        let version = self.next_version();
+        let (value, part) = match (outcome.before.take(), outcome.reply.take()) {
+            (Some(before), _) => (before, StagedPart::Before(version)),
+            (None, reply) => (
+                Value::string(reply.unwrap_or_default(), Form::Bytes),
+                StagedPart::Reply(version),
+            ),
+        };
+        let (expires_at, body) = (None, Body::Value(value));
+        self.staging.offer(
+            key,
+            &Record {
+                version,
+                expires_at,
+                body,
+            },
+        );
+        outcome.staged = Some(part);
+    }
+
+    /// Fetches the part of an outcome that `source` has staged.
+    ///
+    /// # Errors
+    /// The client cannot learn the outcome, although the update was applied.
+    pub(super) async fn fetch_staged_part(
+        &self,
+        (key, source, deadline): (&Key, NodeId, Monotonic),
+        outcome: &mut UpdateOutcome,
+    ) -> Result<(), UpdateError> {
+        let Some(part @ (StagedPart::Before(version) | StagedPart::Reply(version))) =
+            outcome.staged.take()
+        else {
+            return Ok(());
+        };
+        let wanted = Wanted {
+            key: key.clone(),
+            version,
+            source,
+            will_be_stored: false,
+        };
+        let (record, stored) = (self.obtain_until(wanted, deadline).await, outcome.stored);
+        let value = record.as_ref().and_then(Record::value);
+        let value = value.ok_or(UpdateError::Unknown {
+            stored,
+            needed: stored,
+        })?;
+        match part {
+            StagedPart::Before(_) => outcome.before = Some(value.clone()),
+            StagedPart::Reply(_) => outcome.reply = Some(value.slice(0..usize::MAX)),
+        }
+        Ok(())
+    }
+}
