@@ -10,12 +10,13 @@ use shard_cache::telemetry::{
 
 /// Names of the paths that nodes must take in a sweep (a series of runs with different seeds) with `--gate`. [`of`]
 /// defines the names.
-pub const GATED: [&str; 5] = [
+pub const GATED: [&str; 6] = [
     "re-stamp",
     "write-back",
     "hint overflow",
     "configuration mismatch",
     "breaker opened",
+    "fetch",
 ];
 /// Minimum number of times that nodes must take each of the [`GATED`] paths in a sweep.
 pub const FLOOR: u64 = 100;
@@ -79,6 +80,8 @@ pub fn of(metrics: &Metrics) -> Vec<(&'static str, u64)> {
         ),
         ("round of marks", metrics.mark_rounds.get()),
         ("key settled by repair", metrics.repair_settled.get()),
+        ("fetch", metrics.fetches.get()),
+        ("fetch failed", metrics.fetches_failed.get()),
     ];
     paths.extend(persistence.into_iter().filter(|(_, count)| *count > 0));
     paths

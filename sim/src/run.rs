@@ -221,6 +221,9 @@ async fn converge(cluster: &Cluster) {
             .await;
     }
     cluster.note_copies();
+    if let Err(reason) = cluster.await_none(QUIET_TIMEOUT, || staged(cluster)).await {
+        cluster.fail(format!("{reason} {QUIET_TIMEOUT:?} after the last request"));
+    }
     let took = Duration::from_nanos(world.now() - healed);
     world.note(|| format!("converged {took:?} after the heal"));
 }
@@ -256,6 +259,12 @@ fn unquiet(cluster: &Cluster) -> Option<String> {
         let is_quiet = left.exchanges == 0 && left.hints == 0 && left.tasks <= tasks_max;
         (!is_quiet).then(|| format!("{left:?}, at most {tasks_max} tasks are expected"))
     })
+}
+
+fn staged(cluster: &Cluster) -> Option<String> {
+    let mut nodes = cluster.running_nodes().into_iter();
+    let (index, _) = nodes.find(|(_, node)| node.metrics().staged_bytes.get() > 0)?;
+    Some(format!("node-{index} has staged values"))
 }
 
 /// Reads every key on two nodes, so that the checker can detect lost writes.

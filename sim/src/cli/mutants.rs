@@ -74,7 +74,7 @@ pub fn run(arguments: &MutantsArguments) -> Exit {
             Some(caught @ (_, MutantResult::Caught(_))) => BTreeMap::from([caught]),
             Some(_) => {
                 eprintln!(
-                    "{plant}: the known run no longer reveals the bug; update sim/src/plant/known.rs"
+                    "{plant}: the known run no longer reveals the bug; update sim/src/known_bugs.rs"
                 );
                 search(arguments, plant)
             }

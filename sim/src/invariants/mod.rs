@@ -1,10 +1,11 @@
-//! Checks the invariants of slot reconfiguration inside the nodes, every simulated second and at the end. A
+//! Checks invariants inside the nodes, every simulated second and at the end. A
 //! *configuration* of a slot is a numbered list of its owners. `docs/internals/slots.md` explains the terms. Each
 //! invariant has a file of its own:
 //!
 //! - `configuration_rises`: a node that keeps its memory never returns to a lower configuration
 //! - `full_covers`: a full owner has every write that was acknowledged in lower configurations
 //! - `one_configuration`: at most one configuration of a slot can acknowledge writes
+//! - `one_value`: a version of a key identifies exactly one value
 //!
 //! The file `acknowledged` is not an invariant. It collects the acknowledged writes that `full_covers` needs.
 //!
@@ -14,6 +15,7 @@ mod acknowledged;
 mod configuration_rises;
 mod full_covers;
 mod one_configuration;
+mod one_value;
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +28,7 @@ use shard_cache_membership::identity::BootId;
 
 use self::{
     configuration_rises::ConfigurationRises, full_covers::FullCovers,
-    one_configuration::OneConfiguration,
+    one_configuration::OneConfiguration, one_value::OneValue,
 };
 use crate::{
     cluster::Cluster,
@@ -58,6 +60,7 @@ struct CheckState {
     rises: ConfigurationRises,
     covers: FullCovers,
     one: OneConfiguration,
+    values: OneValue,
     noted: BTreeMap<Invariant, u32>,
     /// The snapshots of the last sample, to detect changes.
     held: Vec<(u16, Arc<SlotSnapshot>)>,
@@ -70,6 +73,7 @@ impl InvariantChecks {
             rises: ConfigurationRises::default(),
             covers: FullCovers::new(options),
             one: OneConfiguration::new(options),
+            values: OneValue::new(options),
             noted: BTreeMap::new(),
             held: Vec::new(),
         };
@@ -156,6 +160,7 @@ impl CheckState {
         }
         let found = self.covers.sample(cluster, samples, now, has_changed);
         add(Invariant::FullCovers, found);
+        add(Invariant::Convergence, self.values.sample(samples));
         breaches
     }
 }
