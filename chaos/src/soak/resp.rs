@@ -56,7 +56,7 @@ pub(super) async fn execute(
                 eval.arg(1).arg(key).arg(holder)
             }
             Command::Increment => pipeline.cmd("INCR").arg(key),
-            Command::Redis(name, arguments) => pipeline.cmd(name).arg(key).arg(*arguments),
+            Command::Redis(name, arguments) => pipeline.cmd(name).arg(key).arg(arguments),
         };
     }
     let values = connection.send_packed_commands(&pipeline, 0, steps.len());

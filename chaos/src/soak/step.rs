@@ -23,7 +23,7 @@ pub(super) enum Command {
     Unlock(String),
     Increment,
     /// A command that only the Redis protocol has: its name, and its arguments after the key.
-    Redis(&'static str, &'static [&'static str]),
+    Redis(&'static str, Vec<String>),
 }
 
 impl Command {

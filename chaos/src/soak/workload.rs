@@ -22,40 +22,36 @@ const TOKEN_EXPIRED: Duration = Duration::from_secs(2);
 const DELETED_KEYS: u64 = 1000;
 const SET_AND_DELETED_KEYS: u64 = 50;
 const VALUE_BYTES: usize = 100;
+/// A large hash gets one field in each of this many rounds. It then has 2 MiB, so nodes fetch it instead of sending it.
+const LARGE_ROUNDS: u64 = 256;
+const LARGE_FIELD_BYTES: usize = 8192;
 
 /// For each type of collection, the commands that create it with the elements `a` and `b`, remove `a`, and list it.
-const COLLECTIONS: [[Command; 3]; UPDATED_KEYS as usize] = {
-    use Command::Redis;
+const COLLECTIONS: [[(&str, &[&str]); 3]; UPDATED_KEYS as usize] = [
     [
-        [
-            Redis("HSET", &["a", "1", "b", "2"]),
-            Redis("HDEL", &["a"]),
-            Redis("HKEYS", &[]),
-        ],
-        [
-            Redis("SADD", &["a", "b"]),
-            Redis("SREM", &["a"]),
-            Redis("SMEMBERS", &[]),
-        ],
-        [
-            Redis("ZADD", &["1", "a", "2", "b"]),
-            Redis("ZREM", &["a"]),
-            Redis("ZRANGE", &["0", "-1"]),
-        ],
-        [
-            Redis("RPUSH", &["a", "b"]),
-            Redis("LREM", &["1", "a"]),
-            Redis("LRANGE", &["0", "-1"]),
-        ],
-    ]
-};
+        ("HSET", &["a", "1", "b", "2"]),
+        ("HDEL", &["a"]),
+        ("HKEYS", &[]),
+    ],
+    [("SADD", &["a", "b"]), ("SREM", &["a"]), ("SMEMBERS", &[])],
+    [
+        ("ZADD", &["1", "a", "2", "b"]),
+        ("ZREM", &["a"]),
+        ("ZRANGE", &["0", "-1"]),
+    ],
+    [
+        ("RPUSH", &["a", "b"]),
+        ("LREM", &["1", "a"]),
+        ("LRANGE", &["0", "-1"]),
+    ],
+];
 
 /// Steps with distinct keys, which may run concurrently.
 pub(super) type Batch = Vec<Step>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Workload {
-    /// Sessions, expiring tokens, locks, counters and collections.
+    /// Sessions, expiring tokens, locks, counters, collections and large hashes.
     Mixed,
     /// Deletes of distinct keys.
     Deletes,
@@ -95,7 +91,13 @@ impl Rounds {
         let batches = match self.workload {
             Workload::Mixed => {
                 let tokens = self.tokens();
-                let parts = [self.sessions(), tokens, self.locks(), self.collections()];
+                let parts = [
+                    self.sessions(),
+                    tokens,
+                    self.locks(),
+                    self.collections(),
+                    self.large_hash(),
+                ];
                 parts
                     .into_iter()
                     .flatten()
@@ -121,6 +123,7 @@ impl Rounds {
             && match kind {
                 Some("session") => is_old && !is_permanent(index),
                 Some("collection") => is_old,
+                Some("large") => (round + 1) * LARGE_ROUNDS < self.round,
                 Some("token") => self.token_rounds.front().is_some_and(|it| round < it.1),
                 Some("lock" | "deleted" | "absent") => true,
                 _ => false,
@@ -216,7 +219,9 @@ impl Rounds {
         let of = |round| ("collection", round, UPDATED_KEYS);
         let run = |round, command: usize, expected: Reply, if_evicted: Reply| {
             self.batch(of(round), |key, index| {
-                let command = COLLECTIONS[index as usize][command].clone();
+                let (name, arguments) = COLLECTIONS[index as usize][command];
+                let command =
+                    Command::Redis(name, arguments.iter().map(ToString::to_string).collect());
                 Step::new(key, command, expected.clone()).or(if_evicted.clone())
             })
         };
@@ -226,6 +231,48 @@ impl Rounds {
             batches.push(run(ending, 1, Reply::Number(1), Reply::Number(0)));
             batches.push(run(ending, 2, rest, Reply::List(Vec::new())));
             batches.push(self.batch(of(ending), |key, _| Step::delete(key)));
+        }
+        batches
+    }
+
+    /// Each round adds a field to a large hash, and reads an earlier one. Every tenth field is removed at once.
+    fn large_hash(&self) -> Vec<Batch> {
+        let (number, field) = (self.round / LARGE_ROUNDS, self.round % LARGE_ROUNDS);
+        let text = |field: u64| format!("{number}:{field:LARGE_FIELD_BYTES$}");
+        let run = |name, arguments: Vec<String>, expected: Reply, if_evicted: Reply| {
+            self.batch(("large", number, 1), |key, _| {
+                Step::new(
+                    key,
+                    Command::Redis(name, arguments.clone()),
+                    expected.clone(),
+                )
+                .or(if_evicted.clone())
+            })
+        };
+        let (one, is_removed) = (Reply::Number(1), |field: u64| field % 10 == 9);
+        let mut batches = vec![run(
+            "HSET",
+            vec![field.to_string(), text(field)],
+            one.clone(),
+            one.clone(),
+        )];
+        if is_removed(field) {
+            batches.push(run("HDEL", vec![field.to_string()], one, Reply::Number(0)));
+        }
+        let earlier = self.scattered(field + 1);
+        let expected = if is_removed(earlier) {
+            Reply::Miss
+        } else {
+            Reply::Text(text(earlier))
+        };
+        batches.push(run(
+            "HGET",
+            vec![earlier.to_string()],
+            expected,
+            Reply::Miss,
+        ));
+        if let Some(previous) = number.checked_sub(1).filter(|_| field == 0) {
+            batches.push(self.batch(("large", previous, 1), |key, _| Step::delete(key)));
         }
         batches
     }
@@ -279,7 +326,7 @@ mod tests {
     fn exactly_the_deleted_keys_count_as_removed() {
         for workload in [Workload::Mixed, Workload::Deletes] {
             let mut rounds = Rounds::new(workload, 3);
-            let steps = (0..LIFE_ROUNDS + 5).flat_map(|_| rounds.next()).flatten();
+            let steps = (0..LARGE_ROUNDS + 5).flat_map(|_| rounds.next()).flatten();
             let last = |step: Step| match step.command {
                 Command::Get | Command::Set(_, Some(_)) => None,
                 Command::Delete | Command::GrpcDelete | Command::GetDelete | Command::Unlock(_) => {
