@@ -31,6 +31,9 @@ class Node:
     process: "subprocess.Popen[str]"
     # HOST:PORT of the ports `grpc`, `http` and `peer`.
     addresses: dict[str, str]
+    # Without the flags for ports.
+    command: Sequence[str]
+    log: pathlib.Path
 
     def client(self) -> tuple[str, int]:
         """The address for gRPC and Redis clients."""
@@ -54,23 +57,39 @@ class Node:
 
 
 @contextlib.contextmanager
+def running(command: Sequence[str], log: pathlib.Path, ports: Sequence[str] = ("0", "0", "0")) -> Iterator[Node]:
+    """Starts a node in the directory of its log. `ports` are those for gRPC, HTTP and gossip."""
+    flags = [f"--{name}-port={port}" for name, port in zip(("grpc", "http", "gossip"), ports, strict=True)]
+    with log.open("a") as written:
+        process = subprocess.Popen([*command, *flags], cwd=log.parent, env=without_settings(), stdout=subprocess.PIPE,
+                                   stderr=written, text=True)
+    try:
+        line = process.stdout.readline() if process.stdout else ""
+        if not line:
+            raise ChildProcessError(f"a node did not start:\n{log.read_text()}")
+        yield Node(process, json.loads(line), command, log)
+    finally:
+        kill(process, log)
+
+
+@contextlib.contextmanager
+def restarted(ended: Node) -> Iterator[Node]:
+    """Starts a node again with its flags and ports, and waits until it is ready."""
+    ports = [ended.addresses[name].rpartition(":")[2] for name in ("grpc", "http", "peer")]
+    with running(ended.command, ended.log, ports) as node:
+        node.await_ready()
+        yield node
+
+
+@contextlib.contextmanager
 def nodes(binary: Binary, *flags_of_each: Sequence[str]) -> Iterator[list[Node]]:
     """Starts one node for each list of flags, and waits until all are ready. The first one is the seed of the others."""
     with tempfile.TemporaryDirectory(prefix="shard-cache-") as folder, contextlib.ExitStack() as stack:
         started: list[Node] = []
         for number, flags in enumerate(flags_of_each, 1):
             seed = [f"--seed={node.addresses['peer']}" for node in started[:1]]
-            log = pathlib.Path(folder) / f"node-{number}"
-            with log.open("w") as written:
-                process = subprocess.Popen(
-                    [pathlib.Path(binary).resolve(), "serve", "--grpc-port=0", "--http-port=0", "--gossip-port=0",
-                     "--print-addresses", *flags, *seed],
-                    cwd=folder, env=without_settings(), stdout=subprocess.PIPE, stderr=written, text=True)
-            stack.callback(kill, process, log)
-            line = process.stdout.readline() if process.stdout else ""
-            if not line:
-                raise ChildProcessError(f"a node did not start:\n{log.read_text()}")
-            started.append(Node(process, json.loads(line)))
+            command = [str(pathlib.Path(binary).resolve()), "serve", "--print-addresses", *flags, *seed]
+            started.append(stack.enter_context(running(command, pathlib.Path(folder) / f"node-{number}")))
         for node in started:
             node.await_ready()
         yield started

@@ -95,6 +95,9 @@ def main() -> int:
         result = f"FAILED, exit code {code}" if code else "passed"
         print(f"upgrade from {commit[:7]} and back{' with data directories' if options else ''}: {result}", flush=True)
         failed |= code != 0
+    if RELEASED[-1] in available:
+        binaries = [released(RELEASED[-1]), arguments.binary or run.binary()]
+        failed |= subprocess.run([run.ROOT / "tests" / "redis" / "upgraded.py", *binaries], check=False).returncode != 0
     if failed:
         return 1
     return 0 if len(available) == len(wanted) else SKIPPED
