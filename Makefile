@@ -29,7 +29,7 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 .PHONY: help build run-local quick stop-local docker deb deb-installed kubernetes installed containers chaos-smoke chaos \
 	compose-variants chaos-pods chaos-mutants planted soak chaos-soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
 	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-mutants model bench \
-	bench-memory bench-hits bench-restart bench-console build-times steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
+	bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
 	profiles prometheus redis external engine ci clean
 
 # The groups of `make help`. A target with a description that is in no group appears at the end.
@@ -39,7 +39,7 @@ Develop: full lint verify external proto readme cover clean help
 Simulate: sim sim-disks sim-blackouts sim-mutants sim-scale model race fuzz test-long
 Inject faults: soak chaos chaos-soak chaos-processes chaos-mutants chaos-scripts chaos-views chaos-interrupted power-cuts upgrade
 Package and integrate: deb deb-installed containers compose-variants kubernetes engine installed redis prometheus profiles test-profiling
-Measure: bench-load bench bench-memory bench-hits bench-restart bench-console build-times steady cost observed timings figures pgo
+Measure: bench-load bench bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost observed timings figures pgo
 endef
 
 help: export HELP_GROUPS = $(GROUPS)
@@ -240,6 +240,10 @@ bench-hits: build ## Check misses at equal memory relative to redis and memcache
 bench-restart: build ## Check the time of a restart from a data directory, and what the directory costs in CPU time and latency
 	$(PYTHON) bench/restart
 
+LARGE ?=
+bench-large: build ## Check the cost of commands on a million elements, and of a key of 100 MiB (LARGE="--before BINARY")
+	$(PYTHON) bench/large-values $(LARGE)
+
 bench-console: build ## Check that an open console page costs a node at most 0.5 % of a core
 	$(PYTHON) bench/console
 
@@ -308,6 +312,7 @@ redis: build ## Compare the responses of a node and a cluster with those of Redi
 		echo "tests/redis/$$run --nodes $$nodes"; $(PYTHON) tests/redis/$$run --nodes $$nodes $(OR_SKIPPED) || exit 1; \
 	done; done
 	@echo tests/redis/failover.py; CARGO="$(CARGO)" $(PYTHON) tests/redis/failover.py $(OR_SKIPPED)
+	$(PYTHON) tests/redis/backlog.py
 
 prometheus: build ## Test metrics, alerts and dashboards with Prometheus and three nodes
 	$(PYTHON) tests/prometheus.py

@@ -46,6 +46,7 @@ PARTS: dict[str, str | None] = {
     "bench-memory": "redis and memcached",
     "bench-hits": "redis and memcached",
     "bench-restart": None,
+    "bench-large": None,
     "bench-console": None,
     "profiles": "go",
     "prometheus": None,
