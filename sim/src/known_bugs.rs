@@ -106,7 +106,7 @@ const CASES: &[Case] = &[
         ..case(PlantedBug::SessionFrozen, 12, 60)
     },
     drawn(PlantedBug::WrongBase, 5, 30, &[]),
-    drawn(PlantedBug::ReferencesSkipped, 0, 30, &[]),
+    drawn(PlantedBug::ReferencesSkipped, 6, 30, &[]),
     drawn(PlantedBug::FetchStored, 42, 30, &[]),
     drawn(PlantedBug::FloorRaised, 0, 30, &[]),
     drawn(PlantedBug::ValuesNotCompared, 13, 30, &[]),

@@ -62,6 +62,8 @@ pub(super) struct Schedule {
     parts: VecDeque<(u16, u64)>,
     /// The parts that need a lower position are due, whatever the size of the WAL.
     due_before: u64,
+    /// The size of the last checkpoint of each part, in bytes.
+    sizes: Vec<u64>,
 }
 
 impl Schedule {
@@ -70,6 +72,7 @@ impl Schedule {
         let mut parts = Vec::from_iter((0..=slots).map(|part| (part, from(part))));
         parts.sort_by_key(|(_, from)| *from);
         Self {
+            sizes: vec![0; parts.len()],
             parts: parts.into(),
             due_before: 1,
         }
@@ -85,8 +88,14 @@ impl Schedule {
         self.parts[0].0
     }
 
+    /// The size of the last checkpoint of the next part. 0 if it is not known.
+    pub(super) fn next_bytes(&self) -> u64 {
+        self.sizes[usize::from(self.next())]
+    }
+
     /// Notes the checkpoint of the next part, which began at `from`.
-    pub(super) fn complete(&mut self, from: u64) {
+    pub(super) fn complete(&mut self, from: u64, bytes: u64) {
+        self.sizes[usize::from(self.parts[0].0)] = bytes;
         self.parts.rotate_left(1);
         self.parts.back_mut().into_iter().for_each(|it| it.1 = from);
     }
@@ -140,7 +149,7 @@ mod tests {
             end += LIVE / 1024;
             while schedule.is_due(end, live, limit) {
                 largest = largest.max(end + part - schedule.needed_from());
-                schedule.complete(end);
+                schedule.complete(end, part);
                 (end, rewritten) = (end + part, rewritten + part);
             }
         }
@@ -178,7 +187,7 @@ mod tests {
     fn missing_parts_are_due_at_once() {
         let mut schedule = Schedule::new(3, |part| u64::from(part != 2));
         assert!(schedule.is_due(100, 0, DEFAULT) && schedule.next() == 2);
-        schedule.complete(100);
+        schedule.complete(100, 0);
         assert!(!schedule.is_due(100, 0, DEFAULT));
     }
 }

@@ -10,6 +10,7 @@ use super::{
     buffer::lock,
     disk, items,
     schedule::SizeLimit,
+    segment::HEADER_BYTES_MAX,
     trees::PartWriter,
     writer::{Output, State},
 };
@@ -44,6 +45,8 @@ pub(super) struct Checkpoint {
     part: u16,
     /// The position at which it began.
     from: u64,
+    /// The appended bytes when it began.
+    appended: u64,
     /// The tree that is being written.
     tree: Option<PartWriter>,
 }
@@ -139,9 +142,9 @@ impl Shared {
         let until = writer.buffer.appended() + SLICE_BYTES.min(writer.limit.segment_bytes(live));
         for _ in (0..SLICE_PARTS).take_while(|_| is_due && writer.buffer.appended() < until) {
             let running = lock(&self.checkpoint).take();
-            if running.is_none() && self.next_slot().is_some_and(|it| self.awaits_snapshot(it)) {
+            if let Some(pause) = running.is_none().then(|| self.delay_of_next()).flatten() {
                 writer.write();
-                return SLICE_PAUSE;
+                return pause;
             }
             let running = running.or_else(|| self.begin_checkpoint(store, slot));
             *lock(&self.checkpoint) = running.and_then(|it| self.continue_checkpoint(it, store));
@@ -216,11 +219,25 @@ impl Shared {
         !awaits_deletion && files.schedule.is_due(files.end, live, limit)
     }
 
-    fn next_slot(&self) -> Option<Slot> {
-        let State::Open(files) = &self.writer.output().state else {
+    /// The pause before the next checkpoint, if it cannot begin now. A part with large values may not fit into the WAL. It
+    /// then waits for the deletion of segments, or until writes need the room.
+    fn delay_of_next(&self) -> Option<Duration> {
+        let writer = &self.writer;
+        let State::Open(files) = &writer.output().state else {
             return None;
         };
-        Some(Slot(files.schedule.next()))
+        let schedule = &files.schedule;
+        let size = files.end - files.start + writer.buffer.len() as u64;
+        if size + schedule.next_bytes() + HEADER_BYTES_MAX > writer.limit.max {
+            if files.has_obsolete_segment(schedule.needed_from()) || files.is_deleting() {
+                writer.sync_wanted.notify_one();
+                return Some(SLICE_PAUSE);
+            }
+            if !writer.is_crowded.load(SeqCst) && !schedule.is_rewriting() {
+                return Some(TICK);
+            }
+        }
+        (self.awaits_snapshot(Slot(schedule.next()))).then_some(SLICE_PAUSE)
     }
 
     /// Appends the next part, except for its large trees.
@@ -235,6 +252,7 @@ impl Shared {
             return None;
         };
         let (generation, part, from) = (output.generation, files.schedule.next(), files.end);
+        let appended = writer.buffer.appended();
         let is_slot = part < output.identity.slots;
         drop(output);
         if is_slot {
@@ -252,6 +270,7 @@ impl Shared {
             generation,
             part,
             from,
+            appended,
             tree,
         })
     }
@@ -275,7 +294,10 @@ impl Shared {
         let Some(mut parts) = parts else {
             (writer.buffer)
                 .append(|out| items::put_checkpoint(out, checkpoint.part, checkpoint.from));
-            files.schedule.complete(checkpoint.from);
+            files.schedule.complete(
+                checkpoint.from,
+                writer.buffer.appended() - checkpoint.appended,
+            );
             return None;
         };
         drop(output);
