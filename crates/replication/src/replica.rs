@@ -21,7 +21,7 @@ use crate::{
         RecordReply, Substitute, WriteReply,
     },
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
-    staging::{Staging, StagingLimits, Wanted},
+    staging::{Purpose, Staging, StagingLimits, Wanted},
     store::{
         Applied, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record, Remnants, ScanPage,
         SlotSet, Store, ValuesDigest,
@@ -285,7 +285,7 @@ impl Replica {
                 key: key.clone(),
                 version,
                 source: *source,
-                will_be_stored: true,
+                purpose: Purpose::Write,
             })),
             // The sender continues with a reference.
             (Substitute::Patch(_), Some(_)) if is_newer => {

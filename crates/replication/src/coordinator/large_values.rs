@@ -1,6 +1,6 @@
 //! Keeps large values out of the messages of a request. `docs/internals/large-values.md` has the rules.
 
-use std::{ops::ControlFlow, pin::pin, sync::Arc};
+use std::{ops::ControlFlow, pin::pin, sync::Arc, time::Duration};
 
 use shard_cache_membership::identity::NodeId;
 
@@ -16,7 +16,7 @@ use crate::{
     key::Key,
     operation::{Projection, Substitute},
     patch::Patch,
-    staging::{Wanted, transfer_time},
+    staging::{Purpose, Wanted, transfer_time},
     store::{Body, Form, Record, Value},
     tree::Tree,
     update::{StagedPart, UpdateError, UpdateOutcome, ValueLimits},
@@ -88,7 +88,7 @@ impl Coordinator {
         let held = held.as_ref().and_then(Record::value).and_then(Value::tree);
         let is_similar = held.is_some_and(|held| tree.difference(held, FLAT_BYTES_MAX).is_some());
         match self.is_owner(attempt.placement) && !is_similar {
-            true => self.wal.log_tree(attempt.key, tree).await,
+            true => self.wal.log_tree(attempt.key, tree, Duration::ZERO).await,
             false => None,
         }
     }
@@ -105,7 +105,10 @@ impl Coordinator {
             key: attempt.key.clone(),
             version,
             source: owners.get(usize::from(holder))?.node_id,
-            will_be_stored: self.is_owner(attempt.placement),
+            purpose: match self.is_owner(attempt.placement) {
+                true => Purpose::Write,
+                false => Purpose::Read,
+            },
         };
         self.obtain_until(wanted, attempt.options.deadline).await
     }
@@ -265,7 +268,7 @@ impl Coordinator {
             key: key.clone(),
             version,
             source,
-            will_be_stored: false,
+            purpose: Purpose::Read,
         };
         let (record, stored) = (self.obtain_until(wanted, deadline).await, outcome.stored);
         let value = record.as_ref().and_then(Record::value);

@@ -20,7 +20,7 @@ use crate::{
     context::NodeContext,
     patch::Patch,
     protocol::Feature,
-    staging::{self, Chain, NotFetched, Staging, Wanted},
+    staging::{self, Chain, NotFetched, Purpose, Staging, Wanted},
     store::{Body, Record, Value},
     transport::wire::{decode_ballot, decode_record, encode_ballot},
     tree::{Chunk, Chunker, Format, Rebuild, SEQUENCES, Tree, TreeKind},
@@ -30,6 +30,8 @@ use crate::{
 const TICK: Duration = Duration::from_secs(1);
 /// Maximum number of fetches that request pages at the same time. Each has its value in memory.
 const PAGED_FETCHES_MAX: usize = 4;
+/// The fetch for a slot copy pauses one millisecond for this many bytes.
+const PAUSED_BYTES_PER_MILLI: u64 = 128 << 10;
 
 /// Starts the fetches that the node wants. Runs until the node stops.
 pub async fn run(context: NodeContext) {
@@ -80,14 +82,23 @@ impl Fetch {
         self.context.replica.staging()
     }
 
+    /// The pause before each page, which leaves the CPU to requests.
+    fn pause(&self) -> Duration {
+        let page_bytes = self.staging().limits.page_bytes as u64;
+        match self.wanted.purpose {
+            Purpose::SlotCopy => Duration::from_millis(page_bytes / PAUSED_BYTES_PER_MILLI),
+            Purpose::Read | Purpose::Write => Duration::ZERO,
+        }
+    }
+
     async fn run(self) {
         let (context, key) = (&self.context, &self.wanted.key);
         context.metrics.fetches.inc();
         let (result, mut logged) = (self.record().await, None);
         match &result {
-            Ok((record, true)) if self.wanted.will_be_stored => {
+            Ok((record, true)) if self.wanted.purpose != Purpose::Read => {
                 if let Some(tree) = record.value().and_then(Value::tree) {
-                    logged = context.wal.log_tree(key, tree).await;
+                    logged = context.wal.log_tree(key, tree, self.pause()).await;
                 }
             }
             Ok(_) => {}
@@ -267,6 +278,9 @@ impl Fetch {
             seed: chunker.seed,
             ..Default::default()
         };
+        if !self.pause().is_zero() {
+            self.context.clock.sleep(self.pause()).await;
+        }
         Ok(self.call(request).await?.page)
     }
 

@@ -21,7 +21,7 @@ use crate::{
     replica::MergeResult,
     ring::RingMember,
     slot_set::SlotSet,
-    staging::{NotFetched, Wanted},
+    staging::{NotFetched, Purpose, Wanted},
     store::{Applied, Inventory, Record, Remnants, ScanPage, Store},
     telemetry::traces::{self, KeyValue, Span},
     transport::records::{self, NotRecords},
@@ -155,7 +155,7 @@ impl SlotCopy {
             key: key.clone(),
             version,
             source: self.source.node_id,
-            will_be_stored: true,
+            purpose: Purpose::SlotCopy,
         });
         let failed = |error: NotFetched| CallError::Unreachable {
             reason: error.to_string(),

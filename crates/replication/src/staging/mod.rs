@@ -85,8 +85,17 @@ pub struct Wanted {
     pub key: Key,
     pub version: Version,
     pub source: NodeId,
-    /// Whether this node is about to store the value. The fetch then also writes it to the log.
-    pub will_be_stored: bool,
+    pub purpose: Purpose,
+}
+
+/// What a node needs a value for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Purpose {
+    Read,
+    /// The node is about to store the value, so the fetch also writes it to the log.
+    Write,
+    /// As `Write`, for the copy of a slot. No request waits for it, so the fetch pauses between its pages.
+    SlotCopy,
 }
 
 /// Why a fetch has failed.

@@ -25,7 +25,8 @@ impl Shared {
                 let grown = files.end + writer.trees.unwritten_bytes() + bytes;
                 let peak = files.schedule.peak(grown, live).max(grown - files.start);
                 // The schedule takes all parts to have the same size, so the largest tree needs room of its own.
-                if peak + writer.trees.largest.load(SeqCst).min(live) <= max - max / RESERVE_DIVISOR
+                if peak + writer.trees.largest.load(SeqCst).max(bytes)
+                    <= max - max / RESERVE_DIVISOR
                 {
                     return;
                 }

@@ -1,6 +1,9 @@
 //! Decides how the log stores a large value: as changes of its stored version, as changes of a snapshot, or whole.
 
-use std::sync::{Arc, atomic::Ordering::SeqCst};
+use std::{
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 use bytes::Bytes;
 
@@ -84,8 +87,13 @@ impl Wal {
     }
 
     /// Writes a tree that the store is about to take for a key. Keep the result until then. Without this call, the store
-    /// logs the tree in one piece.
-    pub async fn log_tree(&self, key: &Key, tree: &Tree) -> Option<Arc<LoggedTree>> {
+    /// logs the tree in one piece. Pauses after each part.
+    pub async fn log_tree(
+        &self,
+        key: &Key,
+        tree: &Tree,
+        pause: Duration,
+    ) -> Option<Arc<LoggedTree>> {
         let shared = self.0.as_ref()?;
         let writer = &shared.writer;
         let turn = writer.trees.turn.lock().await;
@@ -104,6 +112,9 @@ impl Wal {
                 parts
             };
             parts = disk::run(&*writer.disk, write).await;
+            if !pause.is_zero() {
+                writer.clock.sleep(pause).await;
+            }
         }
         Some(parts.logged)
     }

@@ -1,6 +1,11 @@
 //! Trees in the log: changes, parts, and checkpoints beside writes.
 
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+
 use super::*;
+use crate::clock::Clock as _;
 
 /// Written by [`with_each_kind_of_base`]. Never change this file.
 const VERSION_2: &[u8] = include_bytes!("version-2.wal");
@@ -35,7 +40,9 @@ fn appended(value: &Value) -> Value {
 }
 
 async fn log_tree(node: &Node, value: &Value) -> Option<Arc<LoggedTree>> {
-    node.wal.log_tree(&key(0), value.tree().unwrap()).await
+    node.wal
+        .log_tree(&key(0), value.tree().unwrap(), Duration::ZERO)
+        .await
 }
 
 /// Makes the checkpoints of all slots due, in a new segment.
@@ -116,7 +123,33 @@ async fn parts_are_not_used_after_a_checkpoint_has_made_them_obsolete() {
     let first = node.segments();
     begin_rewrite(&node);
     node.upkeep();
+    assert!(
+        node.segments().contains(&first[0]),
+        "the checkpoint waits for the snapshot"
+    );
+    node.clock.sleep(Duration::from_secs(1)).await;
+    node.upkeep();
     assert!(!node.segments().contains(&first[0]));
     store(&node, 1, &value);
+    assert_restored(&node).await;
+}
+
+#[tokio::test]
+async fn a_tree_waits_until_checkpoints_have_made_room_for_it() {
+    let node = Node::new(LIMITS, 200_000);
+    let string = |byte: u64| Value::EMPTY.overwritten(0, (&[byte as u8; 30_000], Form::Text), 0);
+    for number in 1..=20 {
+        let value = string(number);
+        let mut logging = std::pin::pin!(log_tree(&node, &value));
+        let _logged = loop {
+            if let Some(logged) = logging.as_mut().now_or_never() {
+                break logged;
+            }
+            node.upkeep();
+        };
+        store(&node, number, &value);
+        assert_eq!(node.wal.failure(), None, "{number}");
+    }
+    node.shared().writer.sync();
     assert_restored(&node).await;
 }
