@@ -73,11 +73,12 @@ def running(command: Sequence[str], log: pathlib.Path, ports: Sequence[str] = ("
 
 
 @contextlib.contextmanager
-def restarted(ended: Node) -> Iterator[Node]:
-    """Starts a node again with its flags and ports, and waits until it is ready."""
+def restarted(ended: Node, *, is_awaited: bool = True) -> Iterator[Node]:
+    """Starts a node again with its flags and ports. If `is_awaited`, waits until it is ready."""
     ports = [ended.addresses[name].rpartition(":")[2] for name in ("grpc", "http", "peer")]
     with running(ended.command, ended.log, ports) as node:
-        node.await_ready()
+        if is_awaited:
+            node.await_ready()
         yield node
 
 
