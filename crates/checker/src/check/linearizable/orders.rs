@@ -210,11 +210,14 @@ impl Search<'_> {
         let is_better = |one: &State, other: &State| {
             one != other
                 && one.register == other.register
-                && one.done.iter().all(|index| other.done.contains(index))
+                && one
+                    .done
+                    .iter()
+                    .all(|index| other.done.binary_search(index).is_ok())
                 && other
                     .done
                     .iter()
-                    .all(|index| one.done.contains(index) || is_open(index))
+                    .all(|index| one.done.binary_search(index).is_ok() || is_open(index))
         };
         let mut least: Vec<State> = Vec::new();
         for state in found {
