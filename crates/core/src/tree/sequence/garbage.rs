@@ -9,9 +9,6 @@ use super::{Node, Sequence, Subtree};
 const SLICE_NODES: usize = 512;
 /// Smaller sequences are always freed at once, in bytes.
 const DEFERRED_BYTES_MIN: usize = 1 << 20;
-/// If the waiting subtrees have more bytes, a drop frees its whole sequence. Nodes that other versions share count too,
-/// so a stream of updates frees its old versions itself.
-const WAITING_BYTES_MAX: usize = 256 << 20;
 
 /// The subtrees that wait to be freed. Like the allocator, the list belongs to the process.
 static GARBAGE: Mutex<Vec<Subtree>> = Mutex::new(Vec::new());
@@ -26,10 +23,13 @@ fn free_slice(subtrees: &mut Vec<Subtree>) {
     }
 }
 
+/// Adds subtrees to the list, unless it has more than twice their bytes already. The caller then frees them, so a stream
+/// of updates cannot pile up old versions.
 fn defer(subtrees: &mut Vec<Subtree>) {
+    let bytes_of = |subtrees: &[Subtree]| subtrees.iter().map(|it| it.bytes).sum::<usize>();
     if !subtrees.is_empty() {
         let mut garbage = GARBAGE.lock().unwrap_or_else(PoisonError::into_inner);
-        if garbage.iter().map(|it| it.bytes).sum::<usize>() <= WAITING_BYTES_MAX {
+        if bytes_of(&garbage) <= 2 * bytes_of(subtrees) {
             garbage.append(subtrees);
         }
     }
@@ -64,7 +64,7 @@ mod tests {
     fn old_versions_do_not_pile_up() {
         let (mut sequence, bytes) = (Sequence::new(Format::Bytes), 4 << 20);
         sequence.splice(0..0, &vec![0; bytes]);
-        for _ in 0..4 * WAITING_BYTES_MAX / bytes {
+        for _ in 0..32 {
             let old = sequence.clone();
             for rank in (0..bytes).step_by(bytes / 256) {
                 sequence.splice(rank..rank + 1, &[1]);
@@ -72,7 +72,7 @@ mod tests {
             drop(old);
         }
         let waiting: usize = GARBAGE.lock().unwrap().iter().map(|it| it.bytes).sum();
-        assert!(waiting <= WAITING_BYTES_MAX + 2 * bytes, "{waiting}");
+        assert!(waiting <= 3 * bytes, "{waiting}");
         while free_garbage() {}
     }
 }
