@@ -1,5 +1,6 @@
-# Clients append to values that travel by reference, and that checkpoints write in many parts. Node 1 misses more patches
-# than the backlog holds. It must catch up under continuous updates, because node 0 then stops. Later all nodes crash.
+# Clients append to values that travel by reference, and that checkpoints write in many parts. Node 1 misses more
+# patches than the backlog holds. It must catch up under continuous updates, because node 0 then stops. Later all nodes
+# crash.
 seed: 3
 seconds: 20
 topology: {nodes: 3, replication_factor: 3, slots: 16, inline_bytes: 8, log_bytes: 100000}

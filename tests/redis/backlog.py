@@ -33,13 +33,13 @@ def drain(binary: pathlib.Path, tasks: int) -> None:
         caller, worker = (Celery("tasks", broker="redis://{}:{}".format(*node.client())) for node in nodes[:2])
         waiting, has_run = set(range(tasks)), threading.Event()
 
-        @worker.task(name="note", shared=False, ignore_result=True)
         def note(number: int) -> None:
             waiting.discard(number)
             if len(waiting) == tasks * 3 // 4:
                 nodes[2].process.kill()
             has_run.set()
 
+        worker.task(name="note", shared=False, ignore_result=True)(note)
         for number in range(tasks):
             caller.send_task("note", (number,), ignore_result=True)
         with start_worker(worker, perform_ping_check=False, shutdown_timeout=PATIENCE):
