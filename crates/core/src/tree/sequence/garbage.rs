@@ -37,10 +37,10 @@ fn defer(subtrees: &mut Vec<Subtree>) {
 
 /// Frees a slice of the sequences that were dropped. Returns whether there were any.
 pub fn free_garbage() -> bool {
-    let mut subtrees = std::mem::take(&mut *GARBAGE.lock().unwrap_or_else(PoisonError::into_inner));
-    let had_garbage = !subtrees.is_empty();
-    free_slice(&mut subtrees);
-    defer(&mut subtrees);
+    // Keeps the lock, so that a concurrent drop sees how much is waiting.
+    let mut garbage = GARBAGE.lock().unwrap_or_else(PoisonError::into_inner);
+    let had_garbage = !garbage.is_empty();
+    free_slice(&mut garbage);
     had_garbage
 }
 
