@@ -23,8 +23,8 @@ fn free_slice(subtrees: &mut Vec<Subtree>) {
     }
 }
 
-/// Adds subtrees to the list, unless it has more than twice their bytes already. The caller then frees them, so a stream
-/// of updates cannot pile up old versions.
+/// Moves subtrees to the list. If the list already has more than twice their bytes, leaves them for the caller to free.
+/// This bounds the memory of old versions under continuous updates.
 fn defer(subtrees: &mut Vec<Subtree>) {
     let bytes_of = |subtrees: &[Subtree]| subtrees.iter().map(|it| it.bytes).sum::<usize>();
     if !subtrees.is_empty() {
