@@ -416,6 +416,7 @@ async fn expire(context: NodeContext) {
         hybrid,
         clock,
         wal,
+        metrics,
         ..
     } = context;
     while wal.is_recovering() {
@@ -425,9 +426,10 @@ async fn expire(context: NodeContext) {
         let now_millis = hybrid.now(clock.wall_millis()).millis();
         let mut budget = EXPIRY_BATCH;
         store.expire_within(now_millis, &mut budget);
-        let has_garbage = tree::free_garbage();
+        let garbage_bytes = tree::free_garbage();
+        metrics.garbage_bytes.set(garbage_bytes as i64);
         // If the batch limit was reached, more entries may have expired, so the pause is short.
-        let pause = if budget > 0 && !has_garbage {
+        let pause = if budget > 0 && garbage_bytes == 0 {
             EXPIRY_INTERVAL
         } else {
             Duration::from_millis(1)

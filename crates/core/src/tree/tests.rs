@@ -208,7 +208,7 @@ fn a_large_tree_is_freed_in_slices() {
     drop(tree);
     assert!(
         std::iter::repeat_with(free_garbage)
-            .take_while(|it| *it)
+            .take_while(|waiting| *waiting > 0)
             .count()
             > 1
     );

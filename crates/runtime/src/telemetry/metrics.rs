@@ -90,17 +90,16 @@ metrics! {
     connections: Gauge,
     /// Client connections that the node closed because of a timeout, a limit or CLIENT KILL.
     connections_ended: Handles<ConnectionEnd, Counter>,
-    /// Client requests and connections that this node rejected, because credentials or permissions were missing. The
-    /// reason tolerated counts requests without credentials that this node accepted, because its configuration does not
-    /// require credentials yet.
+    /// Client requests and connections that this node rejected for missing credentials or permissions. The reason
+    /// tolerated counts those that it accepted, because it does not require credentials yet.
     access_denied: Handles<AccessDenial, Counter>,
     /// Connections that this node rejected at its port for other nodes.
     peers_refused: Handles<PeerRefusal, Counter>,
     /// Memory reserved for large requests that have not arrived completely, and for large responses that clients have
     /// not received. Large means more than 4 KiB.
     transit_bytes: Gauge,
-    /// Memory for large requests that wait for a reservation (transit_bytes). Until it has one, this node receives only
-    /// the beginning of a request. Each request counts with the maximum size of this beginning.
+    /// Memory for the beginnings of large requests that wait for a reservation (transit_bytes). Each counts with the
+    /// maximum size of a beginning.
     transit_waiting_bytes: Gauge,
     /// Memory for replies that Redis clients have not read yet, and for later commands of these clients that the node
     /// has received but not executed.
@@ -141,19 +140,17 @@ metrics! {
     coordinator_operations: Handles<(Op, OperationOutcome), Count>,
     /// Time from the arrival of a client operation to its result, including retries. Measured at the coordinator.
     coordinator_duration: Handles<Op, Latencies> = "coordinator_duration_seconds",
-    /// Client reads that found the newest version of the key on too few owners. Before this node responded, it stored
-    /// this version on a write quorum of the owners.
+    /// Client reads that found the newest version on too few owners, and stored it on a write quorum before responding.
     read_repairs: Handles<RepairMode, Counter>,
     /// Reads that an owner had not answered within the hedging delay (client.hedging.timeout or less). The outcome says
     /// whether this node also asked another owner.
     hedges: Handles<HedgeOutcome, Counter>,
-    /// Times that this node repeated a write with a higher version, because an owner held a newer version of the key
-    /// than the write had.
+    /// Times that this node repeated a write with a higher version, because an owner held a newer one.
     restamps: Counter,
     /// Atomic updates that this node executed, or forwarded to the first owner of the key that it could reach.
     updates_served: Counter,
-    /// Times that this node repeated atomic updates or Redis transactions, usually because another node had updated the
-    /// same key at the same time. Queued updates of one key run as a batch, which counts once.
+    /// Times that this node repeated atomic updates or Redis transactions, usually because another node updated the
+    /// same key. A batch of queued updates counts once.
     update_retries: Counter,
     /// Atomic updates that this node rejected, because too many updates of the same key were waiting.
     updates_refused: Counter,
@@ -163,8 +160,8 @@ metrics! {
     /// Client reads that found an unfinished atomic update of their key. Before this node responded, it completed or
     /// cancelled the update.
     reads_settled: Counter,
-    /// Keys with an unfinished atomic update that this node completed or cancelled in the background, because the
-    /// coordinator of the update had not done so.
+    /// Atomic updates that this node completed or cancelled in the background, because their coordinator had left them
+    /// unfinished.
     promises_settled: Counter,
     /// Hints that this node stored, each for one owner.
     hints_written: Counter,
@@ -182,14 +179,13 @@ metrics! {
     hints_dropped: Handles<HintDropReason, Counter>,
     /// Timestamps of other nodes that this node rejected, because they were more than 500 ms ahead of its clock.
     hlc_rejected: Counter,
-    /// Messages between this node and other nodes that contain operations on keys or replies to them. Operations that
-    /// are ready at the same time share a message.
+    /// Messages between this node and other nodes, each with a batch of operations on keys or of replies.
     link_batches: Handles<Direction, Counter>,
     /// Reads, writes and updates of keys that this node sent to other nodes as the coordinator (sent), or received from
     /// other nodes as an owner (received).
     link_operations: Handles<Direction, Counter>,
-    /// Times that this node lost its connection to another node (open), or established one (closed). The states are
-    /// those of a circuit breaker: while it is open, requests to that node fail at once.
+    /// Times that this node lost a connection to another node (open), or established one (closed). While this circuit
+    /// breaker is open, requests to that node fail at once.
     breaker_transitions: Handles<BreakerState, Counter>,
     /// Client requests that this node rejected, because too many of its requests were waiting for the answers of
     /// owners.
@@ -199,8 +195,7 @@ metrics! {
     link_queue_full: Counter,
     /// Records that this node copied from the owners of its future slots, before it entered the ring.
     pulled_records: Counter,
-    /// Pages of records that this node copied from the owners of its future slots, before it entered the ring. A page
-    /// is the content of one response.
+    /// Pages of records that this node copied from the owners of its future slots, before it entered the ring.
     pull_pages: Counter,
     /// Bytes of records that this node copied from the owners of its future slots, before it entered the ring.
     pulled_bytes: Counter,
@@ -213,8 +208,8 @@ metrics! {
     slot_bytes: Counter = "slot_handoff_bytes",
     /// Comparisons of one slot with another owner of it, for anti-entropy.
     repair_compared: Counter = "repair_slots_compared",
-    /// Slots in which this node and another owner differed in two comparisons in a row, for anti-entropy. The second
-    /// comparison follows shortly after the first one, so that writes in progress do not count.
+    /// Slots in which anti-entropy found this node and another owner to differ twice in a row, so that writes in
+    /// progress do not count.
     repair_differing: Counter = "repair_slots_differing",
     /// Records that this node lacked and copied from another owner, for anti-entropy.
     repair_records: Counter,
@@ -226,10 +221,12 @@ metrics! {
     fetches_failed: Counter,
     /// Bytes that this node has received in fetches of large values.
     fetched_bytes: Counter,
-    /// Size of the large values that this node keeps for transfers, in bytes. They may share memory with stored values.
+    /// Size of the large values that this node keeps for transfers. They may share memory with stored values.
     staged_bytes: Gauge,
-    /// Size of the recent patches that this node keeps for owners that have missed them, in bytes. At most 16 MiB.
+    /// Size of the recent patches that this node keeps for owners that have missed them. At most 16 MiB.
     backlog_bytes: Gauge,
+    /// Size of the large values that this node has yet to free.
+    garbage_bytes: Gauge,
     /// Requests and commands that this node rejected because a value exceeded its size limit.
     values_too_large: Counter,
     /// Keys that anti-entropy settled, or in a full cache found intact, after another owner had sent a value below this
@@ -237,8 +234,8 @@ metrics! {
     repair_settled: Counter = "repair_keys_settled",
     /// Times that this node tried to raise the marks of its slots, so that it can drop tombstones and ghosts.
     mark_rounds: Counter,
-    /// Times that this node delayed a transfer of hints, anti-entropy or slot copies, because all of them together had
-    /// reached their rate limit (background.bytes_per_second_max).
+    /// Times that this node delayed hints, anti-entropy or slot copies, because together they had reached
+    /// background.bytes_per_second_max.
     background_waits: Counter,
     /// Slots that this node declared lost, because too many of their owners had lost their memory. The cluster deletes
     /// the entries of a lost slot.
@@ -465,7 +462,7 @@ impl Snapshot {
         ];
         set.counter(
             "gossip_probe_failures",
-            "Probes that another member did not answer. direct: it did not answer this node. indirect: this node then asked other members to probe it, and it did not answer them either",
+            "Probes that another member did not answer: those of this node (direct), or those that other members then sent for it (indirect)",
             by("kind", &failures),
         );
         set.counter(
@@ -531,7 +528,7 @@ impl Snapshot {
             hot_keys.map(|(hash, share)| (vec![("key_hash", format!("{hash:016x}"))], *share));
         set.gauge(
             "hot_key_requests_ratio",
-            "Share of the requests to this node that are for one hot key. There is a series for each of up to ten hot keys, with the hash of the key in the label key_hash. Recent requests count more: the weight of a request halves every minute",
+            "Share of this node's requests for each of up to ten hot keys, whose hash is in the label key_hash. The weight of a request halves every minute",
             hot_keys.collect(),
         );
         let skews = self.clock_skews.iter();

@@ -50,8 +50,8 @@ figures! {
         /// Values that this node removed after a change of owners, because another owner had dropped the tombstone or
         /// ghost that may have superseded them.
         pub values_outdated: u64 => counter,
-        /// Longest time since any other member last confirmed that it has this node's data in the slots that both own.
-        /// This node keeps all tombstones that are newer than that confirmation, because that member may lack them.
+        /// Longest time since another member confirmed that it has this node's data in their common slots. This node
+        /// keeps all newer tombstones, because that member may lack them.
         pub tombstones_held_seconds: f64 => gauge,
         /// Entries evicted because of the limit on their number.
         pub evictions_capacity: u64,
@@ -67,8 +67,8 @@ figures! {
         /// Ghosts on this node. A ghost is the version of an expired or evicted value, by which the node recognises
         /// outdated copies of the key.
         pub ghosts: u64 => gauge,
-        /// Ghosts that this node dropped because it had too many (server.cache.ghosts_max). After that, a read in the
-        /// same slot can return a miss for a current value, if too few other owners answer to show that it is current.
+        /// Ghosts that this node dropped above server.cache.ghosts_max. A read in the same slot can then miss a current
+        /// value, if too few other owners answer.
         pub ghosts_forgotten: u64 => counter,
         /// Keys for which this node, as an owner, has answered the first round of an atomic update and awaits the second.
         pub promises: u64 => gauge,
@@ -128,8 +128,8 @@ figures! {
         /// Share of the time in which the node's threads are busy, averaged over server.limits.cpu_window. 1 if all
         /// threads are always busy.
         pub cpu_utilization_ratio: f64 => gauge,
-        /// How strongly this node sheds load because of its CPU utilisation. At 0, it rejects nothing. Up to 0.5, it
-        /// rejects only writes, and above 0.5 also reads. At 1, it rejects 95 % of both.
+        /// How strongly this node sheds load by CPU utilisation: nothing at 0, writes up to 0.5, then also reads, and
+        /// 95 % of both at 1.
         pub cpu_shed_pressure_ratio: f64 => gauge,
         pub runtimes: Vec<RuntimeFigures>,
         /// `None` if the allocator has no statistics.
@@ -150,8 +150,7 @@ figures! {
         /// Age of the oldest hint that this node keeps for the peer. It counts from the first write of the key that the
         /// peer missed.
         pub oldest_age_seconds: f64 => gauge,
-        /// Slots for which this node dropped hints for the peer, and has not told the peer yet. When the peer knows, it
-        /// copies what it lacks in these slots from other owners.
+        /// Slots for which this node dropped hints for the peer, and has yet to ask the peer for a repair.
         pub marked_slots: u64 => gauge,
     }
 }

@@ -5,52 +5,61 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{Node, Sequence, Subtree};
 
-/// The number of nodes that one drop or one call of [`free_garbage`] frees.
+/// The number of nodes that one slice visits.
 const SLICE_NODES: usize = 512;
+/// If a dropped sequence shares this many nodes of its first slice, it is an old version of a live one.
+const OLD_VERSION_SHARED_MIN: usize = SLICE_NODES / 4;
 /// Smaller sequences are always freed at once, in bytes.
 const DEFERRED_BYTES_MIN: usize = 1 << 20;
 
 /// The subtrees that wait to be freed. Like the allocator, the list belongs to the process.
 static GARBAGE: Mutex<Vec<Subtree>> = Mutex::new(Vec::new());
 
-fn free_slice(subtrees: &mut Vec<Subtree>) {
+fn bytes_of(subtrees: &[Subtree]) -> usize {
+    subtrees.iter().map(|it| it.bytes).sum()
+}
+
+/// Drops the last nodes. Returns how many of them another sequence shares.
+fn free_slice(subtrees: &mut Vec<Subtree>) -> usize {
+    let mut shared = 0;
     for _ in 0..SLICE_NODES {
         match subtrees.pop().map(|subtree| subtree.node) {
-            Some(Node::Inner(node)) => subtrees.extend(Arc::into_inner(node).unwrap_or_default()),
-            Some(Node::Leaf(_)) => {}
-            None => return,
+            Some(Node::Inner(node)) => match Arc::into_inner(node) {
+                Some(children) => subtrees.extend(children),
+                None => shared += 1,
+            },
+            Some(Node::Leaf(leaf)) => shared += usize::from(Arc::strong_count(&leaf) > 1),
+            None => break,
+        }
+    }
+    shared
+}
+
+/// Frees a tree, or moves most of it to `garbage`. An old version is freed at once, which costs less than the change that
+/// replaced it. So is a tree for which `garbage` already has more than twice its bytes.
+fn discard(root: Subtree, garbage: &Mutex<Vec<Subtree>>) {
+    let mut subtrees = vec![root];
+    if free_slice(&mut subtrees) < OLD_VERSION_SHARED_MIN && !subtrees.is_empty() {
+        let mut garbage = garbage.lock().unwrap_or_else(PoisonError::into_inner);
+        if bytes_of(&garbage) <= 2 * bytes_of(&subtrees) {
+            garbage.append(&mut subtrees);
         }
     }
 }
 
-/// Moves subtrees to the list. If the list already has more than twice their bytes, leaves them for the caller to free.
-/// This bounds the memory of old versions under continuous updates.
-fn defer(subtrees: &mut Vec<Subtree>) {
-    let bytes_of = |subtrees: &[Subtree]| subtrees.iter().map(|it| it.bytes).sum::<usize>();
-    if !subtrees.is_empty() {
-        let mut garbage = GARBAGE.lock().unwrap_or_else(PoisonError::into_inner);
-        if bytes_of(&garbage) <= 2 * bytes_of(subtrees) {
-            garbage.append(subtrees);
-        }
-    }
-}
-
-/// Frees a slice of the sequences that were dropped. Returns whether there were any.
-pub fn free_garbage() -> bool {
+/// Frees a slice of the sequences that were dropped. Returns the size of the entries that still wait, in bytes.
+pub fn free_garbage() -> usize {
     // Keeps the lock, so that a concurrent drop sees how much is waiting.
     let mut garbage = GARBAGE.lock().unwrap_or_else(PoisonError::into_inner);
-    let had_garbage = !garbage.is_empty();
     free_slice(&mut garbage);
-    had_garbage
+    bytes_of(&garbage)
 }
 
 impl Drop for Sequence {
     #[inline]
     fn drop(&mut self) {
         if let Some(root) = self.root.take_if(|root| root.bytes >= DEFERRED_BYTES_MIN) {
-            let mut subtrees = vec![root];
-            free_slice(&mut subtrees);
-            defer(&mut subtrees);
+            discard(root, &GARBAGE);
         }
     }
 }
@@ -60,19 +69,32 @@ mod tests {
     use super::*;
     use crate::tree::Format;
 
+    const BYTES: usize = DEFERRED_BYTES_MIN / 2;
+
+    fn string() -> Sequence {
+        let mut sequence = Sequence::new(Format::Bytes);
+        sequence.splice(0..0, &vec![0; BYTES]);
+        sequence
+    }
+
     #[test]
-    fn old_versions_do_not_pile_up() {
-        let (mut sequence, bytes) = (Sequence::new(Format::Bytes), 4 << 20);
-        sequence.splice(0..0, &vec![0; bytes]);
-        for _ in 0..32 {
-            let old = sequence.clone();
-            for rank in (0..bytes).step_by(bytes / 256) {
-                sequence.splice(rank..rank + 1, &[1]);
-            }
-            drop(old);
+    fn an_old_version_is_freed_at_once() {
+        let (garbage, mut old) = (Mutex::default(), string());
+        let mut new = old.clone();
+        for rank in (0..BYTES).step_by(BYTES / 256) {
+            new.splice(rank..rank + 1, &[1]);
         }
-        let waiting: usize = GARBAGE.lock().unwrap().iter().map(|it| it.bytes).sum();
-        assert!(waiting <= 3 * bytes, "{waiting}");
-        while free_garbage() {}
+        discard(old.root.take().unwrap(), &garbage);
+        assert_eq!(bytes_of(&garbage.lock().unwrap()), 0);
+    }
+
+    #[test]
+    fn deleted_trees_wait_up_to_a_bound() {
+        let garbage = Mutex::default();
+        for _ in 0..8 {
+            discard(string().root.take().unwrap(), &garbage);
+        }
+        let waiting = bytes_of(&garbage.lock().unwrap());
+        assert!((BYTES..=3 * BYTES).contains(&waiting), "{waiting}");
     }
 }
