@@ -12,8 +12,9 @@ impl Store {
     /// Executes an edit under the lock of the key's shard. Returns `false` without calling it if the key has no live
     /// tree, if its update needs a promise, or if the store would have to evict.
     pub fn edit(&self, key: &Key, edit: Edit<'_>) -> bool {
-        let (probe, version) = (self.probe(key), edit.version);
+        let probe = self.probe(key);
         let mut shard = lock(self.shard(probe.position.slot()));
+        let version = (edit.version)();
         let state = shard.key_state(&probe, version, version.stamp.millis());
         let Some(newest) = shard
             .tree_version(&state)
@@ -30,7 +31,7 @@ impl Store {
             self.totals.values.sub(room);
             return false;
         }
-        let after = shard.edit((&probe, &state), edit);
+        let after = shard.edit((&probe, &state), version, edit);
         room += state.held;
         self.totals.values.add(after.without(room));
         self.totals.values.sub(room.without(after));

@@ -106,11 +106,10 @@ impl SingleOwner<'_> {
     ) -> Option<()> {
         let coordinator = self.coordinator;
         let local = coordinator.local_slot_at(key, || self.now)?;
-        let version = coordinator.version_at(local.now.wall_millis);
         let edit = Edit {
-            version,
+            version: &|| coordinator.version_at(local.now.wall_millis),
             growth_bytes,
-            change: &mut |tree, expires_at| change(tree, expires_at, version.stamp.millis()),
+            change,
         };
         coordinator
             .store

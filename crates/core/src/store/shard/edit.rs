@@ -9,12 +9,12 @@ use crate::{store::ValueItem, tree::Tree, version::Version};
 
 /// A change of a tree that only adds or replaces entries, and takes little time.
 pub struct Edit<'a> {
-    /// The version of the changed value.
-    pub version: Version,
+    /// Creates the version of the changed value. It runs under the lock, so concurrent edits get rising versions.
+    pub version: &'a dyn Fn() -> Version,
     /// The change adds at most this much to [`Tree::memory_bytes`].
     pub growth_bytes: usize,
-    /// Gets the tree and its expiry. Returns the tree, changed or not.
-    pub change: &'a mut dyn FnMut(Tree, Option<u64>) -> Tree,
+    /// Gets the tree, its expiry and the present hybrid time. Returns the tree, changed or not.
+    pub change: &'a mut dyn FnMut(Tree, Option<u64>, u64) -> Tree,
 }
 
 impl Shard {
@@ -29,6 +29,7 @@ impl Shard {
     pub(in crate::store) fn edit(
         &mut self,
         (probe, state): (&Probe, &KeyState),
+        version: Version,
         edit: Edit<'_>,
     ) -> Amount {
         let Some(mut stored) = state.found.record else {
@@ -39,12 +40,12 @@ impl Shard {
         let mut changes = None;
         if let Some(mut tree) = self.pages.replace_tree(location, None) {
             tree.begin_recording();
-            tree = (edit.change)(tree, head.expires_at());
+            tree = (edit.change)(tree, head.expires_at(), version.stamp.millis());
             changes = tree.end_recording();
             self.pages.replace_tree(location, Some(tree));
         }
         if let Some(changes) = changes {
-            let (version, flags) = (edit.version, head.flags | UPDATED);
+            let flags = head.flags | UPDATED;
             stored.head = Head {
                 version,
                 flags,
