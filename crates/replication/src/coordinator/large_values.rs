@@ -50,6 +50,12 @@ impl Coordinator {
         self.updates.values
     }
 
+    /// The options for the further attempts of a read, whose first one may have spent its time on a fetch.
+    pub(super) fn after_fetch(&self, key: &Key, options: RequestOptions) -> RequestOptions {
+        let held = self.staging.held(key);
+        options.for_transfer(2 * held.iter().map(Record::payload_bytes).max().unwrap_or(0))
+    }
+
     fn is_owner(&self, placement: &Placement) -> bool {
         count_owners(placement, |owner| owner == self.own) > 0
     }
@@ -70,6 +76,19 @@ impl Coordinator {
         let patch = Patch::between((base.version, base.value()?), new.value()?)?;
         self.staging.remember(attempt.key, new, &patch);
         Some(Arc::new(Substitute::Patch(patch)))
+    }
+
+    /// Gives a record a higher version. For a large tree, returns an empty patch, so that owners which have fetched the
+    /// tree need not fetch it again.
+    pub(super) fn restamp(
+        &self,
+        attempt: Attempt<'_>,
+        record: &mut Record,
+        version: Version,
+    ) -> Option<Arc<Substitute>> {
+        let base = self.staging.large_tree(record).map(|_| record.clone());
+        record.version = version;
+        self.patch(attempt, &base?, record)
     }
 
     /// A reference for the write-back of a large tree, which most owners have or can construct.

@@ -131,7 +131,7 @@ impl Coordinator {
         &self,
         key: &Key,
         plan: ReadPlan<'_>,
-        options: RequestOptions,
+        mut options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
         let projection = plan.projection;
@@ -171,7 +171,11 @@ impl Coordinator {
                         Ok(done) => return Ok(done),
                         Err(replies) => Box::pin(self.resolve(attempt, projection, replies)),
                     };
-                    match resolving.await? {
+                    let resolution = resolving.await?;
+                    if attempts == 1 && !matches!(resolution, Resolution::Answer(_)) {
+                        options = self.after_fetch(key, options);
+                    }
+                    match resolution {
                         Resolution::Answer(done) => return Ok(done),
                         Resolution::Retry if self.clock.monotonic() < options.deadline => continue,
                         Resolution::Retry => return Err(read_timeout(answered, requirement)),

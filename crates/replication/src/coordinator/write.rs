@@ -123,15 +123,20 @@ impl Coordinator {
             return Ok(done);
         }
         let (mut attempts, mut restamps) = (0, 0);
-        let (mut may_be_applied, mut found) = (false, false);
+        let (mut may_be_applied, mut found, mut substitute) = (false, false, None);
         loop {
             attempts += 1;
             recorder.attempt();
-            let (placement, requirement) = match self.prepare(key, options, recorder).await {
+            // An attempt with a large value can outlast the deadline in `options`.
+            let extended = options.for_transfer(record.payload_bytes());
+            let (placement, requirement) = match self.prepare(key, extended, recorder).await {
                 Ok(prepared) => prepared,
                 Err(unavailable) => return Err(not_attempted(unavailable, may_be_applied, 1)),
             };
-            let attempt = Attempt::new(&placement, key, options, recorder);
+            let attempt = Attempt {
+                substitute: substitute.as_ref(),
+                ..Attempt::new(&placement, key, options, recorder)
+            };
             let written = self.attempt_write(attempt, requirement, OnNewer::Restamp, &record);
             let result = match written.await {
                 Ok(result) => result,
@@ -159,7 +164,8 @@ impl Coordinator {
                     if restamps % (RESTAMPS_MAX + 1) == 0 {
                         // Boxed because it is rare: it would enlarge the future of every write.
                         let body = record.body.clone();
-                        let written = Box::pin(self.write_contended(key, body, ttl, options));
+                        let extended = options.for_transfer(record.payload_bytes());
+                        let written = Box::pin(self.write_contended(key, body, ttl, extended));
                         match written.await {
                             Ok(Some(done)) => {
                                 let found = found || done.found;
@@ -179,15 +185,16 @@ impl Coordinator {
                     }
                     recorder.note(Event::Restamped);
                     let above = self.version_above(by);
-                    record.version =
+                    let above =
                         above.ok_or_else(|| unacknowledged(may_be_applied, stored, requirement))?;
+                    substitute = self.restamp(attempt, &mut record, above);
                 }
                 // Boxed because it is rare: it would enlarge the future of every write.
                 Some(WriteOutcome::Reconfigured)
                     if Box::pin(self.await_reconfiguration(
                         placement.slot,
                         attempts,
-                        options,
+                        options.for_transfer(record.payload_bytes()),
                         recorder,
                     ))
                     .await => {}
@@ -306,7 +313,7 @@ impl Coordinator {
         if let Some(tree) = self
             .staging
             .large_tree(record)
-            .filter(|_| attempt.substitute.is_none())
+            .filter(|_| attempt.substitute.is_none() || on_newer == OnNewer::Restamp)
         {
             attempt.options = attempt.options.for_transfer(tree.bytes());
             if self.wal.is_enabled() {

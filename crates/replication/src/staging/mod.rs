@@ -47,8 +47,8 @@ const BACKLOG_TICKS: u64 = 60;
 const VERSIONS_MAX: usize = 16;
 /// Maximum number of keys that are fetched or wait for it.
 const FETCHES_MAX: usize = 1024;
-/// The rate that timeouts allow for, in bytes per second.
-const SLOW_BYTES_PER_SECOND: u32 = 8 << 20;
+/// The rate that timeouts allow for, in bytes per second. Concurrent transfers share the network and the disk.
+const SLOW_BYTES_PER_SECOND: u32 = 2 << 20;
 
 /// Sizes in bytes. The simulator lowers them, so that short values take every path.
 #[derive(Clone, Copy, Debug)]
