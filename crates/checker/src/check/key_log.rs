@@ -187,6 +187,13 @@ impl<'a, 'c> KeyLog<'a, 'c> {
         (*own == version).then_some(write)
     }
 
+    /// The acknowledged write with the highest version below this one.
+    pub(super) fn acknowledged_below(&self, version: Version) -> Option<(Version, &'a Operation)> {
+        let versions = &self.acknowledged_versions;
+        let below = versions.partition_point(|(own, _)| *own < version);
+        versions[..below].last().copied()
+    }
+
     pub(super) fn by_version(&self) -> &[(Version, &'a Operation)] {
         &self.acknowledged_versions
     }

@@ -13,7 +13,8 @@
 //!   it is the version of an acknowledged set, the value of this set must have had time to expire. Otherwise, some
 //!   other write may have had this version. That write must be a delete that had already started, or a set whose value
 //!   had time to expire. Unless `Promises::versions_are_final` is true, the version may also be that of a mark, or of
-//!   a tombstone that settled the key. The miss then needs the same explanation as one without a version.
+//!   a tombstone that settled the key. The newest acknowledged write below it must then be a delete that had already
+//!   started, or the miss needs the same explanation as one without a version.
 //! - The miss has the expected version: the value must have had time to expire.
 //! - The miss has a lower version or none, so the owners that responded no longer know the expected value. Then this
 //!   value or a newer one must have had time to expire, or the tombstone of a newer delete must be old enough to have
@@ -270,18 +271,23 @@ fn explain_miss(
     let forgotten = log.forgotten.by(by_ns);
     let is_forgotten = forgotten.is_some_and(|delete| delete.version > known.version);
     let is_expired = has_expired(known_value) || log.may_have_expired_above(known.version, by_ns);
+    let is_begun_delete =
+        |write: &Operation| write.request == Request::Delete && write.invoked_ns <= by_ns;
     let (is_deleted, may_have_expired) = match above {
         Some(version) => match log.acknowledged_as(version) {
             Some(write) => (
-                write.request == Request::Delete && write.invoked_ns <= by_ns,
+                is_begun_delete(write),
                 write.request.value().is_some_and(has_expired),
             ),
             None => {
                 let delete = log.deletes.by(by_ns);
                 let may_be_restamped = !log.case.promises.versions_are_final;
+                let follows_delete = log
+                    .acknowledged_below(version)
+                    .is_some_and(|(own, write)| own > known.version && is_begun_delete(write));
                 (
                     delete.is_some_and(|delete| delete.version >= version)
-                        || (may_be_restamped && is_forgotten),
+                        || (may_be_restamped && (is_forgotten || follows_delete)),
                     log.may_have_expired_above(version, by_ns) || (may_be_restamped && is_expired),
                 )
             }

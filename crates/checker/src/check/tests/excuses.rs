@@ -109,6 +109,11 @@ fn a_new_version_excuses_only_what_the_old_one_would() {
     assert!(!is_kept("10 set a@1; 20 delete @2; 30 get a@9"));
     assert!(is_kept("10 set a@1 lives=100; 900 get -@9"));
     assert!(!is_kept("10 set a@1; 900 get -@9"));
+    // The read overlaps the delete, whose tombstone a node has stored again.
+    let story = |rest: &str| format!("tombstones_live=1000; 10 set a@1; 30 get -@9; {rest}");
+    assert!(is_kept(&story("30 delete @2")));
+    assert!(!is_kept(&story("30 delete @2; 30 set b@3")));
+    assert!(!is_kept(&story("90 delete @2")));
 }
 
 #[test]
