@@ -96,8 +96,9 @@ pub(super) fn scan<T>(
     all: impl FnOnce() -> Vec<T>,
     item: impl Fn(Entry<'_>) -> T,
 ) -> Page<T> {
+    let is_one_page = table.len() <= ONE_PAGE_MAX || (cursor == 0 && table.len() <= count);
     let sequence = match &table.storage {
-        Storage::Tree(tree) if table.len() > ONE_PAGE_MAX => &tree.sequences()[0],
+        Storage::Tree(tree) if !is_one_page => &tree.sequences()[0],
         Storage::Tree(_) | Storage::Packed(_) => {
             let elements = all();
             return Page {

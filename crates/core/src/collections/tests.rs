@@ -324,3 +324,14 @@ fn the_size_of_a_tree_is_that_of_its_packed_form() {
         assert!(size.abs_diff(packed) < packed / 50, "{size} and {packed}");
     }
 }
+
+#[test]
+fn a_scan_in_one_page_keeps_the_order_of_insertion() {
+    let mut hash = Hash::default();
+    for number in 0..300 {
+        hash.insert(number.to_string().as_bytes(), b"value");
+    }
+    let page = hash.scan(0, 300);
+    assert_eq!((page.elements, page.cursor), (hash.iter().collect(), 0));
+    assert_ne!(hash.scan(0, 10).cursor, 0);
+}
