@@ -26,7 +26,7 @@ pub(super) struct Packed {
     buffer: Vec<u8>,
     /// The offsets of the entries, in the order of the collection.
     order: Offsets,
-    /// The same offsets, sorted by name, if the index has them. If `None`, finding a name takes a linear search.
+    /// The same offsets, sorted by name, from the index. If `None`, `named` searches linearly.
     names: Option<Offsets>,
 }
 

@@ -35,8 +35,8 @@ fn free_slice(subtrees: &mut Vec<Subtree>) -> usize {
     shared
 }
 
-/// Frees a tree, or moves most of it to `garbage`. An old version is freed at once, which costs less than the change that
-/// replaced it. So is a tree for which `garbage` already has more than twice its bytes.
+/// Frees one slice of a tree, and moves the rest to `garbage`. Frees the rest at once if the tree is an old version, or
+/// if `garbage` already has more than twice its bytes.
 fn discard(root: Subtree, garbage: &Mutex<Vec<Subtree>>) {
     let mut subtrees = vec![root];
     if free_slice(&mut subtrees) < OLD_VERSION_SHARED_MIN && !subtrees.is_empty() {
