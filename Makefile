@@ -260,7 +260,7 @@ pgo: ## Record the PGO profile after a change of compiler, dependencies or featu
 	bench/pgo/record --binary "$(COUNTING)/$(HOST)/release/shard-cache" --output "$(PROFILE)"
 
 BEFORE ?= 21aaf0c5
-build-times: ## Time `run-local` and `build` in fresh clones, relative to an earlier commit (BEFORE=21aaf0c5)
+build-times: ## Time the builds of `run-local`, `build` and `sim` in fresh clones, relative to an earlier commit (BEFORE=21aaf0c5)
 	$(PYTHON) bench/build-times $(BEFORE)
 
 pgo-fits: build # Check that the PGO profile matches the current dependencies and features
