@@ -74,7 +74,6 @@ const CASES: &[Case] = &[
     case(PlantedBug::PromisesNotCopied, 17, 30),
     case(PlantedBug::OvertakenServed, 5, 60),
     case(PlantedBug::DoubtServed, 5, 30),
-    case(PlantedBug::DoubtStored, 35, 30),
     Case {
         redis: 50,
         ..case(PlantedBug::WatchForgotten, 0, 30)
@@ -105,6 +104,7 @@ const CASES: &[Case] = &[
         tracking_clients: 4,
         ..case(PlantedBug::SessionFrozen, 12, 60)
     },
+    drawn(PlantedBug::DoubtStored, 5, 30, &[]),
     drawn(PlantedBug::WrongBase, 5, 30, &[]),
     drawn(PlantedBug::ReferencesSkipped, 6, 30, &[]),
     drawn(PlantedBug::FetchStored, 42, 30, &[]),

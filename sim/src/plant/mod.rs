@@ -155,7 +155,6 @@ impl PlantedBug {
             | Self::EmptyPull
             | Self::FullClaimed
             | Self::BootKept
-            | Self::PromisedByAnyone
             | Self::FloorRaised
             | Self::ValuesNotCompared
             | Self::NoSuccessors
@@ -184,6 +183,7 @@ impl PlantedBug {
             Self::SilentDegrade => Invariant::NoSilentDegrade,
             Self::FailedWriteSent => Invariant::FailedMeansFailed,
             Self::PromiseForgotten
+            | Self::PromisedByAnyone
             | Self::PromisesNotCopied
             | Self::OvertakenServed
             | Self::DoubtServed

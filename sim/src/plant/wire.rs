@@ -200,7 +200,12 @@ fn tamper_read(
             let ballot = read.ballot.take()?;
             let version = Version::new(Stamp::from_raw(ballot.stamp), ballot.writer);
             let promise = (Key::new(read.key.clone()), version);
-            on(&[Outcome::Ok, Outcome::Miss], move |parts, reply| {
+            // Without its ballot, the read finds the key in doubt if the node has made a promise before.
+            let outcomes = &[Outcome::Ok, Outcome::Miss, Outcome::Unsettled];
+            on(outcomes, move |parts, reply| {
+                if reply.outcome() == Outcome::Unsettled {
+                    serve(parts, reply);
+                }
                 reply.full = true;
                 let remnants = Remnants {
                     promises: vec![promise],
