@@ -26,7 +26,7 @@ pub(super) struct Packed {
     buffer: Vec<u8>,
     /// The offsets of the entries, in the order of the collection.
     order: Offsets,
-    /// The same offsets, sorted by name, from the index. If `None`, `named` searches linearly.
+    /// The offsets of the entries, sorted by name. If the index lacks them, a lookup by name is a linear search.
     names: Option<Offsets>,
 }
 
