@@ -51,14 +51,20 @@ server:
     # commands.
     slowlog_threshold: 10ms
     # CPU time after which a Lua script is stopped, 1ms to 5s. The node
-    # estimates this time from the work of the script. While a script runs, its
-    # thread serves no other connection.
+    # estimates this time from the work of the script, and allows more for each
+    # key that it uses.
     script_timeout: 100ms
     # Largest string or collection that Redis commands can create, at most
     # 512MiB. One argument can have at most 64MiB. Not set: a quarter of
     # server.cache.max_memory, at most 512MiB, or server.cache.max_value_size if
     # that is larger or was set below 1MiB.
     # max_value_size: 128MiB
+    # `atomic`: commands on several keys are atomic, and a pipeline's writes
+    # become visible in their order, except for expiry commands and runs of one
+    # command. `strict`: all commands of a pipeline take effect in their order.
+    # `per_key`, which is faster: MSET, DEL, EXEC of independent commands and
+    # pipelines treat each key separately.
+    isolation: atomic
   # Gossip between nodes, which detects failed members.
   gossip:
     # UDP port for gossip and TCP port for peer links, 0 to 65535. 0 selects a

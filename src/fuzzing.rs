@@ -170,6 +170,7 @@ fn request<M: KeyMessage + Message + Default>(bytes: &Bytes) {
         max_batch_bytes: 256,
         script_timeout: Duration::from_secs(1),
         slowlog_threshold: Duration::from_millis(10),
+        isolation: crate::config::Isolation::Atomic,
     };
     let window = Window {
         arrived: NOW.monotonic,

@@ -28,8 +28,8 @@ pub mod resp;
 #[cfg(feature = "planted-bugs")]
 pub use shard_cache_core::planted;
 pub use shard_cache_core::{
-    collections, key, operation, patch, protocol, quorum, ring, slot_set, store, survey, trace,
-    tree, update, value, version,
+    collections, intent, key, operation, patch, protocol, quorum, ring, slot_set, store, survey,
+    trace, tree, update, value, version,
 };
 use shard_cache_core::{pattern, sync};
 pub use shard_cache_replication::{

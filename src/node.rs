@@ -598,6 +598,7 @@ fn limits(config: &Config) -> Limits {
         max_batch_items: limits.max_batch_items,
         max_batch_bytes: limits.max_batch_bytes,
         script_timeout: config.server.resp.script_timeout,
+        isolation: config.server.resp.isolation,
         slowlog_threshold: config.server.resp.slowlog_threshold,
         degrade: if config.quorum.degrade {
             Degrade::Accept

@@ -39,7 +39,8 @@ time:
 trace:
 version: sync
 slot_set: key
-store: key planted slot_set sync tree value version
+intent: key patch tree value version
+store: intent key planted slot_set sync tree value version
 ring: key protocol slot_set time
 update: collections store tree value version
 patch: tree value version

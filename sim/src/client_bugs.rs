@@ -140,6 +140,6 @@ fn version_of(cluster: &Cluster, key: u32, wanted: ValueId) -> Option<Version> {
             }
             Body::Value(_) | Body::Tombstone => None,
         },
-        Lookup::Miss(_) | Lookup::InDoubt => None,
+        Lookup::Miss(_) | Lookup::Intent(_) | Lookup::InDoubt => None,
     })
 }

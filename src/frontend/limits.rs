@@ -6,6 +6,7 @@
 
 use std::{fmt, time::Duration};
 
+use crate::config::Isolation;
 use crate::coordinator::Degrade;
 
 /// Allowance for all fields of a request message except key and value, in bytes.
@@ -33,6 +34,7 @@ pub struct Limits {
     pub max_batch_bytes: usize,
     /// CPU time after which a Lua script is stopped.
     pub script_timeout: Duration,
+    pub isolation: Isolation,
     /// Duration from which SLOWLOG lists a Redis command.
     pub slowlog_threshold: Duration,
 }
@@ -64,6 +66,7 @@ impl Limits {
             max_request_timeout: Duration::from_secs(30),
             degrade: Degrade::Refuse,
             script_timeout: Duration::from_millis(100),
+            isolation: Isolation::Atomic,
             slowlog_threshold: Duration::from_millis(10),
             max_batch_items: 100,
             max_batch_bytes: 64 * 1024,

@@ -388,8 +388,8 @@ impl Node {
         spawn("marks", Box::pin(marks.run()));
         let files = Arc::clone(status).watch_security_files();
         spawn("security files", Box::pin(files));
-        let settled = Arc::clone(&status.coordinator).settle_old_promises();
-        spawn("old promises", Box::pin(settled));
+        let settled = Arc::clone(&status.coordinator).settle_abandoned_keys();
+        spawn("abandoned keys", Box::pin(settled));
         let (
             slots,
             NodeContext {

@@ -216,7 +216,9 @@ impl PeerParts {
                 wire::sendable_reply(&mut reply, key, self.replica.staging(), accepts_trees);
                 self.coordinator.compatible_reply(reply)
             }
-            Kind::Updates(_) | Kind::UpdateResults(_) => self.coordinator.receive(operation),
+            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => {
+                self.coordinator.receive(operation)
+            }
         }
     }
 

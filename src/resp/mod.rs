@@ -35,7 +35,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use self::{
     clients::Clients,
     connection::{Connection, unread::UnreadBudget},
-    execute::blocking::Waiters,
+    execute::{blocking::Waiters, transactions::queues::TransactionQueues},
     scripts::cache::Scripts,
 };
 pub use self::{
@@ -66,6 +66,7 @@ pub struct Port {
     scripts: Arc<Scripts>,
     /// The clients that wait in blocking commands.
     waiters: Waiters,
+    transactions: TransactionQueues,
     monitoring: monitoring::Monitoring,
     /// `server.resp.script_timeout`, in milliseconds.
     script_timeout_millis: u32,
@@ -92,6 +93,7 @@ impl Port {
             number,
             discovery: discovery::Discovery::default(),
             waiters: Waiters::default(),
+            transactions: TransactionQueues::default(),
             seed: AtomicU64::new(seed),
         })
     }

@@ -9,6 +9,7 @@ mod pubsub;
 mod scripts;
 mod several_keys;
 mod tracking;
+mod transactions;
 
 use serde_json::json;
 use shard_cache_client::{CallOptions, Ttl, Value};
@@ -47,6 +48,16 @@ impl Connection {
         while !line.ends_with(b"\r\n") {
             let read = tokio::time::timeout(PATIENCE, self.0.read_buf(&mut line)).await;
             assert!(matches!(read, Ok(Ok(1..))), "no reply to {command}");
+        }
+        String::from_utf8_lossy(&line).trim_end().to_owned()
+    }
+
+    /// Reads one line of a reply, and returns it without its end.
+    async fn next_line(&mut self) -> String {
+        let mut line = Vec::new();
+        while !line.ends_with(b"\r\n") {
+            let read = tokio::time::timeout(PATIENCE, self.0.read_u8()).await;
+            line.push(read.expect("a reply").expect("an open connection"));
         }
         String::from_utf8_lossy(&line).trim_end().to_owned()
     }

@@ -9,6 +9,7 @@
 )]
 
 pub mod collections;
+pub mod intent;
 pub mod key;
 mod named;
 pub mod operation;

@@ -16,7 +16,7 @@ use crate::{
     key::{Key, Slot},
     patch::Patch,
     ring::{SlotConfiguration, slot::Vote},
-    store::{Absence, MissCause, Record},
+    store::{Absence, Holder, MissCause, Record},
     time::Monotonic,
     trace::TraceParent,
     update::{Compute, Update, UpdateError, UpdateOutcome, ValueLimits},
@@ -57,6 +57,8 @@ pub enum Kind {
         is_explained: bool,
         /// Whether the read leaves the order of eviction unchanged.
         is_peek: bool,
+        /// Whether the owner answers [`Failure::Leased`] if a transaction may have changed the slot in the last 2 s.
+        avoids_transactions: bool,
         /// Set in the prepare round of an atomic update. A full owner returns the record and promises to store nothing
         /// below this version for the key. An owner that is not full rejects the operation.
         ballot: Option<Version>,
@@ -71,6 +73,19 @@ pub enum Kind {
     Updates(Box<ForwardedUpdates>),
     /// The results of forwarded updates, sent back to the coordinator that forwarded them.
     UpdateResults(Box<UpdateResults>),
+    Turn(Box<TurnRequest>),
+}
+
+/// Asks the first reachable owner of a contended key for a *turn*: the right to run the next transaction on it. The owner
+/// grants it with empty [`UpdateResults`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TurnRequest {
+    pub key: Key,
+    pub reply_to: NodeId,
+    /// Identifies the turn.
+    pub id: Version,
+    /// Whether the node ends the turn instead, or no longer waits for it.
+    pub is_over: bool,
 }
 
 /// A transaction's lease of a key. While the transaction holds the lease, owners refuse other updates of the key.
@@ -79,8 +94,7 @@ pub enum Kind {
 /// the owner to grant the lease, or to release it if `is_released` is set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lease {
-    /// Identifies the transaction.
-    pub holder: Version,
+    pub holder: Holder,
     pub is_released: bool,
 }
 
@@ -89,6 +103,8 @@ pub struct Lease {
 pub enum Substitute {
     /// If the owner lacks the base, the transport sends the write again with a reference.
     Patch(Patch),
+    /// A patch whose result the sender does not have. The write fails if the owner lacks the base.
+    BarePatch(Patch),
     /// The owner can fetch the value from this node. The transport repeats the write until the owner has the value.
     Reference(NodeId),
     /// A patch of an older release. The owner answers [`Failure::NoBase`], and then gets the whole value.
@@ -138,7 +154,7 @@ impl Kind {
     pub const fn key(&self) -> Option<&Key> {
         match self {
             Self::Write { key, .. } | Self::Read { key, .. } => Some(key),
-            Self::Updates(_) | Self::UpdateResults(_) => None,
+            Self::Updates(_) | Self::UpdateResults(_) | Self::Turn(_) => None,
         }
     }
 
@@ -149,7 +165,7 @@ impl Kind {
         match self {
             Self::Write { origin, .. } => matches!(origin, Origin::Update),
             Self::Read { ballot, .. } => ballot.is_some(),
-            Self::Updates(_) | Self::UpdateResults(_) => false,
+            Self::Updates(_) | Self::UpdateResults(_) | Self::Turn(_) => false,
         }
     }
 
@@ -172,7 +188,9 @@ impl Kind {
             } => {
                 let value = match substitute.as_deref() {
                     None => record.payload_bytes(),
-                    Some(Substitute::Patch(patch)) => patch.changes.len(),
+                    Some(Substitute::Patch(patch) | Substitute::BarePatch(patch)) => {
+                        patch.changes.len()
+                    }
                     Some(Substitute::Reference(_) | Substitute::OlderPatch) => 0,
                 };
                 key.bytes().len() + value
@@ -185,6 +203,7 @@ impl Kind {
                 let values = queued.map(|queued| queued.update.payload_bytes());
                 updates.key.bytes().len() + values.sum::<usize>()
             }
+            Self::Turn(turn) => turn.key.bytes().len(),
             Self::UpdateResults(updated) => {
                 let resolved = updated.results.iter().flatten();
                 resolved.map(UpdateOutcome::payload_bytes).sum()
@@ -287,7 +306,8 @@ pub enum Failure {
     Expired,
     /// The owner cannot construct the value from the [`Substitute`] of a write yet. It has stored nothing.
     NoBase,
-    /// A transaction holds the lease of the key, so the owner refuses other leases and updates.
+    /// A transaction holds the lease of the key, so the owner refuses other leases, updates and writes. For a read: the
+    /// key has an intent.
     Leased,
     /// The operation was not sent, so it was not applied.
     NotSent,
@@ -343,7 +363,8 @@ pub enum ReadReply {
 pub enum RecordReply {
     Whole(Record),
     Version(Version),
-    /// The version, and the encoded reply of the command in the field `function` of `Kind::Read`.
+    /// The version, and the encoded reply of the command in the field `function` of `Kind::Read`. For a transaction, the
+    /// encoded [outline](crate::intent::Outline) of an intent or a large value.
     Evaluated(Version, Bytes),
 }
 

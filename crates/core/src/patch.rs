@@ -7,8 +7,8 @@
 use bytes::Bytes;
 
 use crate::{
-    tree::Tree,
-    value::{FLAT_BYTES_MAX, Value},
+    tree::{Format, Tree, changes_to_intent},
+    value::{FLAT_BYTES_MAX, Value, tree_of},
     version::Version,
 };
 
@@ -38,8 +38,21 @@ impl Patch {
 pub fn changes_between(base: &Value, new: &Value, bytes_max: usize) -> Option<Vec<u8>> {
     match (base, new) {
         (Value::Tree(base), Value::Tree(new)) => new.difference(base, bytes_max.min(new.bytes())),
+        (Value::Flat { bytes, .. }, Value::Tree(new)) => changes_from_flat(bytes, new, bytes_max),
         _ => (base == new).then(Vec::new),
     }
+}
+
+/// The changes that turn a flat value into an intent that has it as its old value. `None` for any other tree.
+fn changes_from_flat(base: &[u8], new: &Tree, bytes_max: usize) -> Option<Vec<u8>> {
+    let [old, _, intent] = new.sequences();
+    if !(1..bytes_max).contains(&intent.bytes()) || old.format() != Format::Bytes {
+        return None;
+    }
+    let rest = (old.pieces(0..old.len())).try_fold(base, |rest, piece| rest.strip_prefix(piece))?;
+    let packed = Vec::from_iter(intent.pieces(0..intent.len())).concat();
+    rest.is_empty()
+        .then(|| changes_to_intent(new.kind(), &packed))
 }
 
 /// Applies changes to their base. Returns `None` if they are malformed or do not fit.
@@ -47,7 +60,9 @@ pub fn patched(base: Value, changes: &[u8]) -> Option<Value> {
     match base {
         base if changes.is_empty() => Some(base),
         Value::Tree(base) => Tree::patched(Some(base), changes).map(Value::Tree),
-        Value::Flat { .. } => None,
+        Value::Flat { bytes, form } => Tree::patched(Some(tree_of(&bytes, form)), changes)
+            .filter(Tree::is_intent)
+            .map(Value::Tree),
     }
 }
 

@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 12;
+pub const NEWEST: u8 = 13;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +41,9 @@ pub enum Feature {
     Seals = 11,
     /// Large values travel as trees, their patches and references. Older members get whole flat values.
     Trees = 12,
+    /// Intents, decision records, turns, and leases that stop plain writes. With older members, commands on several keys
+    /// are atomic only for each key.
+    Transactions = 13,
 }
 
 impl Feature {
@@ -75,6 +78,7 @@ mod tests {
             Feature::Successors,
             Feature::Seals,
             Feature::Trees,
+            Feature::Transactions,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }

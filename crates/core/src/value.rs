@@ -9,7 +9,7 @@ use crate::tree::{Format, Sequence, Tree, TreeKind};
 /// A string with more bytes is always a tree, because no message carries it in one piece.
 pub const FLAT_BYTES_MAX: usize = 1 << 20;
 /// A long string is added to its tree in steps of this many bytes.
-const STEP_BYTES: usize = 256 << 10;
+pub const STEP_BYTES: usize = 256 << 10;
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Value {
@@ -50,7 +50,7 @@ impl Form {
         }
     }
 
-    const fn tree_kind(self) -> TreeKind {
+    pub const fn tree_kind(self) -> TreeKind {
         match self {
             Self::Text => TreeKind::Text,
             Self::Bytes => TreeKind::Bytes,
@@ -117,6 +117,11 @@ impl Value {
         }
     }
 
+    #[inline]
+    pub fn is_intent(&self) -> bool {
+        self.tree().is_some_and(Tree::is_intent)
+    }
+
     /// The bytes of a string at these offsets, as far as it has them. Copies them if the string is a tree.
     pub fn slice(&self, offsets: Range<usize>) -> Bytes {
         let end = offsets.end.min(self.size());
@@ -168,7 +173,8 @@ impl Value {
     }
 }
 
-fn tree_of(bytes: &[u8], form: Form) -> Tree {
+/// A string as a tree, whatever its length.
+pub fn tree_of(bytes: &[u8], form: Form) -> Tree {
     let mut tree = Tree::new(form.tree_kind());
     for step in bytes.chunks(STEP_BYTES) {
         tree.append(0, step);
@@ -182,14 +188,15 @@ pub fn size_of_tree(tree: &Tree) -> usize {
     let packed = |sequence: &Sequence, more: usize, less: usize| {
         (sequence.bytes() + sequence.len() * more).saturating_sub(sequence.len() * less)
     };
-    let [first, second] = tree.sequences();
-    match tree.kind() {
-        TreeKind::Text | TreeKind::Bytes => first.bytes(),
-        TreeKind::List => packed(first, 8, 1),
-        TreeKind::Set => packed(first, 8, 10),
-        TreeKind::Hash => packed(first, 16, 11),
-        TreeKind::SortedSet => packed(second, 12, 1),
-    }
+    let [first, second, intent] = tree.sequences();
+    intent.bytes()
+        + match tree.kind() {
+            TreeKind::Text | TreeKind::Bytes => first.bytes(),
+            TreeKind::List => packed(first, 8, 1),
+            TreeKind::Set => packed(first, 8, 10),
+            TreeKind::Hash => packed(first, 16, 11),
+            TreeKind::SortedSet => packed(second, 12, 1),
+        }
 }
 
 /// Shows the length only: values may be personal data and never reach a log.

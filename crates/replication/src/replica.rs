@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use crate::{
     clock::Now,
+    intent::Outline,
     key::{Database, Key, Slot},
     operation::{
         Failure, Kind, Lease, Operation, OperationReply, Origin, OwnUpdate, Projection, ReadReply,
@@ -23,8 +24,8 @@ use crate::{
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     staging::{Purpose, Staging, StagingLimits, Wanted},
     store::{
-        Applied, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record, Remnants, ScanPage,
-        SlotSet, Store, ValuesDigest,
+        Applied, Eviction, Fingerprint, Holder, Inventory, Lookup, NotPromised, Record, Remnants,
+        ScanPage, SlotSet, Store, ValuesDigest,
     },
     telemetry::traces::{KeyValue, Tracer},
     trace::TraceParent,
@@ -121,7 +122,9 @@ impl Replica {
         let (name, verb, key) = match &operation.kind {
             Kind::Write { key, .. } => ("replica.write", "write", key),
             Kind::Read { key, .. } => ("replica.read", "read", key),
-            Kind::Updates(_) | Kind::UpdateResults(_) => return self.execute(operation, now),
+            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => {
+                return self.execute(operation, now);
+            }
         };
         let span = self.tracer.begin_operation(name, parent);
         let reply = self.execute(operation, now);
@@ -212,6 +215,7 @@ impl Replica {
                 projection,
                 is_explained,
                 is_peek,
+                avoids_transactions,
                 ballot,
                 function,
                 lease,
@@ -230,19 +234,26 @@ impl Replica {
                     (None, None, Some(function)) => {
                         self.evaluate(key, function, *projection, (now_millis, vote))
                     }
-                    (None, Some(lease), _) => self.lease(key, **lease, (now_millis, vote)),
+                    (None, Some(lease), _) => {
+                        self.lease(key, **lease, *projection, (now_millis, vote))
+                    }
                     (Some(ballot), lease, _) => {
                         let holder = lease.as_ref().map(|lease| lease.holder);
                         self.promise(key, (*ballot, holder), *projection, (wall_millis, vote))
                     }
                 };
+                // An owner that is not full does not know what transactions have done on the earlier owners.
+                if *avoids_transactions && (!vote.is_full || self.store.has_recent_transaction(key))
+                {
+                    reply = ReadReply::Failed(Failure::Leased);
+                }
                 if let (ReadReply::Miss { cause, .. }, true) = (&mut reply, *is_explained) {
                     *cause = self.store.miss_cause(key, now_millis);
                 }
                 OperationReply::Read(reply)
             }
             // These operations are for coordinators and never reach a replica.
-            Kind::Updates(_) | Kind::UpdateResults(_) => {
+            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => {
                 return OperationReply::Failed(Failure::Broken);
             }
         };
@@ -260,7 +271,9 @@ impl Replica {
     /// Returns `record` with the value that the substitute stands for. `None` if this node cannot construct it.
     fn construct(&self, key: &Key, record: &Record, substitute: &Substitute) -> Option<Record> {
         match substitute {
-            Substitute::Patch(patch) => self.staging.construct_patched(key, record, patch),
+            Substitute::Patch(patch) | Substitute::BarePatch(patch) => {
+                self.staging.construct_patched(key, record, patch)
+            }
             Substitute::Reference(_) => self.staging.construct(key, record.version),
             Substitute::OlderPatch => None,
         }
@@ -356,7 +369,7 @@ impl Replica {
                 (Some(record), Some(newest))
             }
             Lookup::Miss(absence) => (None, absence.known()),
-            Lookup::InDoubt => return false,
+            Lookup::Intent(_) | Lookup::InDoubt => return false,
         };
         let state = State {
             current: current.as_ref(),
@@ -542,7 +555,7 @@ impl Replica {
     fn promise(
         &self,
         key: &Key,
-        (ballot, holder): (Version, Option<Version>),
+        (ballot, holder): (Version, Option<Holder>),
         projection: Projection,
         (wall_millis, vote): (u64, Vote),
     ) -> ReadReply {
@@ -554,19 +567,27 @@ impl Replica {
         }
         let now_millis = self.clock.now(wall_millis).millis();
         let promised = self.store.promise_to(holder, key, ballot, now_millis);
-        promised.map_or_else(refusal, |found| read_reply(found, projection, vote))
+        promised.map_or_else(refusal, |found| match holder {
+            Some(holder) if holder.uses_intents() => transaction_reply(found, projection, vote),
+            Some(_) | None => read_reply(found, projection, vote),
+        })
     }
 
-    /// Grants or ends the lease of a key.
-    fn lease(&self, key: &Key, lease: Lease, (now_millis, vote): (u64, Vote)) -> ReadReply {
-        let found = if lease.is_released {
-            self.store.release(key, lease.holder, now_millis);
-            Ok(self.store.peek(key, now_millis))
-        } else {
-            self.store.lease(key, lease.holder, now_millis)
+    /// Grants or ends the lease of a key, and reads the key.
+    fn lease(
+        &self,
+        key: &Key,
+        lease: Lease,
+        projection: Projection,
+        (now_millis, vote): (u64, Vote),
+    ) -> ReadReply {
+        let found = match lease.is_released {
+            true => Ok(self.store.release(key, lease.holder.id, now_millis)),
+            false => self.store.lease(key, lease.holder, now_millis),
         };
-        found.map_or_else(refusal, |found| {
-            read_reply(found, Projection::Version, vote)
+        found.map_or_else(refusal, |found| match lease.holder.uses_intents() {
+            true => transaction_reply(found, projection, vote),
+            false => read_reply(found, Projection::Version, vote),
         })
     }
 
@@ -603,8 +624,25 @@ fn read_reply(found: Lookup, projection: Projection, vote: Vote) -> ReadReply {
             vote,
             cause: None,
         },
+        Lookup::Intent(_) => ReadReply::Failed(Failure::Leased),
         Lookup::InDoubt => ReadReply::Failed(Failure::Unsettled),
     }
+}
+
+/// Like [`read_reply`], but the reply has an outline instead of an intent or a large value that it cannot include.
+fn transaction_reply(found: Lookup, projection: Projection, vote: Vote) -> ReadReply {
+    if let Lookup::Hit(record) = &found
+        && !projection.includes(record)
+        && let Some(value) = record.value()
+        && (value.is_intent() || projection != Projection::Version)
+    {
+        let held = RecordReply::Evaluated(
+            record.version,
+            Outline::of(value, record.expires_at).encode(),
+        );
+        return ReadReply::Holds { held, vote };
+    }
+    read_reply(found, projection, vote)
 }
 
 /// The result of merging records.
@@ -680,5 +718,6 @@ const fn write_reply(applied: Applied, vote: Vote) -> OperationReply {
             OperationReply::Failed(Failure::Shed)
         }
         Applied::OutOfMemory => OperationReply::Failed(Failure::OutOfMemory),
+        Applied::Leased => OperationReply::Failed(Failure::Leased),
     }
 }

@@ -54,6 +54,12 @@ pub trait Workers: Send + Sync + 'static {
         self.spawn(name, task);
     }
 
+    /// Runs a job that computes for a long time, on a thread that serves no connection. The job cannot be cancelled. The
+    /// default runs it at once, which takes no time in a simulation.
+    fn compute(&self, job: Box<dyn FnOnce() + Send>) {
+        job();
+    }
+
     /// Cancels all tasks and waits until they have ended. Tasks that are started afterwards end at once.
     fn stop(&self) -> BoxFuture<()>;
 }
@@ -278,6 +284,10 @@ impl Workers for TokioWorkers {
             Ok(here) => self.io_threads.spawn_on(&here, name, task),
             Err(_outside) => self.spawn(name, task),
         }
+    }
+
+    fn compute(&self, job: Box<dyn FnOnce() + Send>) {
+        drop(self.runtime.spawn_blocking(job));
     }
 
     fn stop(&self) -> BoxFuture<()> {

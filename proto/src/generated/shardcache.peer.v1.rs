@@ -41,7 +41,7 @@ pub struct Operation {
     /// W3C trace context. Only present for sampled requests.
     #[prost(bytes = "bytes", tag = "5")]
     pub trace_context: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 10, 11, 12")]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -65,6 +65,9 @@ pub mod operation {
         /// `write` for a tombstone. Since version 12 of the protocol between nodes.
         #[prost(message, tag = "11")]
         LargeWrite(super::Write),
+        /// Since version 13 of the protocol between nodes.
+        #[prost(message, tag = "12")]
+        Turn(super::Turn),
     }
 }
 /// A configuration of a slot: a numbered list of its owners. `root` identifies the lineage of the slot's data, and
@@ -134,6 +137,28 @@ pub struct Read {
     /// The read does not count as an access for eviction. Since version 9 of the protocol between nodes.
     #[prost(bool, tag = "9")]
     pub peek: bool,
+    /// How long the leases of `lease_holder` last after this read, in milliseconds. If it is set, they also stop plain writes,
+    /// a promise acquires the lease, and the reply can have an intent. Since version 13 of the protocol between nodes.
+    #[prost(uint32, tag = "10")]
+    pub lease_millis: u32,
+    /// Reply with LEASED if a transaction may have changed the slot in the last 2 s. Since version 13 of the protocol between
+    /// nodes.
+    #[prost(bool, tag = "11")]
+    pub avoids_transactions: bool,
+}
+/// Asks for the right to run the next transaction on a contended key. The receiver replies with TAKEN at once, and grants
+/// the turn later with the operation Updated.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Turn {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(fixed64, tag = "2")]
+    pub asker: u64,
+    #[prost(message, optional, tag = "3")]
+    pub id: ::core::option::Option<Ballot>,
+    /// The asker ends the turn instead, or no longer waits for it.
+    #[prost(bool, tag = "4")]
+    pub over: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ballot {
@@ -536,7 +561,8 @@ pub struct Reply {
     /// For MISS: the cause, if the read requested it. Only for diagnostics.
     #[prost(enumeration = "MissCause", tag = "8")]
     pub miss_cause: i32,
-    /// For OK to a read with a function: the encoded reply of the function, if the record has only a version.
+    /// For OK to a read with a function: the encoded reply of the function, if the record has only a version. For a
+    /// read with `lease_millis`: the outline of an intent or a large value, in the encoding of crates/core/src/intent.rs.
     #[prost(bytes = "bytes", tag = "9")]
     pub function_reply: ::prost::bytes::Bytes,
 }
@@ -578,7 +604,7 @@ pub mod reply {
         Taken = 12,
         /// The replica cannot construct the value from the patch or the reference yet, and has stored nothing.
         NoBase = 13,
-        /// Another transaction holds the lease of the key.
+        /// Another transaction holds the lease of the key. For a read: the key has an intent.
         Leased = 14,
         /// The replica has no room for the record, and server.cache.eviction forbids it to evict entries. It has changed
         /// nothing. For a delete or a promise: its tombstones are at their limit. Since version 7 of the protocol between
@@ -1165,6 +1191,9 @@ pub struct SurveyResponse {
     /// For a seal: the timestamp of each slot's cutoff, or 0.
     #[prost(fixed64, repeated, tag = "10")]
     pub cutoffs: ::prost::alloc::vec::Vec<u64>,
+    /// Those of `keys` that have an intent. Since version 13 of the protocol between nodes.
+    #[prost(bytes = "bytes", repeated, tag = "11")]
+    pub keys_with_intents: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// Nested message and enum types in `SurveyResponse`.
 pub mod survey_response {

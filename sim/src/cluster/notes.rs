@@ -147,6 +147,8 @@ fn held(content: Content, found: &Lookup) -> StoredRecord {
         // The owner does not serve a key in doubt (an unfinished update may have stored a newer value elsewhere), so
         // the key counts as absent.
         Lookup::InDoubt => (None, None),
+        // The run fails anyway if an intent is left.
+        Lookup::Intent(_) => (None, None),
     };
     match (value, version.map(client_request::version_of)) {
         (Some(value), Some(version)) => StoredRecord::Value { value, version },

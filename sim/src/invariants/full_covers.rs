@@ -210,6 +210,7 @@ impl FullCovers {
             self.compared += 1;
             let held = match store.peek(&written.key, now_millis) {
                 Lookup::Hit(record) => Some(version_of(record.version)),
+                Lookup::Intent(version) => Some(version_of(version)),
                 Lookup::Miss(absence) => absence.known().map(version_of),
                 // Skip a key in doubt. The owner does not serve it until a coordinator has settled its unfinished
                 // update.

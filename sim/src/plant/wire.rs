@@ -130,7 +130,7 @@ fn tamper(
                 claim_stored(reply)
             })
         }
-        Kind::Updates(_) | Kind::Updated(_) => None,
+        Kind::Updates(_) | Kind::Updated(_) | Kind::Turn(_) => None,
     }
 }
 
@@ -246,7 +246,7 @@ fn change_of_write(plant: PlantedBug, slot: Slot, write: &peer::Write) -> Option
     }
 }
 
-fn claim_stored(reply: &mut peer::Reply) {
+pub(super) fn claim_stored(reply: &mut peer::Reply) {
     reply.set_outcome(Outcome::Ok);
     reply.record = None;
     reply.full = true;
@@ -259,14 +259,14 @@ fn is_chosen(parts: &PeerParts, stamp: u64) -> bool {
 }
 
 /// Replies to a read with the stored record.
-fn answer_read(reply: &mut peer::Reply, held: Option<Record>, version_only: bool) {
+pub(super) fn answer_read(reply: &mut peer::Reply, held: Option<Record>, version_only: bool) {
     let is_value = matches!(&held, Some(record) if record.body != Body::Tombstone);
     reply.set_outcome(if is_value { Outcome::Ok } else { Outcome::Miss });
     reply.record = held.map(|record| on_the_wire(record, version_only || !is_value));
     reply.full = true;
 }
 
-fn look_up(parts: &PeerParts, slot: Slot, key: &Bytes) -> Option<Record> {
+pub(super) fn look_up(parts: &PeerParts, slot: Slot, key: &Bytes) -> Option<Record> {
     let mut slots = SlotSet::new();
     slots.insert(slot);
     let page = parts.replica.scan(

@@ -173,6 +173,17 @@ impl InlineRequests<'_> {
         }
     }
 
+    /// Executes a transaction, unless `execute` returns `None`.
+    ///
+    /// # Errors
+    /// As [`Self::execute`].
+    pub(crate) fn transact<T>(
+        &mut self,
+        execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>,
+    ) -> Result<T, Option<Box<Span>>> {
+        self.run(Op::Update, None, execute)
+    }
+
     pub(crate) fn value_limits(&self) -> ValueLimits {
         self.guard.coordinator.value_limits()
     }

@@ -55,6 +55,7 @@ impl NodeStatus {
             ghosts: self.context.store.ghosts() as u64,
             ghosts_forgotten: stats.ghosts_forgotten,
             promises: self.context.store.promises() as u64,
+            intents: self.context.store.intents() as u64,
             updates_waiting: self.coordinator.updates_waiting() as u64,
             members_alive: count_members(Liveness::Alive),
             members_suspect: count_members(Liveness::Suspect),

@@ -209,6 +209,66 @@ impl Call {
         self.apply(&mut Entries::new(std::slice::from_mut(entry), &places))
     }
 
+    fn is_any_of(&self, names: &[&str]) -> bool {
+        let name = self.parsed.command.get(0);
+        names
+            .iter()
+            .any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+    }
+
+    /// Whether the command depends only on which of its keys have a value.
+    pub(in crate::resp) fn ignores_values(&self) -> bool {
+        let command = &self.parsed.command;
+        let reads_value = |place| {
+            [&b"get"[..], b"keepttl"]
+                .iter()
+                .any(|it| command.get(place).eq_ignore_ascii_case(it))
+        };
+        self.is_any_of(&[
+            "del", "unlink", "exists", "mset", "msetnx", "setex", "psetex", "setnx",
+        ]) || self.is_any_of(&["set"]) && !(3..command.len()).any(reads_value)
+    }
+
+    /// Whether the command changes all its keys in most calls.
+    pub(in crate::resp) fn usually_changes(&self) -> bool {
+        const NAMES: [&str; 17] = [
+            "incr",
+            "decr",
+            "incrby",
+            "decrby",
+            "incrbyfloat",
+            "append",
+            "mset",
+            "setex",
+            "psetex",
+            "hset",
+            "hmset",
+            "hincrby",
+            "lpush",
+            "rpush",
+            "sadd",
+            "zadd",
+            "zincrby",
+        ];
+        let command = &self.parsed.command;
+        let is_condition = |place| {
+            [b"nx", b"xx"]
+                .iter()
+                .any(|it| command.get(place).eq_ignore_ascii_case(*it))
+        };
+        self.is_any_of(&NAMES) || self.is_any_of(&["set"]) && !(3..command.len()).any(is_condition)
+    }
+
+    /// Whether the command only changes the expiry of its key.
+    pub(in crate::resp) fn is_expiry(&self) -> bool {
+        self.is_any_of(&["expire", "pexpire", "expireat", "pexpireat", "persist"])
+    }
+
+    /// The command as the client sent it.
+    pub(in crate::resp) fn command(&self) -> &Arguments {
+        &self.parsed.command
+    }
+
     /// Size of the command in bytes.
     pub(in crate::resp) fn size(&self) -> usize {
         self.parsed.command.size()

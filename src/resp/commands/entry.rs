@@ -152,10 +152,9 @@ impl Entry {
         Self::new(value, expires_at, context)
     }
 
-    /// Sets the present time, so that all entries of a transaction use the same time.
-    pub(in crate::resp) const fn at(mut self, now_millis: u64) -> Self {
-        self.context.now_millis = now_millis;
-        self
+    /// Sets the context of the next command of a transaction.
+    pub(in crate::resp) const fn set_context(&mut self, context: Context) {
+        self.context = context;
     }
 
     pub(in crate::resp) const fn context(&self) -> &Context {
@@ -383,6 +382,15 @@ impl Entry {
     pub(in crate::resp) fn replace(&mut self, content: Option<Content>) {
         self.content = content;
         self.is_changed = true;
+    }
+
+    /// Replaces the value and its expiry, as SET does.
+    pub(in crate::resp) fn set_value(&mut self, value: Value, life: Life) {
+        self.replace(Some(Content {
+            value,
+            expires_at: None,
+        }));
+        self.set_life(life);
     }
 
     /// Deletes the key. Returns whether it had a value.

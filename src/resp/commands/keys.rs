@@ -27,7 +27,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
             }),
             read("touch", -2, count_existing).all_keys(),
         ],
-        differences: "Outside transactions and scripts, nodes handle each key of a `DEL`, `UNLINK` or `EXISTS` as a separate request. Another client can therefore see that some keys of a `DEL` are deleted before the others.",
+        differences: "",
     },
     Group {
         commands: &[

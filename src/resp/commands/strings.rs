@@ -108,7 +108,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
             })
             .keys(1, -1, 2),
         ],
-        differences: "Outside transactions and scripts, each key of an `MGET` or `MSET` is a separate request, so other clients can see part of an `MSET`. In transactions and scripts, an `MGET` can return at most 8 MiB.",
+        differences: "In transactions and scripts, an `MGET` can return at most 8 MiB.",
     },
 ];
 

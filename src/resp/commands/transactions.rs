@@ -25,5 +25,5 @@ pub(in crate::resp) const GROUPS: &[Group] = &[Group {
             Ok(ParsedCommand::Session(SessionCommand::Unwatch))
         }),
     ],
-    differences: "`EXEC` on several keys is atomic only for each single key: see [transactions](#transactions).",
+    differences: "See [transactions](#transactions).",
 }];

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::session::Session;
 use crate::{
-    coordinator::RequestOptions,
+    coordinator::{RequestOptions, SingleOwner},
     key::Key,
     resp::{
         Port,
@@ -20,6 +20,7 @@ use crate::{
         execute::{
             requests::{Requests, Route},
             step::Step,
+            transactions::Transaction,
         },
         wire::{parser::Arguments, reply::Reply},
     },
@@ -37,12 +38,7 @@ impl InProcessClient {
     pub fn new(port: &Arc<Port>) -> Self {
         Self {
             session: Session::new(Arc::clone(port), None, false),
-            route: Arc::new(Route {
-                guard: Arc::clone(&port.guard),
-                transit: port.guard.transit.for_connection(),
-                scripts: Arc::clone(&port.scripts),
-                tracked: None,
-            }),
+            route: Route::new(port),
         }
     }
 
@@ -50,7 +46,8 @@ impl InProcessClient {
     pub async fn execute(&mut self, command: &[Bytes]) -> Bytes {
         self.session.begin_batch();
         let step = self.session.take(&Arguments::of_parts(command));
-        let reply = match self.run(step).await {
+        let reply = self.run(step).await;
+        let reply = match self.session.decide(reply) {
             // EXEC of a transaction whose commands share no key. They are executed one by one, and their replies follow
             // the array header.
             Reply::ArrayHeader(count) => {
@@ -63,7 +60,7 @@ impl InProcessClient {
             reply => reply,
         };
         let reply = self.route.guard.wal.write(reply).into_inner();
-        self.session.decide(matches!(reply, Reply::Array(_)));
+
         let mut encoded = BytesMut::new();
         reply.write(self.session.protocol, &mut encoded);
         encoded.freeze()
@@ -79,6 +76,11 @@ impl InProcessClient {
     async fn run(&mut self, step: Step) -> Reply {
         if let Some((key, call, caller)) = step.change()
             && let Some(reply) = self.change_inline(key, call, caller)
+        {
+            return reply;
+        }
+        if let Step::Transaction(transaction) = &step
+            && let Some(reply) = self.transact_inline(transaction)
         {
             return reply;
         }
@@ -98,17 +100,25 @@ impl InProcessClient {
     /// Executes a write command synchronously on the local store if this node is the only owner of the key, as a
     /// connection does.
     fn change_inline(&self, key: &Key, call: &Call, caller: Caller) -> Option<Reply> {
-        let guard = &self.route.guard;
-        guard.coordinator.check_admitting().ok()?;
-        let now = guard.clock.monotonic();
-        let options = RequestOptions::quorum(now, guard.deadline(now, None).ok()?);
-        let owner = guard.coordinator.single_owner(key, options)?;
         let mut reply = None;
-        owner.update(key, &mut |input| {
+        self.single_owner(key)?.update(key, &mut |input| {
             let mut entry = Entry::of_input(input, caller);
             reply = Some(call.apply_to_one(&mut entry));
             entry.into_change()
         })?;
         reply
+    }
+
+    fn transact_inline(&self, transaction: &Transaction) -> Option<Reply> {
+        let owner = self.single_owner(transaction.declared_keys().next()?)?;
+        self.route.transact_inline(&owner, transaction)
+    }
+
+    fn single_owner(&self, key: &Key) -> Option<SingleOwner<'_>> {
+        let guard = &self.route.guard;
+        guard.coordinator.check_admitting().ok()?;
+        let now = guard.clock.monotonic();
+        let options = RequestOptions::quorum(now, guard.deadline(now, None).ok()?);
+        guard.coordinator.single_owner(key, options)
     }
 }

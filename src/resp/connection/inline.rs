@@ -10,14 +10,21 @@ use crate::{
     resp::{
         commands::{
             call::{Call, ReplyLimit},
+            command::Keys,
             entry::{Caller, Context, Entry},
         },
-        execute::{requests::Route, step::Step},
+        execute::{
+            many,
+            requests::Route,
+            step::Step,
+            transactions::{Item, Transaction},
+        },
         wire::{fault::Fault, reply::Reply},
     },
     store::Value,
     telemetry::{Api, traces::Span},
     tree::Tree,
+    update::NewValue,
 };
 
 /// The command cannot be executed synchronously, and takes the normal asynchronous path. Contains its span if it is
@@ -31,7 +38,19 @@ impl Connection {
     /// Executes commands synchronously, as long as this node is the only owner of their keys. Call this only if no
     /// command is in flight.
     pub(super) fn execute_inline(&mut self) -> Option<Event> {
-        let first = self.pending.front()?.step.inline_key()?;
+        let named;
+        let step = &self.pending.front()?.step;
+        let first = match step {
+            Step::Each(database, Keys::Set(pairs), _) => {
+                named = Key::new(database.stored(pairs.first()?.0.clone()));
+                &named
+            }
+            Step::Each(database, Keys::Delete(names), _) => {
+                named = Key::new(database.stored(names.first()?.clone()));
+                &named
+            }
+            _ => step.first_key()?,
+        };
         let route = Arc::clone(&self.route);
         let mut inline = route.guard.begin_inline(Api::Resp, self.arrived, first)?;
         let mut replies = Vec::new();
@@ -51,7 +70,7 @@ impl Connection {
                 continue;
             }
             let next = self.pending.front_mut().filter(|it| it.span.is_none())?;
-            let reply = match execute(&mut inline, &route, &next.step) {
+            let reply = match execute(&mut inline, &route, &mut next.step) {
                 Ok(reply) => reply,
                 Err(span) => {
                     next.span = span;
@@ -68,11 +87,12 @@ impl Connection {
     }
 }
 
-/// Executes a plain command such as GET or SET, another command that only reads one key, or a script.
+/// Executes a plain command such as GET or SET, or another command that only reads one key.
+#[inline]
 fn execute(
     inline: &mut InlineRequests<'_>,
     route: &Route,
-    step: &Step,
+    step: &mut Step,
 ) -> Result<Reply, NotInline> {
     match step {
         Step::Plain(key, command, form) => {
@@ -83,22 +103,81 @@ fn execute(
             let done = inline.execute(key, &Command::Get)?;
             Ok(call.apply_to_one(&mut route.entry(done.hit, *caller)))
         }
-        Step::Script(script, caller) if !inline.is_slow() => {
-            let (key, call) = script.known_call().ok_or(None)?;
-            let reply = if call.is_write {
-                let mut replies = Vec::new();
-                change(inline, key, *caller, &std::iter::once(&call), &mut replies)?;
-                replies.pop().ok_or(None)?
-            } else {
-                execute(inline, route, &Step::Call(key.clone(), call, *caller))?
-            };
-            if Fault::MoreKeys.is_in(&reply) {
-                return Err(None);
+        _ => execute_rare(inline, route, step),
+    }
+}
+
+/// Executes DEL, a script, or a command on several keys.
+#[inline(never)]
+fn execute_rare(
+    inline: &mut InlineRequests<'_>,
+    route: &Route,
+    step: &mut Step,
+) -> Result<Reply, NotInline> {
+    match step {
+        Step::Delete(key) => {
+            let mut found = false;
+            inline.update(key, &mut |input| {
+                found = input.value.is_some();
+                found.then_some(NewValue {
+                    value: None,
+                    expires_at: None,
+                })
+            })?;
+            Ok(Reply::flag(found))
+        }
+        _ if inline.is_slow() => Err(None),
+        Step::Script(script, caller) => {
+            if let Some((key, call)) = script.known_call() {
+                return execute_script(inline, route, (key, call), *caller);
             }
-            Ok(reply)
+            let caller = *caller;
+            let Step::Script(script, _) = std::mem::replace(step, Step::Answer(Reply::Null)) else {
+                return Err(None);
+            };
+            let mut transaction = Transaction {
+                is_exec: false,
+                ..Transaction::of_items(vec![Item::Script(script)], caller)
+            };
+            let reply = inline.transact(|owner| route.transact_inline(owner, &transaction));
+            if let Some(Item::Script(script)) = transaction.items.pop() {
+                *step = Step::Script(script, caller);
+            }
+            reply
+        }
+        Step::Transaction(transaction) => {
+            inline.transact(|owner| route.transact_inline(owner, transaction))
+        }
+        Step::Each(database, keys @ (Keys::Set(_) | Keys::Delete(_)), caller) => {
+            let transaction =
+                Transaction::of_items(route.items_of(*database, keys).map_err(|_| None)?, *caller);
+            match inline.transact(|owner| route.transact_inline(owner, &transaction))? {
+                Reply::Array(replies) => Ok(many::reply_of(keys, replies)),
+                reply => Ok(reply),
+            }
         }
         _ => Err(None),
     }
+}
+
+/// Executes a script that declares one key.
+fn execute_script(
+    inline: &mut InlineRequests<'_>,
+    route: &Route,
+    (key, call): (&Key, Call),
+    caller: Caller,
+) -> Result<Reply, NotInline> {
+    let reply = if call.is_write {
+        let mut replies = Vec::new();
+        change(inline, key, caller, &std::iter::once(&call), &mut replies)?;
+        replies.pop().ok_or(None)?
+    } else {
+        execute(inline, route, &mut Step::Call(key.clone(), call, caller))?
+    };
+    if Fault::MoreKeys.is_in(&reply) {
+        return Err(None);
+    }
+    Ok(reply)
 }
 
 /// Executes commands on one key as one atomic update, and stores their replies in `replies`. If the replies become too

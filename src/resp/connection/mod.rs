@@ -10,6 +10,7 @@
 
 pub(super) mod in_process;
 mod inline;
+mod order;
 mod outbox;
 mod pushes;
 mod session;
@@ -37,8 +38,10 @@ use super::{
     commands::{
         call::{Call, KeyFunction, Replies},
         entry::Caller,
+        table::CommandId,
     },
     execute::{
+        access_set::Order,
         blocking::Blocked,
         requests::{Requests, Route, is_unavailable},
         step::Step,
@@ -111,6 +114,8 @@ pub(super) struct Connection {
     /// Commands that are parsed and have not started.
     pending: VecDeque<PendingCommand>,
     window: Window,
+    /// Whether the next command has had to wait for an earlier write with another command.
+    has_waited: bool,
     /// Counts and times the commands of `pending` and `window`.
     timer: CommandTimer,
     out: Outbox,
@@ -121,6 +126,7 @@ pub(super) struct Connection {
 /// A command that is parsed and has not started.
 struct PendingCommand {
     step: Step,
+    command: CommandId,
     /// Its trace span, if a previous attempt to execute it has created one.
     span: Option<Box<Span>>,
     /// The protocol of the reply.
@@ -206,12 +212,7 @@ impl Connection {
         Self {
             stream,
             entry,
-            route: Arc::new(Route {
-                guard: Arc::clone(&port.guard),
-                transit: port.guard.transit.for_connection(),
-                scripts: Arc::clone(&port.scripts),
-                tracked: None,
-            }),
+            route: Route::new(&port),
             parser: Parser::new(bounds),
             input: first,
             transfer: Transfer::new(port.unread.for_connection()),
@@ -226,6 +227,7 @@ impl Connection {
             session,
             pending: VecDeque::new(),
             window: Window::default(),
+            has_waited: false,
             timer: CommandTimer::default(),
             out: Outbox::default(),
             is_ended: false,
@@ -397,7 +399,12 @@ impl Connection {
                     continue;
                 }
             }
-            if self.set_batch() || self.change_batch() {
+            let order = self.order_of(self.pending.front()?);
+            if self.window.holds_up(order) {
+                self.has_waited = true;
+                return None;
+            }
+            if self.start_transaction() || self.set_batch(order) || self.change_batch() {
                 self.window.poll(context);
                 while let Some((protocol, reply)) = self.window.pop_reply() {
                     if let Some(event) = self.push_reply(protocol, reply) {
@@ -419,14 +426,18 @@ impl Connection {
                 span,
                 protocol,
                 reservation,
+                ..
             } = self.pending.pop_front()?;
             let reply = match step {
                 Step::Answer(reply) => self.window.push(protocol, reply),
                 Step::Block(blocked) => return self.begin_blocking(protocol, blocked),
                 step => {
                     let work = step.run(self.requests(), span);
-                    self.window
-                        .start((access, protocol), reservation, work, context)
+                    let reply = self
+                        .window
+                        .start((access, protocol), reservation, work, context);
+                    self.window.note_order(order);
+                    reply
                 }
             };
             if let Some(event) = reply.and_then(|reply| self.push_reply(protocol, reply)) {
@@ -455,6 +466,15 @@ impl Connection {
         if calls.clone().nth(1).is_none() {
             return false;
         }
+        let orders = self
+            .pending
+            .iter()
+            .take(calls.clone().count())
+            .map(|next| self.order_of(next));
+        let order = orders.fold(Order::Free, Order::and);
+        if self.window.holds_up(order) {
+            return false;
+        }
         let key = key.clone();
         let function = KeyFunction::of(calls.cloned(), Replies::Pipeline, caller);
         let commands = self.pending.drain(..function.calls.len());
@@ -463,15 +483,19 @@ impl Connection {
         let commands = commands.collect();
         let work = self.requests().change_pipeline(key, function);
         self.window.start_batch(commands, work);
+        self.window.note_order(order);
         true
     }
 
     /// Starts consecutive SET commands on different keys as a batch. Returns `false` if they must start one by one.
-    fn set_batch(&mut self) -> bool {
+    fn set_batch(&mut self, order: Order) -> bool {
         let guard = &self.port.guard;
         let mut sets: Vec<Set> = Vec::new();
         let first = self.pending.iter().take(2);
-        if first.filter(|next| next.step.is_set()).count() < 2 || !guard.may_batch(self.arrived) {
+        if first.filter(|next| next.step.is_set()).count() < 2
+            || order == Order::Always
+            || !guard.may_batch(self.arrived)
+        {
             return false;
         }
         let most = self.window.available().min(BATCH_SETS_MAX);
@@ -500,6 +524,7 @@ impl Connection {
         let commands = commands.collect();
         let work = self.requests().set_batch(sets);
         self.window.start_batch(commands, work);
+        self.window.note_order(order);
         true
     }
 
@@ -510,12 +535,19 @@ impl Connection {
         if self.session.client.mailbox.has_pushes() {
             self.queue_pushes();
         }
-        while self.pending.len() < PARSED_MAX
+        self.parse_up_to(PARSED_MAX);
+    }
+
+    /// Continues the batch of commands that are parsed together, until `count` are pending.
+    #[inline]
+    fn parse_up_to(&mut self, count: usize) {
+        while self.pending.len() < count
             && let Some(step) = self.next_step()
         {
             self.reserved_bytes = 0;
             self.pending.push_back(PendingCommand {
                 step,
+                command: self.session.last_command,
                 span: None,
                 protocol: self.session.protocol,
                 reservation: std::mem::replace(&mut self.reservation, Reservation::EMPTY),
@@ -572,11 +604,10 @@ impl Connection {
 
     /// Buffers a reply. Returns an event if a value for the reply must still be read: one that was dropped for lack of
     /// memory, or the rest of a large MGET.
-    fn push_reply(&mut self, protocol: Protocol, reply: Reply) -> Option<Event> {
+    fn push_reply(&mut self, protocol: Protocol, mut reply: Reply) -> Option<Event> {
         if self.session.is_undecided() && self.pending.is_empty() && self.window.is_empty() {
-            // A transaction that changes the protocol or the database is in progress. This is its reply, because no
-            // later command has been parsed. If the reply is an array, the transaction was executed.
-            self.session.decide(matches!(reply, Reply::Array(_)));
+            // This is the reply to the transaction, because no later command has been parsed.
+            reply = self.session.decide(reply);
         }
         if let Reply::Deferred(deferred) = reply {
             let (key, bytes) = *deferred;

@@ -10,6 +10,7 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Connection, Event, PendingCommand};
+use crate::resp::commands::table::CommandId;
 use crate::{
     coordinator::Unavailable,
     frontend::Reservation,
@@ -23,6 +24,7 @@ impl PendingCommand {
     const fn of(step: Step, protocol: Protocol) -> Self {
         Self {
             step,
+            command: CommandId::NONE,
             span: None,
             protocol,
             reservation: Reservation::EMPTY,

@@ -11,6 +11,7 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
+    config::Isolation,
     frontend::ApiError,
     key::{Database, Key},
     resp::{
@@ -32,7 +33,7 @@ use crate::{
         execute::{
             about,
             blocking::Blocked,
-            requests::{Form, key_of, refused, request_of},
+            requests::{Form, isolation, key_of, refused, request_of},
             scripts::ScriptStep,
             step::{Step, answer},
             transactions::{Item, Transaction, Watched},
@@ -72,6 +73,9 @@ pub(in crate::resp) struct Session {
     /// The protocol and database before a transaction that changes them. They apply again if the transaction is not
     /// executed. Until that is known, no further command is parsed.
     before: Option<(Protocol, Database)>,
+    /// The commands of a transaction in progress that may be too large for one. If they are independent, they are then
+    /// executed like a pipeline. Until that is known, no further command is parsed.
+    attempted: Option<Vec<Arguments>>,
     /// The command that was parsed last.
     pub(in crate::resp) last_command: CommandId,
     /// Whether any client was in MONITOR mode when the current batch began.
@@ -110,6 +114,7 @@ impl Session {
             protocol: Protocol::default(),
             database: Database::DEFAULT,
             before: None,
+            attempted: None,
             last_command: CommandId::NONE,
             is_monitored: false,
             queue: None,
@@ -136,6 +141,8 @@ impl Session {
     /// The next command of a transaction that is executed like a pipeline. Call this before parsing further input.
     pub(in crate::resp) fn next_queued(&mut self) -> Option<Step> {
         let (command, parsed) = self.pipeline.pop_front()?;
+        // The commands of a transaction keep no order among each other.
+        self.last_command = CommandId::EXEC;
         Some(self.step(plain(&command).unwrap_or(parsed)))
     }
 
@@ -236,7 +243,7 @@ impl Session {
             ParsedCommand::Plain(name, plain) => self.plain(name, plain),
             ParsedCommand::Call(call) => self.call(call).unwrap_or_else(answer),
             ParsedCommand::Block(blocking) => self.block(*blocking).unwrap_or_else(answer),
-            ParsedCommand::Each(keys) => Step::Each(self.database, keys),
+            ParsedCommand::Each(keys) => Step::Each(self.database, keys, self.next_caller()),
             ParsedCommand::Cluster(question) => Step::Ask(self.database, question),
             ParsedCommand::Node(question) => {
                 Step::Answer(about::answer(&self.port, self.client.port_kind(), question))
@@ -317,7 +324,7 @@ impl Session {
     }
 
     /// Settings of this client and node for the next command, with a new random seed.
-    fn next_caller(&mut self) -> Caller {
+    pub(super) fn next_caller(&mut self) -> Caller {
         let port = &self.port;
         let caller = self.caller.get_or_insert_with(|| Caller {
             protocol: self.protocol,
@@ -464,8 +471,8 @@ impl Session {
         Ok(Step::Watch(added))
     }
 
-    /// Executes the commands of a transaction. If no key is watched and no key appears twice, they are executed like a
-    /// pipeline.
+    /// Executes the commands of a transaction. With `Isolation::PerKey`, they are executed like a pipeline if no key is
+    /// watched and no key appears twice.
     fn execute(&mut self) -> Step {
         let Some(queue) = self.queue.take() else {
             return Step::Answer(Fault::NoMulti("EXEC").into());
@@ -474,7 +481,13 @@ impl Session {
         if queue.is_aborted {
             return Step::Answer(Fault::Aborted.into());
         }
-        if watched.is_empty() && self.tracking.is_none() && is_pipeline(&queue.commands) {
+        let may_be_pipeline = watched.is_empty() && self.tracking.is_none();
+        let is_on_keys = |(_, parsed): &(Arguments, ParsedCommand)| {
+            matches!(parsed, ParsedCommand::Call(_) | ParsedCommand::Script(_))
+        };
+        let is_atomic = isolation(&self.port.guard) != Isolation::PerKey
+            && queue.commands.iter().any(is_on_keys);
+        if may_be_pipeline && !is_atomic && is_pipeline(&queue.commands) {
             let count = queue.commands.len();
             self.pipeline = queue.commands;
             return Step::Answer(Reply::ArrayHeader(count));
@@ -482,7 +495,9 @@ impl Session {
         let before = (self.protocol, self.database);
         let mut items = Vec::with_capacity(queue.commands.len());
         let mut limit = ReplyLimit::of_transaction(self.next_caller());
-        for (_, parsed) in queue.commands {
+        let mut attempted = Vec::new();
+        for (command, parsed) in queue.commands {
+            attempted.extend((may_be_pipeline && is_atomic).then_some(command));
             items.push(match self.queued_item(parsed) {
                 Item::Answer(reply) => Item::Answer(limit.execute(|| reply)),
                 item => item,
@@ -495,6 +510,7 @@ impl Session {
         if before != (self.protocol, self.database) {
             self.before = Some(before);
         }
+        self.attempted = Some(attempted).filter(|it| !it.is_empty());
         Step::Transaction(Box::new(Transaction {
             items,
             watched,
@@ -525,18 +541,37 @@ impl Session {
         }
     }
 
-    /// Whether a transaction that changes the protocol or the database is in progress. The next command cannot be
-    /// parsed until the outcome is known.
+    /// Whether the next command cannot be parsed until the reply to a transaction is known.
     pub(in crate::resp) const fn is_undecided(&self) -> bool {
-        self.before.is_some()
+        self.before.is_some() || self.attempted.is_some()
     }
 
-    /// Ends a transaction that changes the protocol or the database. Restores both if the transaction was not executed.
-    pub(in crate::resp) fn decide(&mut self, is_executed: bool) {
+    /// Ends a transaction with this reply, and returns the reply for the client. Restores the protocol and the database if
+    /// the transaction was not executed.
+    pub(in crate::resp) fn decide(&mut self, reply: Reply) -> Reply {
+        let is_executed = matches!(reply, Reply::Array(_));
         if let Some(before) = self.before.take().filter(|_| !is_executed) {
             (self.protocol, self.database) = before;
             self.client.set_protocol(self.protocol);
         }
+        let Some(commands) = self
+            .attempted
+            .take()
+            .filter(|_| Fault::is_size_of_transaction(&reply))
+        else {
+            return reply;
+        };
+        let parse = |command| {
+            let parsed = table::parse(&command)
+                .map_or_else(ParsedCommand::Fault, ParsedCommand::without_blocking);
+            (command, parsed)
+        };
+        let commands: VecDeque<_> = commands.into_iter().map(parse).collect();
+        if !is_pipeline(&commands) {
+            return reply;
+        }
+        self.pipeline = commands;
+        Reply::ArrayHeader(self.pipeline.len())
     }
 }
 
@@ -547,7 +582,7 @@ impl Drop for Session {
 }
 
 /// Whether the commands of a transaction without watched keys can be executed like a pipeline, which is faster. They
-/// can if no two commands share a key, because a transaction is atomic only for each single key. Messages must be
+/// can if no two commands share a key, if the transaction need only be atomic for each key. Messages must be
 /// published after all changes.
 fn is_pipeline(commands: &VecDeque<(Arguments, ParsedCommand)>) -> bool {
     let is_publish = |(_, parsed): &(Arguments, ParsedCommand)| {

@@ -1,7 +1,8 @@
 //! The commands of one connection that are in flight. Replies are returned in the order of the commands.
 //!
 //! Commands on different keys run concurrently. Of two commands on the same key, the second one waits for the first one
-//! if either of them is a write. A GET thus returns what an earlier SET of the same pipeline has stored.
+//! if either of them is a write. A GET thus returns what an earlier SET of the same pipeline has stored. A write also
+//! waits for earlier writes that use another command (see `Order`).
 
 use std::{
     collections::VecDeque,
@@ -13,7 +14,7 @@ use tokio_util::sync::ReusableBoxFuture;
 use crate::{
     frontend::{Reservation, transit::SMALL_BYTES},
     resp::{
-        execute::access_set::AccessSet,
+        execute::access_set::{AccessSet, Order},
         wire::reply::{Protocol, Reply},
     },
 };
@@ -48,6 +49,10 @@ struct Command {
 pub(in crate::resp) struct Window {
     commands: VecDeque<Command>,
     running: usize,
+    /// The order of the last command that has one, and the number of commands up to it. All running commands with an order
+    /// have this one.
+    order: Order,
+    ordered: usize,
     /// Allocations of finished futures, for reuse.
     spare: Vec<ReplyFuture>,
 }
@@ -76,6 +81,24 @@ impl Window {
     pub(in crate::resp) fn admits(&self, access: AccessSet) -> bool {
         let mut running = self.commands.iter().filter(|it| it.may_access_key());
         self.commands.len() < COMMANDS_MAX && !running.any(|it| it.access.conflicts_with(access))
+    }
+
+    /// Whether a command with this order must wait for a command in flight.
+    #[inline]
+    pub(in crate::resp) fn holds_up(&self, order: Order) -> bool {
+        order.follows(self.order)
+            && self
+                .commands
+                .iter()
+                .take(self.ordered)
+                .any(Command::may_access_key)
+    }
+
+    /// Notes the order of the command that has just started.
+    pub(in crate::resp) fn note_order(&mut self, order: Order) {
+        if order != Order::Free {
+            (self.order, self.ordered) = (order, self.commands.len());
+        }
     }
 
     /// Starts a command. Returns the reply if the command finishes at once and no earlier one is in flight.
@@ -199,6 +222,7 @@ impl Window {
     pub(in crate::resp) fn pop_reply(&mut self) -> Option<(Protocol, Reply)> {
         self.commands.front().filter(|first| !first.is_running())?;
         let command = self.commands.pop_front()?;
+        self.ordered = self.ordered.saturating_sub(1);
         match command.state {
             State::Done(reply) => Some((command.protocol, reply)),
             State::Running(_) | State::RunningBatch(_) | State::InBatch => None,

@@ -1,5 +1,34 @@
 //! Which commands of a pipeline must wait for each other.
 
+use crate::resp::commands::table::CommandId;
+
+/// Which earlier commands on other keys a command must not overtake.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(in crate::resp) enum Order {
+    /// It neither waits for them nor holds them up.
+    #[default]
+    Free,
+    /// It is concurrent only with writes that use the same command.
+    RunOf(CommandId),
+    Always,
+}
+
+impl Order {
+    /// Whether a command must wait for an earlier one.
+    pub(in crate::resp) fn follows(self, earlier: Self) -> bool {
+        self != Self::Free && earlier != Self::Free && (self != earlier || self == Self::Always)
+    }
+
+    /// The order of two commands that are executed together.
+    pub(in crate::resp) fn and(self, other: Self) -> Self {
+        match self {
+            Self::Free => other,
+            _ if other.follows(self) => Self::Always,
+            _ => self,
+        }
+    }
+}
+
 /// The keys that a command accesses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::resp) enum AccessSet {

@@ -50,15 +50,15 @@ impl Requests {
             Question::Flush => self.flush(Scope::Database(database)).await,
             Question::FlushAll => self.flush(Scope::All).await,
             Question::LoadScript(text) => {
-                return self.load_script(&self.route.scripts, text).await;
+                return self.load_script(&self.route.port.scripts, text).await;
             }
             Question::AreLoaded(digests) => {
-                return self.are_loaded(&self.route.scripts, digests).await;
+                return self.are_loaded(&self.route.port.scripts, digests).await;
             }
             Question::Channels(command) => {
                 return pubsub::execute(&self.route.guard, command).await;
             }
-            Question::FlushScripts => return self.flush_scripts(&self.route.scripts).await,
+            Question::FlushScripts => return self.flush_scripts(&self.route.port.scripts).await,
         };
         answer.unwrap_or_else(|refusal| refused(&refusal))
     }

@@ -1,59 +1,272 @@
-//! Commands on several keys (MGET, MSET, DEL and EXISTS). Each key is a separate request.
+//! Commands on several keys: MGET, MSET, DEL and EXISTS.
 //!
-//! The requests are executed in groups of `CONCURRENT_MAX`, one group after the other. Each group has its own deadline.
+//! MSET and DEL are transactions, unless `server.resp.isolation` is `per_key`. Otherwise each key is a separate request. The
+//! requests are executed in groups of `CONCURRENT_MAX`, one group after the other. Each group has its own deadline. If a
+//! transaction may have run between the reads of an MGET or EXISTS, the node checks their versions again.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::requests::{Form, Requests, Route, key_of, refused};
+use super::{
+    requests::{Form, Requests, Route, checked, is_unavailable, is_unknown, key_of, refused},
+    transactions::{ATOMIC_KEYS_MAX, Item, Transaction},
+};
 use crate::{
-    coordinator::{Command, CommandResult, Ttl},
+    config::Isolation,
+    coordinator::{Command, CommandResult, Degrade, Detail, Ttl},
     frontend::ApiError,
-    key::Database,
+    key::{Database, Key},
     resp::{
-        commands::{command::Keys, entry::value_of},
+        commands::{
+            command::Keys,
+            entry::{Caller, value_of},
+        },
         wire::reply::{OK, Reply, RestOfValues},
     },
+    telemetry::Op,
+    version::Version,
 };
 
+/// Reads that take longer are checked again. Owners report a transaction for twice as long.
+const UNCHECKED_TIME_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of requests that a command executes concurrently.
 const CONCURRENT_MAX: usize = 64;
 
 type Outcome = Result<CommandResult, ApiError>;
 
-impl Requests {
-    pub(in crate::resp) async fn ask_many(&self, database: Database, keys: Keys) -> Reply {
+/// What the reads of one command have found, in the order of its keys.
+#[derive(Default)]
+struct Snapshot {
+    /// The newest version of each key, and whether it has a value.
+    states: Vec<(Option<Version>, bool)>,
+    is_near_transaction: bool,
+}
+
+impl Snapshot {
+    fn add(&mut self, done: &CommandResult) {
+        self.states.push((done.version, done.found));
+        self.is_near_transaction |= done.is_near_transaction;
+    }
+}
+
+impl Route {
+    /// The commands of a transaction that executes MGET, MSET, DEL or EXISTS.
+    pub(in crate::resp) fn items_of(
+        &self,
+        database: Database,
+        keys: &Keys,
+    ) -> Result<Vec<Item>, ApiError> {
+        let key = |name: &Bytes| key_of(&self.guard.limits, database, name.clone());
+        // A key that is too long cannot have a value.
+        let found = |name, command| {
+            key(name).map_or(Item::Answer(Reply::flag(false)), |it| {
+                Item::Plain(it, command, Form::Found)
+            })
+        };
+        let set = |(name, value): &(Bytes, Bytes)| {
+            let (value, ttl) = (value_of(value.clone()), Ttl::Never);
+            Ok(Item::Plain(
+                key(name)?,
+                checked(Command::Set { value, ttl }, &self.guard)?,
+                Form::Ok,
+            ))
+        };
         match keys {
-            Keys::Get(names) => self.get_many(database, names).await,
-            Keys::Set(pairs) => self.set_many(database, pairs).await,
+            Keys::Get(names) => names
+                .iter()
+                .map(|it| Ok(Item::Plain(key(it)?, Command::Get, Form::Value)))
+                .collect(),
+            Keys::Set(pairs) => pairs.iter().map(set).collect(),
+            Keys::Delete(names) => Ok(names.iter().map(|it| found(it, Command::Delete)).collect()),
+            Keys::Exist(names) => Ok(names.iter().map(|it| found(it, Command::Exists)).collect()),
+        }
+    }
+}
+
+/// The reply to a command, from the replies to its [items](Route::items_of).
+pub(in crate::resp) fn reply_of(keys: &Keys, replies: Vec<Reply>) -> Reply {
+    match keys {
+        Keys::Get(_) => Reply::Array(replies.into_iter().map(value_or_null).collect()),
+        Keys::Set(_) => OK,
+        Keys::Delete(_) | Keys::Exist(_) => Reply::count(
+            replies
+                .iter()
+                .filter(|it| **it == Reply::flag(true))
+                .count(),
+        ),
+    }
+}
+
+/// A value that is not a string counts as absent, as in Redis.
+fn value_or_null(reply: Reply) -> Reply {
+    match reply {
+        Reply::Error(_) => Reply::Null,
+        value => value,
+    }
+}
+
+impl Requests {
+    pub(in crate::resp) async fn ask_many(
+        &self,
+        database: Database,
+        keys: Keys,
+        caller: Caller,
+    ) -> Reply {
+        let is_write =
+            matches!(keys, Keys::Delete(_)) || matches!(&keys, Keys::Set(pairs) if pairs.len() > 1);
+        if is_write && self.route.isolation() != Isolation::PerKey {
+            let reply = Box::pin(self.transact_in_atomic_parts(database, &keys, caller)).await;
+            // With `quorum.degrade`, a write succeeds without a quorum, which a transaction cannot.
+            if self.route.guard.limits.degrade == Degrade::Refuse
+                || !is_unavailable(&reply)
+                || is_unknown(&reply)
+            {
+                return reply;
+            }
+        }
+        match keys {
+            Keys::Get(names) => self.get_many(database, names, caller).await,
+            Keys::Set(pairs) => self.next_turn().set_many(database, pairs).await,
             Keys::Delete(names) => {
                 let names = deduplicate(names.into_iter().map(|name| (name, ())));
                 let commands = names.into_iter().map(|(name, ())| (name, Command::Delete));
-                found(self.each(database, commands).await)
+                found(
+                    self.next_turn()
+                        .each(database, commands, Detail::ResultOnly)
+                        .await,
+                )
             }
-            Keys::Exist(names) => {
-                let commands = names.into_iter().map(|name| (name, Command::Exists));
-                found(self.each(database, commands).await)
+            Keys::Exist(names) => self.count_existing(database, names, caller).await,
+        }
+    }
+
+    /// Executes a command as a transaction, or as one for each `ATOMIC_KEYS_MAX` keys.
+    async fn transact_in_atomic_parts(
+        &self,
+        database: Database,
+        keys: &Keys,
+        caller: Caller,
+    ) -> Reply {
+        let mut items = match self.route.items_of(database, keys) {
+            Ok(items) => items.into_iter(),
+            Err(refusal) => return refused(&refusal),
+        };
+        let (count, mut replies) = (items.len(), Vec::new());
+        while items.len() > 0 {
+            let part =
+                Transaction::of_items(items.by_ref().take(ATOMIC_KEYS_MAX).collect(), caller);
+            match self.next_turn().transact(part).await {
+                Reply::Array(more) => replies.extend(more),
+                Reply::Error(first) if !replies.is_empty() => {
+                    return partly_applied(replies.len(), count, &first);
+                }
+                failed => return failed,
             }
         }
+        reply_of(keys, replies)
+    }
+
+    /// The detail for the reads of a command with this many keys.
+    fn detail_for(&self, keys: usize) -> Detail {
+        match keys > 1 && self.route.guard.coordinator.supports_transactions() {
+            true => Detail::WithTransactions,
+            false => Detail::ResultOnly,
+        }
+    }
+
+    /// If reads may have seen a part of a transaction, returns the reply of a transaction that reads the keys instead.
+    async fn correct(
+        &self,
+        (database, keys): (Database, Keys),
+        snapshot: Snapshot,
+        caller: Caller,
+    ) -> Option<Reply> {
+        let guard = &self.route.guard;
+        if !snapshot.is_near_transaction
+            && guard.clock.monotonic() < self.arrived + UNCHECKED_TIME_MAX
+        {
+            return None;
+        }
+        let items = self.route.items_of(database, &keys).ok()?;
+        let read = items
+            .iter()
+            .zip(snapshot.states)
+            .filter_map(|(item, state)| match item {
+                Item::Plain(key, ..) => Some((key, state)),
+                _ => None,
+            });
+        let read: Vec<(&Key, _)> = read.collect();
+        let mut is_unchanged = true;
+        for some in read.chunks(CONCURRENT_MAX) {
+            let deadline = self.next_turn().deadline(Op::Get).ok()?;
+            let checks = some
+                .iter()
+                .map(|(key, state)| guard.coordinator.is_unchanged(key, *state, deadline));
+            is_unchanged = is_unchanged && !join_all(checks).await.contains(&false);
+        }
+        if is_unchanged {
+            return None;
+        }
+        Some(
+            match Box::pin(
+                self.next_turn()
+                    .transact(Transaction::of_items(items, caller)),
+            )
+            .await
+            {
+                Reply::Array(replies) => reply_of(&keys, replies),
+                failed => failed,
+            },
+        )
+    }
+
+    async fn count_existing(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
+        let detail = self.detail_for(names.len());
+        let commands = names.iter().map(|name| (name.clone(), Command::Exists));
+        let outcomes = self.each(database, commands, detail).await;
+        if detail == Detail::WithTransactions && outcomes.iter().all(Result::is_ok) {
+            let mut snapshot = Snapshot::default();
+            outcomes
+                .iter()
+                .flatten()
+                .for_each(|done| snapshot.add(done));
+            if let Some(reply) = self
+                .correct((database, Keys::Exist(names)), snapshot, caller)
+                .await
+            {
+                return reply;
+            }
+        }
+        found(outcomes)
     }
 
     /// Returns the values. If one request fails, returns only its error, because clients would take an error in the
     /// array for a value. If the values have more than `server.limits.max_batch_bytes`, returns only a first part. The
     /// connection then reads the remaining values while it sends this part.
-    async fn get_many(&self, database: Database, names: Vec<Bytes>) -> Reply {
-        let count = names.len();
-        let rest = RestOfValues {
-            database,
-            names: names.into(),
+    async fn get_many(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
+        let (count, detail) = (names.len(), self.detail_for(names.len()));
+        let mut snapshot = Snapshot::default();
+        let values = match self
+            .read_values(database, &names, (detail, &mut snapshot))
+            .await
+        {
+            Ok(values) => values,
+            Err(refusal) => return refused(&refusal),
         };
-        match self.get_some(rest).await {
-            Ok((values, rest)) if rest.names.is_empty() => Reply::Array(values),
-            Ok((values, rest)) => Reply::Begun(Box::new((count, values, rest))),
-            Err(refusal) => refused(&refusal),
+        if values.len() < count {
+            let names = names.into_iter().skip(values.len()).collect();
+            return Reply::Begun(Box::new((count, values, RestOfValues { database, names })));
         }
+        let corrected = match detail {
+            Detail::WithTransactions => {
+                self.correct((database, Keys::Get(names)), snapshot, caller)
+                    .await
+            }
+            _ => None,
+        };
+        corrected.unwrap_or(Reply::Array(values))
     }
 
     /// Reads values until they have more than `server.limits.max_batch_bytes`. Returns these values, and the keys that
@@ -62,17 +275,36 @@ impl Requests {
         &self,
         mut rest: RestOfValues,
     ) -> Result<(Vec<Reply>, RestOfValues), ApiError> {
+        let names = rest.names.make_contiguous();
+        let values = self
+            .read_values(
+                rest.database,
+                names,
+                (Detail::ResultOnly, &mut Snapshot::default()),
+            )
+            .await?;
+        rest.names.drain(..values.len());
+        Ok((values, rest))
+    }
+
+    /// The values of the first keys, as for [`Self::get_some`].
+    async fn read_values(
+        &self,
+        database: Database,
+        names: &[Bytes],
+        (detail, snapshot): (Detail, &mut Snapshot),
+    ) -> Result<Vec<Reply>, ApiError> {
         let Route { guard, transit, .. } = &*self.route;
         let (mut values, mut bytes) = (Vec::new(), 0);
-        while !rest.names.is_empty() && bytes <= guard.limits.max_batch_bytes {
-            let some = rest.names.len().min(CONCURRENT_MAX);
-            let some = rest.names.drain(..some).map(|name| (name, Command::Get));
-            for outcome in self.next_turn().each(rest.database, some).await {
-                let value = match Form::Value.reply(outcome?) {
-                    // A value that is not a string counts as absent, as in Redis.
-                    Reply::Error(_) => Reply::Null,
-                    value => value,
-                };
+        for some in names.chunks(CONCURRENT_MAX) {
+            if bytes > guard.limits.max_batch_bytes {
+                break;
+            }
+            let some = some.iter().map(|name| (name.clone(), Command::Get));
+            for outcome in self.next_turn().each(database, some, detail).await {
+                let done = outcome?;
+                snapshot.add(&done);
+                let value = value_or_null(Form::Value.reply(done));
                 bytes += value.value_bytes();
                 values.push(value);
             }
@@ -83,7 +315,7 @@ impl Requests {
         if let Some(Reply::Bytes(value)) = values.iter_mut().find(|it| it.value_bytes() > 0) {
             *value = reservation.attach_to(std::mem::take(value));
         }
-        Ok((values, rest))
+        Ok(values)
     }
 
     async fn set_many(&self, database: Database, pairs: Vec<(Bytes, Bytes)>) -> Reply {
@@ -93,7 +325,7 @@ impl Requests {
                 let (value, ttl) = (value_of(value), Ttl::Never);
                 (name, Command::Set { value, ttl })
             });
-        match merge(self.each(database, commands).await) {
+        match merge(self.each(database, commands, Detail::ResultOnly).await) {
             Ok(_) => OK,
             Err(reply) => reply,
         }
@@ -104,6 +336,7 @@ impl Requests {
         &self,
         database: Database,
         mut commands: impl Iterator<Item = (Bytes, Command)>,
+        detail: Detail,
     ) -> Vec<Outcome> {
         let (mut outcomes, mut current) = (Vec::new(), self.clone());
         loop {
@@ -123,7 +356,10 @@ impl Requests {
                 };
                 match command {
                     Command::Delete => requests.delete(key).await,
-                    command => requests.ask(key, command).await,
+                    command => {
+                        let span = requests.route.guard.begin_command_span(command.op());
+                        requests.ask_for((key, command), detail, span).await
+                    }
                 }
             });
             let some = join_all(some).await;
@@ -170,7 +406,7 @@ fn merge(outcomes: Vec<Outcome>) -> Result<Vec<CommandResult>, Reply> {
     let (done, refusals): (Vec<_>, Vec<_>) = outcomes.into_iter().partition(Result::is_ok);
     let Some(Err(first)) = refusals
         .iter()
-        .find(|outcome| is_unknown(outcome))
+        .find(|outcome| is_unsafe_to_retry(outcome))
         .or(refusals.first())
     else {
         return Ok(done.into_iter().flatten().collect());
@@ -178,14 +414,17 @@ fn merge(outcomes: Vec<Outcome>) -> Result<Vec<CommandResult>, Reply> {
     if done.is_empty() {
         return Err(refused(first));
     }
-    Err(Reply::error(format!(
-        "ERR shard-cache: outcome not known, may be applied: {} of {count} keys succeeded ({first})",
-        done.len()
-    )))
+    Err(partly_applied(done.len(), count, first))
+}
+
+fn partly_applied(done: usize, count: usize, first_error: &impl std::fmt::Display) -> Reply {
+    Reply::error(format!(
+        "ERR shard-cache: outcome not known, may be applied: {done} of {count} keys succeeded ({first_error})"
+    ))
 }
 
 /// Whether the request has failed and a retry is not known to be safe.
-fn is_unknown(outcome: &Outcome) -> bool {
+fn is_unsafe_to_retry(outcome: &Outcome) -> bool {
     let may_be_applied =
         |refusal: &ApiError| refusal.retry_after().is_none() && !refusal.is_out_of_memory();
     outcome.as_ref().is_err_and(may_be_applied)

@@ -1,6 +1,7 @@
 //! Executes commands on the cluster.
 //!
 //! - `step`: a command that is ready to be executed. `access_set`: which steps must wait for each other.
+//!   `pipelines`: commits commands of a pipeline together.
 //! - `requests`, `many`, `cluster`, `about`: commands on one key, on several keys, on the cluster, and about the node.
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
@@ -11,8 +12,9 @@ pub(super) mod about;
 pub(super) mod access_set;
 pub(super) mod blocking;
 mod cluster;
-mod many;
+pub(super) mod many;
 mod pending_keys;
+mod pipelines;
 pub(super) mod remote;
 pub(super) mod requests;
 pub(super) mod scripts;

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use crate::{
     clock::{BoxFuture, Monotonic},
     collections::{flatten, kind_of},
+    config::Isolation,
     coordinator::{
         Command, CommandResult, Consistency, Degrade, Detail, Hit, Request, RequestError,
         RequestOptions, Set, Ttl, Unavailable,
@@ -19,13 +20,13 @@ use crate::{
     },
     key::{Database, Key},
     resp::{
+        Port,
         commands::{
             call::KeyFunction,
             command::Plain,
             entry::{Caller, Context, Entry, Life},
         },
         push::tracking::Tracked,
-        scripts::cache::Scripts,
         wire::{
             fault::Fault,
             reply::{OK, Reply},
@@ -106,17 +107,38 @@ impl Form {
     }
 }
 
+/// `server.resp.isolation`, or `PerKey` while a member runs a release without transactions.
+pub(in crate::resp) fn isolation(guard: &RequestGuard) -> Isolation {
+    match guard.coordinator.supports_transactions() {
+        true => guard.limits.isolation,
+        false => Isolation::PerKey,
+    }
+}
+
 /// The components that the requests of a connection use.
 pub(in crate::resp) struct Route {
     pub(in crate::resp) guard: Arc<RequestGuard>,
     /// Memory for large values on their way to the client.
     pub(in crate::resp) transit: Transit,
-    pub(in crate::resp) scripts: Arc<Scripts>,
+    pub(in crate::resp) port: Arc<Port>,
     /// Set for the requests of a client that has CLIENT TRACKING on.
     pub(in crate::resp) tracked: Option<Tracked>,
 }
 
 impl Route {
+    pub(in crate::resp) fn new(port: &Arc<Port>) -> Arc<Self> {
+        Arc::new(Self {
+            guard: Arc::clone(&port.guard),
+            transit: port.guard.transit.for_connection(),
+            port: Arc::clone(port),
+            tracked: None,
+        })
+    }
+
+    pub(in crate::resp) fn isolation(&self) -> Isolation {
+        isolation(&self.guard)
+    }
+
     /// Reserves memory for a large value in a reply. If no memory is available, drops the value. The connection reads
     /// it again after it has written all earlier replies.
     pub(in crate::resp) fn reserve(&self, reply: Reply, key: &Key) -> Reply {
@@ -179,7 +201,7 @@ impl Requests {
         let route = Route {
             guard: Arc::clone(&self.route.guard),
             transit: self.route.transit.clone(),
-            scripts: Arc::clone(&self.route.scripts),
+            port: Arc::clone(&self.route.port),
             tracked,
         };
         Self {
@@ -192,14 +214,17 @@ impl Requests {
     fn ask_tracked(
         &self,
         tracked: Tracked,
-        key: Key,
-        command: Command,
+        (key, command): (Key, Command),
+        detail: Detail,
         span: Option<Box<Span>>,
     ) -> BoxFuture<Result<CommandResult, ApiError>> {
         let untracked = self.tracked_by(None);
         Box::pin(async move {
             let request = tracked.begin(&key, &command).await;
-            let result = untracked.next_turn().ask_traced(key, command, span).await;
+            let result = untracked
+                .next_turn()
+                .ask_for((key, command), detail, span)
+                .await;
             request.end(result.as_ref().ok());
             result
         })
@@ -227,15 +252,27 @@ impl Requests {
     }
 
     /// As [`Requests::ask`], with the request's span if it is sampled for tracing.
-    pub(in crate::resp) async fn ask_traced(
+    pub(in crate::resp) fn ask_traced(
         &self,
         key: Key,
         command: Command,
+        span: Option<Box<Span>>,
+    ) -> impl Future<Output = Result<CommandResult, ApiError>> {
+        self.ask_for((key, command), Detail::ResultOnly, span)
+    }
+
+    /// As [`Requests::ask_traced`], with more than the result.
+    pub(in crate::resp) async fn ask_for(
+        &self,
+        (key, command): (Key, Command),
+        detail: Detail,
         mut span: Option<Box<Span>>,
     ) -> Result<CommandResult, ApiError> {
         let Self { route, arrived } = self;
         if let Some(tracked) = &route.tracked {
-            return self.ask_tracked(tracked.clone(), key, command, span).await;
+            return self
+                .ask_tracked(tracked.clone(), (key, command), detail, span)
+                .await;
         }
         let (guard, op) = (&route.guard, command.op());
         let deadline = self.deadline(op)?;
@@ -255,7 +292,7 @@ impl Requests {
                 degrade,
                 arrived: *arrived,
                 deadline,
-                detail: Detail::ResultOnly,
+                detail,
             };
             let request = Request {
                 key,
@@ -414,7 +451,7 @@ pub(in crate::resp) fn encoded_reply(done: CommandResult) -> Reply {
     reply.map_or(Reply::Null, Reply::Encoded)
 }
 
-fn checked(command: Command, guard: &RequestGuard) -> Result<Command, Invalid> {
+pub(in crate::resp) fn checked(command: Command, guard: &RequestGuard) -> Result<Command, Invalid> {
     // The parser has checked the limit that applies once all members support it.
     if let Command::Set { value, .. } = &command
         && value.size() > guard.limits.smallest_value_limit()
@@ -473,6 +510,19 @@ pub(in crate::resp) fn refused(refusal: &ApiError) -> Reply {
             | RequestError::ReadTimeout { .. },
         ) => format!("{MASTERDOWN} shard-cache: {reason}, not applied ({refusal})"),
     })
+}
+
+pub(in crate::resp) const fn may_be_applied(refusal: &ApiError) -> bool {
+    matches!(
+        refusal,
+        ApiError::ResponseDropped
+            | ApiError::Request(RequestError::Unknown { .. } | RequestError::WriteTimeout { .. })
+    )
+}
+
+/// Whether the reply is an error for a command that may have been applied.
+pub(in crate::resp) fn is_unknown(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with(UNKNOWN))
 }
 
 /// The start of the error for a command that may have been applied. Errors that start with `MASTERDOWN` mean that the

@@ -2,8 +2,10 @@
 //!
 //! A script is a function of the values that it reads. Its writes are buffered until it ends, so it can be executed
 //! again. If it names a single key and uses no other, it is executed like any command on one key. Otherwise it is a
-//! transaction: whenever a run accesses keys that have not been read, the node reads them and runs the script again.
+//! transaction: whenever a run accesses keys that have not been read, the node reads them and runs the script again. So
+//! is a long script, because only a transaction can run on a separate thread.
 
+mod answers;
 mod host;
 mod work;
 
@@ -11,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-pub(in crate::resp) use self::host::{Missing, TransactionState};
+pub(in crate::resp) use self::host::TransactionState;
 use self::{
     host::{Keyspace, SingleKey},
     work::ScriptWork,
@@ -72,13 +74,6 @@ impl std::fmt::Debug for ScriptStep {
     }
 }
 
-/// The result of one run.
-pub(in crate::resp) struct Run {
-    pub(in crate::resp) reply: Reply,
-    pub(in crate::resp) missing: Missing,
-    pub(in crate::resp) state: TransactionState,
-}
-
 impl ScriptStep {
     /// Whether the command or the first line of the script forbids it to write.
     fn is_read_only(&self, script: &Script) -> bool {
@@ -117,18 +112,13 @@ impl ScriptStep {
     }
 
     /// Runs the script once on the values that the transaction has read so far (`state.workspace`).
-    pub(in crate::resp) fn run(&self, state: TransactionState) -> Run {
+    pub(in crate::resp) fn run(&self, mut state: TransactionState) -> (Reply, TransactionState) {
         let script = match self.script.get() {
-            Some(script) if !state.work.is_exceeded() => script,
-            _ => {
-                return Run {
-                    reply: Fault::NoScript.into(),
-                    missing: Missing::default(),
-                    state,
-                };
-            }
+            Some(script) if !state.work.is_exceeded() && !state.work.is_run_long() => script,
+            _ => return (Fault::NoScript.into(), state),
         };
-        let (before, messages) = (state.workspace.save(), state.messages.len());
+        let messages = state.messages.len();
+        state.workspace.begin_script();
         let host = Keyspace {
             port: Arc::clone(&self.port),
             database: self.database,
@@ -136,31 +126,39 @@ impl ScriptStep {
             is_read_only: self.is_read_only(script),
             work: state.work.of_next_script(),
             state,
-            missing: Missing::default(),
+
             questions: 0,
             seed: self.seed,
         };
-        let (result, mut host) = lua::run(script, &self.names, &self.arguments, host);
+        let (
+            result,
+            Keyspace {
+                mut state, work, ..
+            },
+        ) = lua::run(script, &self.names, &self.arguments, host);
+        state.workspace.end_script(result.is_err());
         if result.is_err() {
-            host.state.workspace.restore(before);
-            host.state.messages.truncate(messages);
+            state.messages.truncate(messages);
         }
-        host.state.work.add(&host.work);
-        Run {
-            reply: result.unwrap_or_else(|error| Reply::error(error.0)),
-            missing: host.missing,
-            state: host.state,
+        // The script may have failed at the first key that seemed to have no value, and would do so at each further one.
+        if result.is_err() && !work.is_long() && state.workspace.has_missing() {
+            state.workspace.request_listed(state.answers.take_listed());
         }
+        state.work.add(&work);
+        (result.unwrap_or_else(|error| Reply::error(error.0)), state)
+    }
+
+    /// Looks up the script on this node. Returns whether the node has it.
+    pub(in crate::resp) fn is_known(&self) -> bool {
+        if let (None, Ok(Some(known))) = (self.script.get(), self.find_known()) {
+            let _found_before = self.script.set(known);
+        }
+        self.script.get().is_some()
     }
 
     /// Like [`Self::call`], but first looks up the script on this node. `None` if this node does not have it.
     pub(in crate::resp) fn known_call(&self) -> Option<(&Key, Call)> {
-        if self.keys.len() != 1 {
-            return None;
-        }
-        let known = self.find_known().ok()??;
-        let _found_before = self.script.set(known);
-        self.call()
+        (self.keys.len() == 1 && self.is_known()).then(|| self.call())?
     }
 
     /// The script, if this node knows its text.
@@ -223,7 +221,7 @@ fn call_on_one_key(
             work: ScriptWork::new(&entry.context().caller),
         };
         let (result, host) = lua::run(&script, &names, &arguments, host);
-        if host.needs_more {
+        if host.needs_more || host.work.is_long() {
             return Err(Fault::MoreKeys);
         }
         let reply = result.map_err(|error| Fault::Script(error.0))?;
@@ -261,6 +259,9 @@ impl Requests {
     /// # Errors
     /// The reply to the client.
     pub(in crate::resp) async fn find_script(&self, step: &ScriptStep) -> Result<(), Reply> {
+        if step.script.get().is_some() {
+            return Ok(());
+        }
         let found = match (step.find_known()?, &step.name) {
             (None, ScriptName::Digest(digest)) => {
                 let read = self.ask(key_of_script(digest), Command::Get).await;

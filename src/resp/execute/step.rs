@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    access_set::AccessSet,
+    access_set::{AccessSet, Order},
     blocking::Blocked,
     requests::{Form, Requests, encoded_reply, refused, update_of},
     scripts::ScriptStep,
@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     clock::BoxFuture,
+    config::Isolation,
     coordinator::{Command, Set},
     frontend::ApiError,
     key::{Database, Key},
@@ -19,6 +20,7 @@ use crate::{
             call::{Call, KeyFunction, split_replies},
             command::{ChannelCommand, Keys, Question},
             entry::Caller,
+            table::CommandId,
         },
         push::tracking::Tracked,
         wire::{fault::Fault, reply::Reply},
@@ -35,8 +37,8 @@ pub(in crate::resp) enum Step {
     Delete(Key),
     /// A command that computes its reply, and possibly a new value, from the current value of one key.
     Call(Key, Call, Caller),
-    /// MGET, MSET, DEL or EXISTS, executed as a separate request for each key.
-    Each(Database, Keys),
+    /// MGET, MSET, DEL or EXISTS.
+    Each(Database, Keys, Caller),
     /// A command on the whole cluster, such as KEYS, FLUSHDB or SCRIPT LOAD.
     Ask(Database, Question),
     Watch(Vec<Watched>),
@@ -76,22 +78,29 @@ impl Step {
         }
     }
 
-    /// The key of a single-key command, or the first key of a script. `None` for all other steps, including
-    /// transactions.
+    /// The key of a single-key command, or the first key of a script or a transaction.
     pub(in crate::resp) fn first_key(&self) -> Option<&Key> {
         match self {
-            Self::Delete(key) => Some(key),
-            _ => self.inline_key(),
+            Self::Plain(key, ..) | Self::Call(key, ..) | Self::Delete(key) => Some(key),
+            Self::Script(script, _) => script.keys.first(),
+            Self::Transaction(transaction) => transaction.declared_keys().next(),
+            _ => None,
         }
     }
 
-    /// The key of a command that has a fast path. If this node is the only owner of the key, it tries to execute the
-    /// command synchronously, without creating a future.
-    pub(in crate::resp) fn inline_key(&self) -> Option<&Key> {
-        match self {
-            Self::Plain(key, ..) | Self::Call(key, ..) => Some(key),
-            Self::Script(script, _) => script.keys.first(),
-            _ => None,
+    /// The place of this step among the writes of a pipeline. `command` is its command.
+    pub(in crate::resp) fn order(&self, command: CommandId, isolation: Isolation) -> Order {
+        match (isolation, self) {
+            (Isolation::PerKey, _) | (_, Self::Answer(_)) => Order::Free,
+            (_, Self::Tracked(tracked)) => tracked.0.order(command, isolation),
+            (Isolation::Strict, _) | (_, Self::Transaction(_)) => Order::Always,
+            (_, Self::Plain(_, plain, _)) if plain.op().is_write() => Order::RunOf(command),
+            (_, Self::Call(_, call, _)) if call.is_write && !call.is_expiry() => {
+                Order::RunOf(command)
+            }
+            (_, Self::Delete(_)) => Order::RunOf(command),
+            // All other writes wait for each command on a key anyway.
+            _ => Order::Free,
         }
     }
 
@@ -148,7 +157,7 @@ impl Step {
             Self::Call(key, call, caller) => {
                 requests.read(key, KeyFunction::single(call, caller)).await
             }
-            Self::Each(database, keys) => requests.ask_many(database, keys).await,
+            Self::Each(database, keys, caller) => requests.ask_many(database, keys, caller).await,
             Self::Ask(database, question) => requests.ask_cluster(database, question).await,
             Self::Watch(watched) => requests.watch(&watched).await,
             Self::Transaction(transaction) => requests.transact(*transaction).await,
@@ -182,7 +191,7 @@ impl Step {
         Some(match self {
             Self::Plain(_, command, _) => !command.op().is_write(),
             Self::Call(_, call, _) => !call.is_write,
-            Self::Each(_, keys) => matches!(keys, Keys::Get(_) | Keys::Exist(_)),
+            Self::Each(_, keys, _) => matches!(keys, Keys::Get(_) | Keys::Exist(_)),
             Self::Transaction(transaction) => transaction.items.iter().any(Item::may_read),
             Self::Script(..) => true,
             Self::Delete(_) => false,

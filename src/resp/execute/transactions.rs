@@ -1,24 +1,33 @@
 //! MULTI, EXEC and WATCH, and commands on several keys. Such a command is executed as a transaction of its own.
 //!
-//! If each command has one key, the commands on each key are combined into a *function*, which computes the replies and
-//! the new value from the key's value in one atomic update. All other transactions read their keys, execute their
-//! commands on these values (`several_keys`), and store the changes (`commit`).
+//! The commands of a transaction on one key are combined into a *function*, which computes the replies and the new value
+//! from the key's value in one atomic update. All other transactions read their keys, execute their commands on these
+//! values, and commit the changes.
+//!
+//! - `run`: executes the commands once. `attempt`: reads, runs and commits. `retries`: repeats attempts.
+//! - `queues`: combines the transactions of this node that share a key.
+//! - `inline`: transactions whose keys only this node owns.
+//! - `deletes`: commits a script that deletes very many keys. `per_key`: commits while a member runs an older release.
 
-mod commit;
-mod several_keys;
+mod attempt;
+mod deletes;
+mod inline;
+mod per_key;
+pub(in crate::resp) mod queues;
+mod retries;
+mod run;
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, OnceLock},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use futures_util::future::join_all;
 
+pub(in crate::resp) use self::deletes::ATOMIC_KEYS_MAX;
 use super::{
-    requests::{Requests, refused},
+    requests::{Form, Requests, refused},
     scripts::ScriptStep,
 };
 use crate::{
+    config::Isolation,
     coordinator::Command,
     frontend::ApiError,
     key::{Database, Key},
@@ -34,6 +43,7 @@ use crate::{
             reply::{OK, Reply},
         },
     },
+    sync::{Mutex, lock},
 };
 
 /// Maximum number of requests that one transaction or WATCH has in progress at a time.
@@ -41,10 +51,10 @@ const CONCURRENT_REQUESTS: usize = 64;
 
 /// A watched key, with its newest version and whether it had a value when it was first watched. Clones share this
 /// state.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(in crate::resp) struct Watched {
     pub(in crate::resp) key: Key,
-    state: Arc<OnceLock<WatchedState>>,
+    state: Arc<Mutex<Option<WatchedState>>>,
 }
 
 impl Watched {
@@ -57,7 +67,7 @@ impl Watched {
 
     /// The state that WATCH has read. `None` if that read failed.
     pub(in crate::resp) fn state(&self) -> Option<WatchedState> {
-        self.state.get().copied()
+        *lock(&self.state)
     }
 }
 
@@ -68,6 +78,8 @@ pub(in crate::resp) enum Item {
     Answer(Reply),
     /// A command on these keys.
     Call(Vec<Key>, Call),
+    /// A part of MGET, MSET, DEL or EXISTS, or such a command of a pipeline.
+    Plain(Key, Command, Form),
     /// A question: a command on the whole cluster, such as KEYS or FLUSHDB. It is not isolated from other clients.
     Ask(Database, Question),
     /// A script. It runs on the values that the transaction has read.
@@ -79,6 +91,7 @@ impl Item {
     fn keys(&self) -> &[Key] {
         match self {
             Self::Call(keys, _) => keys,
+            Self::Plain(key, ..) => std::slice::from_ref(key),
             Self::Script(script) => &script.keys,
             Self::Answer(_) | Self::Ask(..) => &[],
         }
@@ -87,6 +100,7 @@ impl Item {
     /// Whether the command is a script, or only reads its keys.
     pub(in crate::resp) const fn may_read(&self) -> bool {
         match self {
+            Self::Plain(_, command, _) => !command.op().is_write(),
             Self::Call(_, call) => !call.is_write,
             Self::Script(_) => true,
             Self::Answer(_) | Self::Ask(..) => false,
@@ -96,6 +110,7 @@ impl Item {
     fn may_write(&self) -> bool {
         match self {
             Self::Call(_, call) => call.is_write,
+            Self::Plain(_, command, _) => command.op().is_write(),
             Self::Script(script) => !script.is_read_only,
             Self::Answer(_) | Self::Ask(..) => false,
         }
@@ -103,7 +118,6 @@ impl Item {
 }
 
 /// Commands that are executed together.
-#[derive(Debug)]
 pub(in crate::resp) struct Transaction {
     pub(in crate::resp) items: Vec<Item>,
     pub(in crate::resp) watched: Vec<Watched>,
@@ -128,7 +142,7 @@ impl Transaction {
                     [key] => key,
                     _ => return None,
                 },
-                Item::Ask(..) | Item::Script(_) => return None,
+                Item::Plain(..) | Item::Ask(..) | Item::Script(_) => return None,
             };
             let group = *places.entry(key).or_insert_with(|| {
                 groups.push((key, Vec::new()));
@@ -146,21 +160,41 @@ impl Transaction {
 
     /// The key, if there is only one.
     pub(in crate::resp) fn single_key(&self) -> Option<&Key> {
-        match &self.by_key()?[..] {
-            [(key, _)] => Some(key),
+        let first = self.declared_keys().next()?;
+        let is_on_key = |item: &Item| {
+            matches!(item, Item::Answer(_))
+                || matches!(item, Item::Call(keys, _) if keys.len() == 1)
+        };
+        (self.declared_keys().all(|key| key == first) && self.items.iter().all(is_on_key))
+            .then_some(first)
+    }
+
+    /// The watched keys and those that the commands name. A key can appear twice.
+    pub(in crate::resp) fn declared_keys(&self) -> impl Iterator<Item = &Key> {
+        let watched = self.watched.iter().map(|watched| &watched.key);
+        watched.chain(self.items.iter().flat_map(Item::keys))
+    }
+
+    fn may_write(&self) -> bool {
+        self.items.iter().any(Item::may_write)
+    }
+
+    fn scripts(&self) -> impl Iterator<Item = &ScriptStep> {
+        self.items.iter().filter_map(|item| match item {
+            Item::Script(script) => Some(&**script),
             _ => None,
+        })
+    }
+
+    /// Commands that reply with an array, without watched keys.
+    pub(in crate::resp) const fn of_items(items: Vec<Item>, caller: Caller) -> Self {
+        Self {
+            items,
+            watched: Vec::new(),
+            is_exec: true,
+            caller,
         }
     }
-}
-
-/// Why an attempt of a transaction did not complete.
-enum Unfinished {
-    /// Another client has changed or leased a key. Nothing was stored.
-    Conflict,
-    /// The attempt ran without leases but has changed values, so the transaction must lease these keys and read them
-    /// again. Nothing was stored.
-    NeedsLeases(Vec<Key>),
-    Failed(Reply),
 }
 
 /// Combines the commands at these indexes, which all use the same key, into one atomic update of that key.
@@ -169,7 +203,7 @@ fn function_of(transaction: &Transaction, places: &[usize]) -> KeyFunction {
         .iter()
         .filter_map(|place| match &transaction.items[*place] {
             Item::Call(_, call) => Some(call.clone()),
-            Item::Answer(_) | Item::Ask(..) | Item::Script(_) => None,
+            Item::Answer(_) | Item::Plain(..) | Item::Ask(..) | Item::Script(_) => None,
         });
     let watched = transaction.watched.first().and_then(Watched::state);
     KeyFunction {
@@ -186,7 +220,7 @@ impl Requests {
             let reads = some.iter().map(|watched| async move {
                 let done = turn.ask(watched.key.clone(), Command::Exists).await?;
                 // If the key is already watched, keeps the state from the first WATCH. EXEC compares with that state.
-                watched.state.get_or_init(|| WatchedState {
+                lock(&watched.state).get_or_insert(WatchedState {
                     newest: done.version,
                     has_value: done.found,
                 });
@@ -226,11 +260,13 @@ impl Requests {
             if transaction.items.iter().any(is_question) {
                 return Box::pin(self.transact_in_parts(transaction)).await;
             }
-            if let Some(groups) = transaction.by_key() {
+            let is_per_key =
+                transaction.single_key().is_some() || self.route.isolation() == Isolation::PerKey;
+            if is_per_key && let Some(groups) = transaction.by_key() {
                 return self.transact_by_key(&transaction, groups).await;
             }
         }
-        self.transact_on_several_keys(&transaction).await
+        self.transact_on_several_keys(transaction).await
     }
 
     /// Executes a transaction that contains questions (commands such as KEYS). The commands between two questions run
@@ -279,7 +315,7 @@ impl Requests {
         }
         let mut replies = transaction.items.iter().map(|item| match item {
             Item::Answer(reply) => reply.clone(),
-            Item::Call(..) | Item::Ask(..) | Item::Script(_) => Reply::Null,
+            Item::Call(..) | Item::Plain(..) | Item::Ask(..) | Item::Script(_) => Reply::Null,
         });
         let mut replies: Vec<Reply> = replies.by_ref().collect();
         let mut limit = ReplyLimit::of_transaction(transaction.caller);

@@ -1,99 +1,265 @@
 //! The keys of a transaction or a script: what was read, and what has changed since.
+//!
+//! A command on a key that has not been read sees no value, and the workspace notes the key as *missing*. The result of such
+//! a run is discarded. It only finds the keys to read before the next run.
 
 use std::{collections::HashMap, ops::RangeInclusive};
 
-use super::pending_keys::ChangedKey;
+use bytes::Bytes;
+use smallvec::SmallVec;
+
 use crate::{
+    coordinator::transaction::{Dependency, KeyChange, KeyRead, Need, Observed, TransactionKey},
     key::{Database, Key},
     resp::{
         commands::{
             call::{Call, WatchedState},
-            entry::{Entries, Entry},
+            entry::{Caller, Context, Entries, Entry},
         },
         wire::{fault::Fault, reply::Reply},
     },
     store::Value,
-    update::NewValue,
-    version::Version,
 };
 
 /// Bounds of the limit for the values that were read, plus all that commands have added to them, in bytes. Between them,
 /// the limit is `server.resp.max_value_size`.
 const VALUE_BYTES_MAX: RangeInclusive<usize> = 64 << 20..=128 << 20;
+/// Memory for a key or a question that a script uses without declaring it, in addition to its name, in bytes.
+pub(super) const UNDECLARED_BYTES: usize = 512;
+/// What each command adds to the seed. It is odd, and differs from the step of [`Entry::random`].
+const SEED_STEP: u64 = 0xd134_2543_de82_ef95;
+/// With up to this many keys, the workspace finds a key without an index.
+const UNINDEXED_KEYS_MAX: usize = 16;
 
-/// A change that is stored only if the key is as it was read.
+/// A key, and what is known of it.
 #[derive(Debug)]
-pub(in crate::resp) struct PendingChange {
-    pub(in crate::resp) key: Key,
-    pub(in crate::resp) read: WatchedState,
-    /// The value to store. Its expiry is in system time.
-    pub(in crate::resp) new: NewValue,
-    pub(in crate::resp) keeps_expiry: bool,
-    /// Whether the new value is shorter than the one that was read.
-    pub(in crate::resp) shrinks: bool,
-    /// Whether the key had no value and gets none. The change only supersedes a value that another owner may have.
-    pub(in crate::resp) only_supersedes: bool,
-}
-
-/// A key as it was read.
-#[derive(Debug)]
-struct ReadKey {
+struct KeyState {
     key: Key,
-    entry: Entry,
-    version: Option<Version>,
-    /// See `CommandResult::may_be_evicted`.
-    may_be_evicted: bool,
+    observed: Observed,
+    /// `None` until the key is read. With `Need::Presence`, a value is only a placeholder.
+    known: Option<Need>,
+    /// The value that was read, and its expiry in system time.
+    value: Option<Value>,
+    expires_at: Option<u64>,
+    /// What the present run has needed in vain.
+    missing: Option<Need>,
+    /// How the present run depends on the key.
+    dependency: Dependency,
+    /// The number of the script for which `Workspace::undo` has the entry.
+    saved_for: u32,
 }
 
-impl ReadKey {
-    const fn state(&self) -> WatchedState {
-        WatchedState {
-            newest: self.version,
-            has_value: self.entry.exists(),
-        }
+impl KeyState {
+    fn entry(&self, context: Context) -> Entry {
+        Entry::new(self.value.clone(), self.expires_at, context)
     }
 
     /// Whether `entry` has changes to store. A key that had no value and has none now needs no write.
     const fn differs_from(&self, entry: &Entry) -> bool {
-        entry.is_changed() && (entry.exists() || self.entry.exists())
+        entry.is_changed() && (entry.exists() || self.value.is_some())
     }
 
     /// Whether the transaction leaves the key without a value, but a later read could find one on another owner.
-    const fn needs_tombstone(&self, entry: &Entry) -> bool {
-        self.may_be_evicted && !self.entry.exists() && !entry.exists()
+    fn needs_tombstone(&self, entry: &Entry) -> bool {
+        self.observed.may_be_evicted
+            && self.value.is_none()
+            && !entry.exists()
+            && self.dependency != Dependency::None
     }
 }
 
-#[derive(Default, Debug)]
+#[derive(Debug)]
 pub(in crate::resp) struct Workspace {
+    /// The context of the running transaction. Expiries are in system time.
+    context: Context,
+    /// Empty while there are at most `UNINDEXED_KEYS_MAX` keys.
     places: HashMap<Key, usize>,
-    found: Vec<ReadKey>,
-    /// The entries with all changes, in the order of `found`.
+    keys: Vec<KeyState>,
+    /// The entries with all changes, in the order of `keys`.
     entries: Vec<Entry>,
+    /// The places of the missing keys.
+    missing: Vec<usize>,
+    /// The entries before the running script has changed them.
+    undo: Vec<(usize, Entry)>,
+    /// The number of the running script, from 1. 0 between scripts.
+    script: u32,
+    scripts: u32,
+    /// Number of keys that the present run has used.
+    used_keys: usize,
     /// Total size of the values that were read.
     read_bytes: usize,
     /// How much commands have enlarged values.
     added_bytes: usize,
 }
 
+/// A key that the script has changed.
+pub(in crate::resp) struct ChangedKey<'a> {
+    pub(in crate::resp) name: Bytes,
+    /// Whether the key had a value before the changes.
+    pub(in crate::resp) existed: bool,
+    pub(in crate::resp) entry: &'a Entry,
+}
+
 impl Workspace {
-    /// Adds a key that was read.
-    pub(in crate::resp) fn add(
-        &mut self,
-        key: Key,
-        entry: Entry,
-        version: Option<Version>,
-        may_be_evicted: bool,
-    ) {
-        self.places.insert(key.clone(), self.found.len());
-        self.read_bytes += entry.accessed_bytes();
-        self.entries.push(entry.clone());
-        self.found.push(ReadKey {
+    pub(in crate::resp) fn new(context: Context) -> Self {
+        Self {
+            context,
+            places: HashMap::new(),
+            keys: Vec::new(),
+            entries: Vec::new(),
+            missing: Vec::new(),
+            undo: Vec::new(),
+            script: 0,
+            scripts: 0,
+            used_keys: 0,
+            read_bytes: 0,
+            added_bytes: 0,
+        }
+    }
+
+    /// Sets the system time that all commands see.
+    pub(in crate::resp) const fn set_time(&mut self, now_millis: u64) {
+        self.context.now_millis = now_millis;
+    }
+
+    pub(in crate::resp) const fn now_millis(&self) -> u64 {
+        self.context.now_millis
+    }
+
+    /// Sets the client of the next commands.
+    pub(in crate::resp) const fn set_caller(&mut self, caller: Caller) {
+        self.context.caller = Caller {
+            system_offset: 0,
+            ..caller
+        };
+    }
+
+    fn find(&self, key: &Key) -> Option<usize> {
+        match self.keys.len() {
+            ..=UNINDEXED_KEYS_MAX => self.keys.iter().position(|it| it.key == *key),
+            _ => self.places.get(key).copied(),
+        }
+    }
+
+    /// The place of a key. Adds the key if it is new.
+    pub(in crate::resp) fn declare(&mut self, key: &Key) -> usize {
+        self.find(key).unwrap_or_else(|| self.add(key.clone()))
+    }
+
+    /// Like [`Self::declare`], for a key that a script has named.
+    fn discover(&mut self, key: &Key) -> usize {
+        self.find(key).unwrap_or_else(|| {
+            self.charge(key.bytes().len() + UNDECLARED_BYTES);
+            // The name is a slice of the command, and would keep the command's values in memory.
+            self.add(Key::new(Bytes::copy_from_slice(key.bytes())))
+        })
+    }
+
+    fn add(&mut self, key: Key) -> usize {
+        self.entries.push(Entry::new(None, None, self.context));
+        self.keys.push(KeyState {
             key,
-            entry,
-            version,
-            may_be_evicted,
+            observed: Observed::default(),
+            known: None,
+            value: None,
+            expires_at: None,
+            missing: None,
+            dependency: Dependency::None,
+            saved_for: 0,
         });
+        if self.keys.len() > UNINDEXED_KEYS_MAX {
+            let unindexed = self.keys.iter().enumerate().skip(self.places.len());
+            self.places
+                .extend(unindexed.map(|(place, it)| (it.key.clone(), place)));
+        }
+        self.keys.len() - 1
+    }
+
+    /// Notes a key as missing, unless enough of it is known.
+    pub(in crate::resp) fn request(&mut self, place: usize, need: Need) {
+        let state = &mut self.keys[place];
+        if state.known < Some(need) {
+            self.missing
+                .extend(state.missing.is_none().then_some(place));
+            state.missing = state.missing.max(Some(need));
+        }
+    }
+
+    /// Notes keys as missing that a script has listed. It will probably use them as it has used the last missing key.
+    pub(in crate::resp) fn request_listed(&mut self, keys: impl Iterator<Item = Key>) {
+        let Some(need) = self
+            .missing
+            .last()
+            .and_then(|place| self.keys[*place].missing)
+        else {
+            return;
+        };
+        for key in keys {
+            let place = self.discover(&key);
+            self.request(place, need);
+        }
+    }
+
+    pub(in crate::resp) const fn has_missing(&self) -> bool {
+        !self.missing.is_empty()
+    }
+
+    /// Takes the missing keys: their places, and what is needed of them.
+    pub(in crate::resp) fn take_missing(&mut self) -> Vec<(usize, Need)> {
+        let missing = std::mem::take(&mut self.missing).into_iter();
+        missing
+            .filter_map(|place| Some((place, self.keys[place].missing.take()?)))
+            .collect()
+    }
+
+    pub(in crate::resp) fn key(&self, place: usize) -> &Key {
+        &self.keys[place].key
+    }
+
+    pub(in crate::resp) const fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub(in crate::resp) const fn used_keys(&self) -> usize {
+        self.used_keys
+    }
+
+    /// All keys that were read, with what is known of them.
+    pub(in crate::resp) fn known_keys(&self) -> Vec<(Key, Need)> {
+        self.keys
+            .iter()
+            .filter_map(|it| Some((it.key.clone(), it.known?)))
+            .collect()
+    }
+
+    /// Stores the result of a read that has just ended, at the system time `now_millis`.
+    pub(in crate::resp) fn store(
+        &mut self,
+        place: usize,
+        need: Need,
+        (observed, hit): KeyRead,
+        now_millis: u64,
+    ) {
+        let (state, hit) = (
+            &mut self.keys[place],
+            hit.filter(|_| need != Need::Presence),
+        );
+        let is_placeholder = observed.has_value && hit.is_none();
+        let left = hit.as_ref().and_then(|hit| hit.expires_in);
+        state.expires_at = left.map(|left| {
+            now_millis.saturating_add(u64::try_from(left.as_millis()).unwrap_or(u64::MAX))
+        });
+        state.value = hit
+            .map(|hit| hit.value)
+            .or(is_placeholder.then_some(Value::EMPTY));
+        state.known = Some(if is_placeholder {
+            Need::Presence
+        } else {
+            Need::Value
+        });
+        state.observed = observed;
+        self.entries[place] = state.entry(self.context);
+        self.read_bytes += self.entries[place].accessed_bytes();
     }
 
     /// Counts memory that a script holds besides values, such as the names of its keys, towards the limit.
@@ -107,8 +273,8 @@ impl Workspace {
     }
 
     fn bytes_max(&self) -> usize {
-        let setting = (self.entries.first()).map_or(0, |it| it.context().caller.value_bytes_max);
-        (setting as usize).clamp(*VALUE_BYTES_MAX.start(), *VALUE_BYTES_MAX.end())
+        (self.context.caller.value_bytes_max as usize)
+            .clamp(*VALUE_BYTES_MAX.start(), *VALUE_BYTES_MAX.end())
     }
 
     pub(in crate::resp) fn is_too_large(&self) -> bool {
@@ -122,39 +288,87 @@ impl Workspace {
         }
     }
 
-    /// Applies [`Entry::detach`] to the entries of these keys.
-    pub(in crate::resp) fn detach(&mut self, keys: &[Key], command: &[u8]) {
-        for place in keys.iter().filter_map(|key| self.places.get(key)) {
-            self.entries[*place].detach(command);
+    /// Whether a watched key is as WATCH has found it. The key must have been read.
+    pub(in crate::resp) fn holds(&mut self, key: &Key, watched: WatchedState) -> bool {
+        let place = self.declare(key);
+        let state = &mut self.keys[place];
+        state.dependency = Dependency::Version;
+        !state.differs_from(&self.entries[place])
+            && watched.holds(state.observed.version, state.observed.has_value)
+    }
+
+    /// Prepares a key for a command.
+    fn open(&mut self, key: &Key, need: Need, is_write: bool) -> usize {
+        let place = self.discover(key);
+        // After a change, the entry no longer depends on the value that was read.
+        let need = if self.entries[place].is_changed() {
+            Need::Presence
+        } else {
+            need
+        };
+        let was_missing = self.keys[place].missing >= Some(need);
+        self.request(place, need);
+        let (state, entry) = (&mut self.keys[place], &mut self.entries[place]);
+        if state.missing >= Some(need) && !was_missing {
+            *entry = Entry::new(None, None, self.context);
         }
+        self.used_keys += usize::from(state.dependency == Dependency::None);
+        state.dependency = state.dependency.max(match need {
+            Need::Presence => Dependency::Presence,
+            Need::SmallValue | Need::Value => Dependency::Version,
+        });
+        if is_write
+            && self.script > 0
+            && std::mem::replace(&mut state.saved_for, self.script) != self.script
+        {
+            self.undo.push((place, entry.clone()));
+        }
+        // Each command draws other random numbers, and the same ones in each run.
+        self.context.caller.seed = self.context.caller.seed.wrapping_add(SEED_STEP);
+        entry.set_context(self.context);
+        place
     }
 
-    pub(in crate::resp) fn contains(&self, key: &Key) -> bool {
-        self.places.contains_key(key)
-    }
-
-    /// What was read of a key: the newest known version, and whether there was a value.
-    pub(in crate::resp) fn read_state(&self, key: &Key) -> Option<WatchedState> {
-        Some(self.found[*self.places.get(key)?].state())
-    }
-
-    /// Executes a command on keys that were read. `None` if one of them was not.
-    pub(in crate::resp) fn apply(&mut self, keys: &[Key], call: &Call) -> Option<Reply> {
-        let places = keys.iter().map(|key| self.places.get(key).copied());
-        let places: Vec<usize> = places.collect::<Option<_>>()?;
+    /// Executes a command. Also returns the bytes of values that it has accessed.
+    pub(in crate::resp) fn apply(&mut self, keys: &[Key], call: &Call) -> (Reply, usize) {
         if self.is_too_large() {
-            return Some(self.size_fault().into());
+            return (self.size_fault().into(), 0);
         }
-        let before = self.bytes_of(keys, Entry::size);
+        let need = if call.ignores_values() {
+            Need::Presence
+        } else {
+            Need::Value
+        };
+        let places: SmallVec<[usize; 4]> = keys
+            .iter()
+            .map(|key| self.open(key, need, call.is_write))
+            .collect();
+        let bytes = |entries: &[Entry], measure: fn(&Entry) -> usize| {
+            places
+                .iter()
+                .map(|it| measure(&entries[*it]))
+                .sum::<usize>()
+        };
+        let before = bytes(&self.entries, Entry::size);
         let reply = call.apply(&mut Entries::new(&mut self.entries, &places));
-        self.added_bytes += self.bytes_of(keys, Entry::size).saturating_sub(before);
-        Some(reply)
+        self.added_bytes += bytes(&self.entries, Entry::size).saturating_sub(before);
+        if call.is_write && self.script > 0 {
+            places
+                .iter()
+                .for_each(|place| self.entries[*place].detach(call.command().buffer()));
+        }
+        (reply, bytes(&self.entries, Entry::accessed_bytes))
     }
 
-    /// The sum of a measure of the present values of keys.
-    pub(in crate::resp) fn bytes_of(&self, keys: &[Key], measure: fn(&Entry) -> usize) -> usize {
-        let places = keys.iter().filter_map(|key| self.places.get(key));
-        places.map(|place| measure(&self.entries[*place])).sum()
+    /// The entry of a key, for a command outside a script that needs this much of it.
+    pub(in crate::resp) fn entry(&mut self, key: &Key, need: Need) -> &mut Entry {
+        let place = self.open(key, need, false);
+        &mut self.entries[place]
+    }
+
+    /// The entry of a key, if it has changed.
+    pub(in crate::resp) fn changed_entry(&self, key: &Key) -> Option<&Entry> {
+        Some(&self.entries[self.find(key)?]).filter(|entry| entry.is_changed())
     }
 
     /// The keys of a database that have changed.
@@ -162,77 +376,91 @@ impl Workspace {
         &self,
         database: Database,
     ) -> impl Iterator<Item = ChangedKey<'_>> {
-        let keys = self.found.iter().zip(&self.entries);
-        let changed = keys.filter(|(_, entry)| entry.is_changed());
-        changed.filter_map(move |(found, entry)| {
-            let stored = found.key.bytes();
+        let changed = self
+            .keys
+            .iter()
+            .zip(&self.entries)
+            .filter(|(_, entry)| entry.is_changed());
+        changed.filter_map(move |(state, entry)| {
+            let stored = state.key.bytes();
             let (of, name) = Database::of_stored(stored);
             (of == database).then(|| ChangedKey {
                 name: stored.slice_ref(name),
-                existed: found.entry.exists(),
+                existed: state.value.is_some(),
                 entry,
             })
         })
     }
 
-    /// The present entries, for [`Self::restore`].
-    pub(in crate::resp) fn save(&self) -> Vec<Entry> {
-        self.entries.clone()
+    pub(in crate::resp) const fn begin_script(&mut self) {
+        self.scripts += 1;
+        self.script = self.scripts;
     }
 
-    /// Undoes the changes since [`Self::save`]. The caller must not add keys between the two calls.
-    pub(in crate::resp) fn restore(&mut self, saved: Vec<Entry>) {
-        self.entries = saved;
+    /// Undoes the changes of the script if it has failed.
+    pub(in crate::resp) fn end_script(&mut self, has_failed: bool) {
+        self.script = 0;
+        for (place, entry) in self.undo.drain(..).filter(|_| has_failed) {
+            self.entries[place] = entry;
+        }
     }
 
-    /// Undoes all changes.
+    /// Undoes all changes, before another run.
     pub(in crate::resp) fn reset(&mut self) {
-        self.entries = self.found.iter().map(|found| found.entry.clone()).collect();
-        self.added_bytes = 0;
+        for (state, entry) in self.keys.iter_mut().zip(&mut self.entries) {
+            (*entry, state.dependency) = (state.entry(self.context), Dependency::None);
+        }
+        (self.added_bytes, self.used_keys) = (0, 0);
     }
 
-    pub(in crate::resp) fn has_changes(&self) -> bool {
-        let mut keys = self.found.iter().zip(&self.entries);
-        keys.any(|(found, entry)| found.differs_from(entry))
+    /// Whether there is anything to store. `may_write` is whether a command of the transaction could have written.
+    pub(in crate::resp) fn has_changes(&self, may_write: bool) -> bool {
+        let mut keys = self.keys.iter().zip(&self.entries);
+        keys.any(|(state, entry)| {
+            state.differs_from(entry) || may_write && state.needs_tombstone(entry)
+        })
     }
 
-    /// Whether a key that has no value needs a tombstone, so that it stays without one.
-    pub(in crate::resp) fn needs_tombstones(&self) -> bool {
-        let mut keys = self.found.iter().zip(&self.entries);
-        keys.any(|(found, entry)| found.needs_tombstone(entry))
+    /// Removes all keys, and returns those that were read, with their changes. `system_offset` converts the expiries to
+    /// hybrid time.
+    pub(in crate::resp) fn take_keys(
+        &mut self,
+        may_write: bool,
+        system_offset: i64,
+    ) -> Vec<TransactionKey> {
+        self.places.clear();
+        let keys = self.keys.drain(..).zip(self.entries.drain(..));
+        let read = keys
+            .filter(|(state, _)| state.known.is_some())
+            .map(|(state, entry)| {
+                let is_changed =
+                    state.differs_from(&entry) || may_write && state.needs_tombstone(&entry);
+                let expires_at = entry.expires_at().map(i64::cast_unsigned);
+                let to_hybrid = |at: u64| at.saturating_add_signed(-system_offset);
+                let change = is_changed.then(|| KeyChange {
+                    keeps_expiry: expires_at.is_some()
+                        && expires_at == state.expires_at
+                        && state.dependency == Dependency::Version,
+                    content: entry
+                        .into_value()
+                        .map(|value| (value, expires_at.map(to_hybrid))),
+                });
+                TransactionKey {
+                    key: state.key,
+                    observed: state.observed,
+                    dependency: state.dependency,
+                    change,
+                }
+            });
+        read.collect()
     }
 
-    /// All keys. Those that have changed come first, because a transaction leases only a limited number of keys.
-    pub(in crate::resp) fn keys(&self) -> Vec<Key> {
-        let mut keys: Vec<_> = self.found.iter().zip(&self.entries).collect();
-        keys.sort_by_key(|(found, entry)| !found.differs_from(entry));
-        keys.into_iter()
-            .map(|(found, _)| found.key.clone())
-            .collect()
-    }
-
-    /// The changes to store.
-    pub(in crate::resp) fn into_changes(self) -> Vec<PendingChange> {
-        let keys = self.found.into_iter().zip(self.entries);
-        let changed =
-            keys.filter(|(found, entry)| found.differs_from(entry) || found.needs_tombstone(entry));
-        let changes = changed.filter_map(|(found, entry)| {
-            let only_supersedes = found.needs_tombstone(&entry);
-            Some(PendingChange {
-                read: found.state(),
-                keeps_expiry: entry.expires_at() == found.entry.expires_at(),
-                shrinks: entry.raw().map(Value::size) < found.entry.raw().map(Value::size),
-                only_supersedes,
-                new: match only_supersedes {
-                    true => NewValue {
-                        value: None,
-                        expires_at: None,
-                    },
-                    false => entry.into_change()?,
-                },
-                key: found.key,
-            })
-        });
-        changes.collect()
+    /// The keys whose new values are shorter than those that were read.
+    pub(in crate::resp) fn shrinking_keys(&self) -> impl Iterator<Item = &Key> {
+        let keys = self.keys.iter().zip(&self.entries);
+        let shrinks = |(state, entry): &(&KeyState, &Entry)| {
+            entry.raw().map(Value::size) < state.value.as_ref().map(Value::size)
+        };
+        keys.filter(shrinks).map(|(state, _)| &state.key)
     }
 }

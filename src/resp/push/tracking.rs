@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub(in crate::resp) use self::tracker::Tracked;
 use self::tracker::Tracker;
+pub(in crate::resp) use self::tracker::{Tracked, TrackedRequest};
 use crate::{
     clock::BoxFuture,
     notifications::Listener,

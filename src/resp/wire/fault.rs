@@ -235,6 +235,12 @@ impl Fault {
         }
     }
 
+    /// Whether `reply` is [`Self::LargeReplies`] or [`Self::LargeValues`].
+    pub(in crate::resp) fn is_size_of_transaction(reply: &Reply) -> bool {
+        Self::LargeReplies.is_in(reply)
+            || matches!(reply, Reply::Error(text) if text.starts_with("ERR shard-cache: the values of a transaction"))
+    }
+
     /// Whether `reply` is this error, in encoded form or not.
     pub(in crate::resp) fn is_in(&self, reply: &Reply) -> bool {
         match reply {

@@ -1,7 +1,4 @@
 //! Scripts and commands on several keys, while other clients use the same keys.
-//!
-//! A lease gives a transaction the exclusive right to update a key for a short time. It can expire if a node stalls, so
-//! tests of contention allow a few failures. Without leases, a quarter or more of the attempts would fail.
 
 use futures_util::future::join_all;
 
@@ -9,7 +6,6 @@ use super::Connection;
 use crate::harness::{Cluster, LaunchOptions};
 
 const ROUNDS: usize = 100;
-const FAILURES_MAX: usize = 5;
 
 #[tokio::test]
 async fn scripts_that_read_each_others_key_do_not_both_write() {
@@ -18,16 +14,14 @@ async fn scripts_that_read_each_others_key_do_not_both_write() {
     let mut second = Connection::to(&cluster[1]).await;
     // The script receives both keys in `ARGV`, so the node does not know in advance which keys it uses.
     let script = "if redis.call('exists', ARGV[2]) == 1 then return 0 end return redis.call('incr', ARGV[1])";
-    let mut failures = 0;
     for round in 0..ROUNDS {
         let command =
             |own, other| format!("EVAL \"{script}\" 0 skew:{round}:{own} skew:{round}:{other}");
         let (a, b) = (command('a', 'b'), command('b', 'a'));
         let mut replies: [String; 2] = tokio::join!(first.line(&a), second.line(&b)).into();
         replies.sort();
-        failures += usize::from(replies != [":0", ":1"]);
+        assert_eq!(replies, [":0", ":1"]);
     }
-    assert!(failures <= FAILURES_MAX, "{failures} of {ROUNDS}");
 }
 
 #[tokio::test]
@@ -49,14 +43,11 @@ async fn scripts_and_single_commands_share_their_keys_without_errors() {
         failures
     });
     let failures: usize = join_all(clients).await.into_iter().sum();
-    assert!(failures <= FAILURES_MAX, "{failures} errors");
+    assert_eq!(failures, 0);
     let mut connection = Connection::to(&cluster[2]).await;
     for key in ["shared:a", "shared:b"] {
         let count = number(&connection.line(&format!("INCRBY {key} 0")).await);
-        assert!(
-            (3 * ROUNDS - failures..=3 * ROUNDS).contains(&count),
-            "{key} is {count}"
-        );
+        assert_eq!(count, 3 * ROUNDS, "{key}");
     }
 }
 

@@ -72,6 +72,8 @@ pub struct WriteTally {
     stored: OwnerSet,
     /// The owners in `stored` on which the record replaced a live value.
     replaced: OwnerSet,
+    /// Whether an owner that has not answered is late.
+    is_stalled: bool,
     /// All other answers, by position.
     other_replies: Option<Box<[Option<WriteReply>; OWNERS_MAX]>>,
 }
@@ -85,6 +87,7 @@ impl WriteTally {
             on_newer,
             stored: OwnerSet::NONE,
             replaced: OwnerSet::NONE,
+            is_stalled: false,
             other_replies: None,
         }
     }
@@ -155,6 +158,10 @@ impl WriteTally {
             if is_over {
                 return WriteOutcome::Superseded { by };
             }
+        }
+        // A write that waits for a lease is repeated, so it need not wait for a late owner.
+        if self.is_stalled && self.has_failed_by(Failure::Leased) {
+            return WriteOutcome::Hopeless;
         }
         if stored + open >= self.requirement.required && open > 0 {
             return WriteOutcome::Open;
@@ -240,7 +247,17 @@ impl WriteTally {
     /// Whether an owner has rejected the record because it has no room and may not evict.
     #[must_use]
     pub fn is_out_of_memory(&self) -> bool {
-        let rejected = Some(WriteReply::Failed(Failure::OutOfMemory));
+        self.has_failed_by(Failure::OutOfMemory)
+    }
+
+    /// Records that an owner is late.
+    pub const fn stall(&mut self) {
+        self.is_stalled = true;
+    }
+
+    #[must_use]
+    pub fn has_failed_by(&self, failure: Failure) -> bool {
+        let rejected = Some(WriteReply::Failed(failure));
         let others = self.other_replies.as_ref();
         others.is_some_and(|others| others.contains(&rejected))
     }

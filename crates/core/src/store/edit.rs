@@ -27,7 +27,9 @@ impl Store {
             (self.totals.values).top_up(&mut room, Amount { entries: 0, bytes }, self.capacity());
         let newest = Some(newest);
         let source = Source::Replacement { version, newest };
-        if lack.is_some() || rejection(state.version_order, &mut shard, &probe, source).is_some() {
+        if lack.is_some()
+            || rejection(state.version_order, &mut shard, &probe, (source, 0)).is_some()
+        {
             self.totals.values.sub(room);
             return false;
         }

@@ -73,12 +73,22 @@ impl Item<'_> {
     }
 }
 
+/// A change of a transaction.
+pub enum LoggedChange<'a> {
+    Small(Item<'a>),
+    /// The arguments of [`ItemSink::append_large`].
+    Large(ValueItem<'a>, &'a Value, Option<(Version, Value)>),
+}
+
 /// Receives the items of a store. The store holds a shard's lock during most calls, so the methods must not use the store.
 pub trait ItemSink: Send + Sync + 'static {
     fn append(&self, item: Item<'_>);
 
     /// Appends a large value or a tree, which replaces `base`. The sink may keep only their difference.
     fn append_large(&self, item: ValueItem<'_>, value: &Value, base: Option<(Version, Value)>);
+
+    /// Appends changes in one frame, so that a restore finds all of them or none.
+    fn append_together(&self, changes: Vec<LoggedChange<'_>>);
 
     /// Appends a tree that was changed in place. The bytes of the item are the changes since the version `base`.
     fn append_changes(&self, item: ValueItem<'_>, base: Version);

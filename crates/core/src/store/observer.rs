@@ -39,7 +39,9 @@ impl Revision {
     pub const fn of(found: &Lookup) -> Option<Self> {
         match found {
             Lookup::Hit(record) => Some(Self::written(record.version)),
-            Lookup::Miss(Absence::Gone(version)) => Some(Self::written(*version)),
+            Lookup::Intent(version) | Lookup::Miss(Absence::Gone(version)) => {
+                Some(Self::written(*version))
+            }
             Lookup::Miss(Absence::Ghost(version)) => Some(Self::ended(*version)),
             Lookup::Miss(Absence::Untraced | Absence::Unsure(_)) | Lookup::InDoubt => None,
         }

@@ -182,10 +182,12 @@ impl Store {
             is_updated: item.is_updated,
             separate: Separate::of_value(probe.bytes, value),
         };
-        let (state, after) = (
-            shard.key_state(probe, item.version, 0),
-            Amount::one(entry.cost(probe)),
-        );
+        self.put_above_limits(shard, probe, entry);
+    }
+
+    /// Stores a value without a check of its version or of the limits.
+    pub(super) fn put_above_limits(&self, shard: &mut Shard, probe: &Probe, entry: Entry<'_>) {
+        let (state, after) = (shard.key_state(probe, entry.version, 0), entry.cost(probe));
         let tombstone = shard.put((probe, &state), entry, Warmth::Hot);
         self.totals.values.add(after.without(state.held));
         self.totals.values.sub(state.held.without(after));
@@ -193,7 +195,7 @@ impl Store {
     }
 
     /// Evicts one value of a shard if the store exceeds `limit`. Returns whether it did.
-    fn evict_above(&self, shard: &mut Shard, limit: Amount) -> bool {
+    pub(super) fn evict_above(&self, shard: &mut Shard, limit: Amount) -> bool {
         let held = self.totals.values.get();
         if held.fits(limit) || self.change(shard, |it| it.evict(None)).is_none() {
             return false;

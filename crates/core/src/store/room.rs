@@ -3,14 +3,18 @@
 //! A client's write that needs more room is rejected, and changes nothing. A copy of a value that another owner has
 //! accepted is stored above the limits instead. Such copies come from a handoff, a hint, a repair or the write-back of a
 //! read. Their write may have been acknowledged, so neither the value nor its replication may be lost.
+//!
+//! An intent is rejected only if its new value needs more room and the policy is not to evict all values. A full node can
+//! thus delete keys. The value that replaces an intent is never rejected.
 
 use super::{
     Applied, Eviction, Store,
     entry::{Entry, Probe},
+    shard::Shard,
     source::{Source, rejection},
     totals::Amount,
 };
-use crate::sync::lock;
+use crate::{intent::Intent, sync::lock};
 
 /// Before a write is rejected, the store removes expired and flushed values in at most this many steps. Each step looks
 /// at `RECLAIM_STEP_RECORDS` records.
@@ -38,8 +42,19 @@ impl Store {
     /// Whether a value that finds no room may be dropped on arrival, together with the older value of its key.
     pub(super) fn may_drop(&self, entry: &Entry<'_>, source: Source) -> bool {
         let is_background = matches!(source, Source::Background | Source::Handoff);
-        self.eviction() == Eviction::All
-            || (is_background && self.eviction().allows(entry.expires_at))
+        let is_evictable = self.eviction() == Eviction::All
+            || (is_background && self.eviction().allows(entry.expires_at));
+        is_evictable && !entry.value.is_intent()
+    }
+
+    /// Evicts the values of a shard for which intents have exceeded `capacity_entries`.
+    #[cold]
+    pub(super) fn evict_excess_entries(&self, shard: &mut Shard) {
+        let limit = Amount {
+            bytes: usize::MAX,
+            ..self.capacity()
+        };
+        while self.evict_above(shard, limit) {}
     }
 
     /// Stores or rejects a value that has found no room and may not be dropped. `room` is what the caller has already
@@ -56,18 +71,22 @@ impl Store {
             Source::WriteBack | Source::Background | Source::Handoff => true,
             Source::Client | Source::Update | Source::Replacement { .. } => false,
         };
-        let after = Amount::one(entry.cost(probe));
+        let is_admitted = |it: Intent<'_>| !it.grows() || self.eviction() == Eviction::All;
+        let may_exceed = is_copy || Intent::of(entry.value).is_some_and(is_admitted);
+        let after = entry.cost(probe);
         let totals = &self.totals.values;
         for _ in 0..RECLAIM_STEPS_MAX {
             let mut shard = lock(self.shard(probe.position.slot()));
             let state = shard.key_state(probe, entry.version, now_millis);
-            if let Some(answer) = rejection(state.version_order, &mut shard, probe, source) {
+            if let Some(answer) =
+                rejection(state.version_order, &mut shard, probe, (source, now_millis))
+            {
                 totals.sub(room);
                 return answer;
             }
             let need = after.without(state.held);
             let lack = totals.top_up(&mut room, need, self.capacity());
-            if lack.is_none() || is_copy {
+            if lack.is_none() || may_exceed || state.has_intent() {
                 room += state.held;
                 totals.add(after.without(room));
                 let tombstone = shard.put((probe, &state), entry, source.warmth());

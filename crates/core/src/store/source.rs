@@ -58,13 +58,19 @@ impl Source {
 }
 
 /// The result for a record that must not be stored, or `None` if it may be. A client's resend counts as an access.
+#[inline]
 pub(super) fn rejection(
     version_order: VersionOrder,
     shard: &mut Shard,
     probe: &Probe<'_>,
-    source: Source,
+    (source, now_millis): (Source, u64),
 ) -> Option<Applied> {
     match (version_order, source) {
+        (VersionOrder::Higher, Source::Client)
+            if !shard.leases.admit_write(probe.position, now_millis) =>
+        {
+            Some(Applied::Leased)
+        }
         (VersionOrder::Higher, Source::Replacement { version, newest })
             if shard.begin_replacement(probe, newest, version) =>
         {

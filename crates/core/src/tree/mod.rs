@@ -28,7 +28,9 @@ pub use self::{
 };
 
 /// The number of sequences of a tree.
-pub const SEQUENCES: usize = 2;
+pub const SEQUENCES: usize = 3;
+/// The index of the sequence that only an [intent](crate::intent) uses. It has the format of a string.
+pub const INTENT_SEQUENCE: usize = 2;
 /// What a tree allocates besides its entries, in bytes.
 const TREE_OVERHEAD_BYTES: usize = 256;
 
@@ -94,11 +96,18 @@ fn put_splice(sequence: usize, ranks: Range<usize>, packed: &[u8], out: &mut Vec
     out.extend_from_slice(packed);
 }
 
+/// The encoded changes that fill the empty [`INTENT_SEQUENCE`] of a tree of this kind.
+pub fn changes_to_intent(kind: TreeKind, packed: &[u8]) -> Vec<u8> {
+    let mut out = vec![kind as u8];
+    put_splice(INTENT_SEQUENCE, 0..0, packed, &mut out);
+    out
+}
+
 impl Tree {
     pub fn new(kind: TreeKind) -> Self {
         Self(Arc::new(Contents {
             kind,
-            sequences: std::array::from_fn(|_| Sequence::new(kind.format())),
+            sequences: [kind.format(), kind.format(), Format::Bytes].map(Sequence::new),
             recording: None,
         }))
     }
@@ -120,6 +129,11 @@ impl Tree {
     #[inline]
     pub fn sequences(&self) -> &[Sequence; SEQUENCES] {
         &self.0.sequences
+    }
+
+    #[inline]
+    pub fn is_intent(&self) -> bool {
+        !self.0.sequences[INTENT_SEQUENCE].is_empty()
     }
 
     /// Whether one tree is a clone of the other, without a change since.

@@ -74,6 +74,7 @@ impl FirstAttempt {
             Some(WriteOutcome::Acknowledged) => Self::Ended(Ok(result.done(write.record.version))),
             Some(WriteOutcome::Superseded { by }) => retry(Some(by)),
             Some(WriteOutcome::Reconfigured) => retry(None),
+            Some(WriteOutcome::Hopeless) if result.is_leased => retry(None),
             Some(WriteOutcome::Hopeless) if result.is_rejected() => {
                 Self::Ended(Err(Unavailable::OutOfMemory.into()))
             }

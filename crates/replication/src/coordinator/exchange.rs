@@ -108,9 +108,11 @@ impl pending::Exchange for Exchange {
     }
 
     fn stall(&mut self, position: u8) {
-        // Only reads replace a late owner. A write has already been sent to all owners.
-        if let Self::Read(read) = self {
-            read.tally.stall(position);
+        match self {
+            Self::Read(read) => read.tally.stall(position),
+            Self::Write(write) => write.tally.stall(),
+            Self::Batch(batch) => batch.change(position, WriteTally::stall),
+            Self::Updates(_) => {}
         }
     }
 
@@ -236,6 +238,12 @@ impl BatchExchange {
 
     pub(super) fn record_reply(&mut self, place: u8, reply: WriteReply) {
         let position = place & ((1 << POSITION_BITS) - 1);
+        self.change(place, |tally| tally.record_reply(position, reply));
+    }
+
+    /// Changes the tally of the write with this position byte.
+    #[inline]
+    fn change(&mut self, place: u8, change: impl FnOnce(&mut WriteTally)) {
         let Some(write) = self.writes.get_mut(usize::from(place >> POSITION_BITS)) else {
             return;
         };
@@ -244,7 +252,7 @@ impl BatchExchange {
             (usize::from(is_open), usize::from(tally.open()))
         };
         let before = count(&write.tally);
-        write.tally.record_reply(position, reply);
+        change(&mut write.tally);
         let after = count(&write.tally);
         // `open` can also rise: a late reply can replace the failure that a broken link caused, so a write that had
         // failed can become undecided again.

@@ -56,7 +56,7 @@ impl Coordinator {
         options.for_transfer(2 * held.iter().map(Record::payload_bytes).max().unwrap_or(0))
     }
 
-    fn is_owner(&self, placement: &Placement) -> bool {
+    pub(super) fn is_owner(&self, placement: &Placement) -> bool {
         count_owners(placement, |owner| owner == self.own) > 0
     }
 

@@ -1,18 +1,12 @@
-//! Leases for transactions on several keys. A transaction leases its keys before it reads them. Owners then refuse
-//! other atomic updates of these keys, so the transaction rarely finds a conflict after it has stored some of its
-//! changes.
+//! Transactions that store their keys one by one. Nodes use them while a member runs a release without intents.
 //!
-//! No guarantee depends on leases. They can expire and do not stop plain writes (Set and Delete), so each change of a
-//! transaction still checks that the key has the version that the transaction read. Because this check detects
-//! conflicts, a transaction also proceeds if owners do not answer its request for a lease.
-//!
-//! Transactions on the same node that use the same key wait for each other in local queues. For each key, only one
-//! transaction per node thus competes for the lease.
+//! Such a transaction leases its keys before it reads them. Owners then refuse other atomic updates of these keys, so the
+//! transaction rarely finds a conflict after it has stored some of its changes. These leases can expire and do not stop
+//! plain writes (Set and Delete), so each change still checks that the key has the version that the transaction read.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
-use tokio::sync::{Mutex, MutexGuard};
 
 use crate::{
     clock::Monotonic,
@@ -25,6 +19,7 @@ use crate::{
     },
     key::Key,
     operation::{Kind, Lease, Operation, Projection},
+    store::Holder,
     telemetry::Op,
     update::{Change, Condition, Expiry, Function, NotUpdated, Update, UpdateError},
 };
@@ -34,35 +29,6 @@ const LEASES_MAX: usize = 256;
 /// How long a transaction waits for a lease, including the wait for an update of the key that is in progress. This is
 /// half the time after which owners let a lease expire.
 const ACQUIRE_TIMEOUT: Monotonic = Monotonic::from_millis(250);
-
-/// Number of queues. A key uses the queue at its hash modulo this number, so different keys can share a queue.
-const QUEUES: usize = 1024;
-/// Longest time that a transaction waits in the queues. It then asks for its leases even if earlier transactions are
-/// still running.
-const QUEUE_TIMEOUT: Monotonic = Monotonic::from_secs(2);
-
-/// The queues in which the transactions of this node wait for each other.
-pub(super) struct LeaseQueues {
-    queues: Box<[Mutex<()>]>,
-    /// Each waiting transaction holds a clone, so the reference count gives their number.
-    waiting: Arc<()>,
-}
-
-impl Default for LeaseQueues {
-    fn default() -> Self {
-        Self {
-            queues: (0..QUEUES).map(|_| Mutex::new(())).collect(),
-            waiting: Arc::default(),
-        }
-    }
-}
-
-impl LeaseQueues {
-    /// Number of waiting transactions.
-    pub(super) fn len(&self) -> usize {
-        Arc::strong_count(&self.waiting) - 1
-    }
-}
 
 /// The leases of one attempt of a transaction. Dropping this value releases them.
 pub struct Leases<'a> {
@@ -75,34 +41,14 @@ pub struct Leases<'a> {
 }
 
 impl Coordinator {
-    /// Waits until earlier transactions of this node have left the queues of these keys, at most for `QUEUE_TIMEOUT`.
-    /// Later transactions wait until the caller drops the returned guards.
-    pub async fn queue_for_leases(&self, keys: &[Key]) -> Vec<MutexGuard<'_, ()>> {
-        let LeaseQueues { queues, waiting } = &self.lease_queues;
-        let _counted = Arc::clone(waiting);
-        // All transactions enter queues in ascending order, so they cannot wait for each other in a cycle.
-        let indexes = keys
-            .iter()
-            .take(LEASES_MAX)
-            .map(|key| key.hash() as usize % QUEUES);
-        let indexes: BTreeSet<usize> = indexes.collect();
-        let mut timeout = self.clock.sleep(QUEUE_TIMEOUT);
-        let mut guards = Vec::with_capacity(indexes.len());
-        for index in indexes {
-            tokio::select! {
-                biased;
-                guard = queues[index].lock() => guards.push(guard),
-                () = &mut timeout => break,
-            }
-        }
-        guards
-    }
-
     /// Starts an attempt of a transaction. No keys are leased yet.
     #[must_use]
     pub fn leases(&self) -> Leases<'_> {
         let lease = self.supports_functions().then(|| Lease {
-            holder: self.next_version(),
+            holder: Holder {
+                id: self.next_version(),
+                millis: 0,
+            },
             is_released: false,
         });
         Leases {
@@ -121,7 +67,10 @@ impl Coordinator {
                 ..Attempt::new(&placement, key, options, &recorder)
             };
             let requirement = self.prepare_requirement(&placement);
-            match self.prepare_round(attempt, requirement).await {
+            match self
+                .prepare_round(attempt, requirement, Projection::Version)
+                .await
+            {
                 Ok(PrepareResult::Leased) => return false,
                 // An update of the key is in progress, so wait for it to finish. The owners have recorded the lease and
                 // refuse new updates.
@@ -136,7 +85,7 @@ impl Coordinator {
 
     /// Releases a lease without waiting for the owners. An owner that misses the message keeps the lease until it
     /// expires.
-    fn release(&self, key: &Key, lease: Lease) {
+    pub(super) fn release(&self, key: &Key, lease: Lease) {
         let Ok(placement) = self.placement(key) else {
             return;
         };
@@ -152,6 +101,7 @@ impl Coordinator {
                 projection: Projection::Version,
                 is_explained: false,
                 is_peek: false,
+                avoids_transactions: false,
                 ballot: None,
                 function: None,
                 lease: Some(Box::new(Lease {

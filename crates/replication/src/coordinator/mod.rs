@@ -16,7 +16,9 @@
 //! - `single_owner`: reads and writes of keys that only this node owns.
 //! - `batch`: several Sets that share one exchange.
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
-//! - `leases`: reserves the keys of a transaction, so that owners refuse other atomic updates of them.
+//! - `transaction`: atomic changes of several keys. `decisions`: their decision records. `intents`: requests that find an
+//!   intent. `turns`: orders the transactions of several nodes on a contended key.
+//! - `leases`: transactions that store their keys one by one, while a member runs an older release.
 //! - `large_values`: patches, references and fetches instead of whole values.
 //! - `out_of_memory`: writes that owners reject because they may not evict.
 //! - `recorder`: receives the events of a request, for metrics, spans and explanations.
@@ -24,11 +26,13 @@
 //! - `hot_keys`: the most frequently requested keys.
 
 mod batch;
+mod decisions;
 mod exchange;
 pub mod explanation;
 mod hedge;
 mod hot_keys;
 mod in_flight;
+mod intents;
 mod large_values;
 mod leases;
 mod out_of_memory;
@@ -42,6 +46,8 @@ mod rounds;
 mod single_owner;
 #[cfg(test)]
 mod tests;
+pub mod transaction;
+mod turns;
 mod update_queue;
 mod write;
 
@@ -68,6 +74,7 @@ pub use request::{
     RequestOptions, Ttl, Unavailable, UpdateReply,
 };
 pub use single_owner::SingleOwner;
+pub use turns::Turn;
 pub use update_queue::UpdateLimits;
 
 use crate::{
@@ -76,14 +83,15 @@ use crate::{
     cluster_map::ClusterMap,
     context::NodeContext,
     coordinator::{
+        decisions::DecisionRecords,
         explanation::{Event, Stage},
         hedge::HedgeBudget,
         hot_keys::HotKeys,
-        leases::LeaseQueues,
         quorum::{QuorumRequirement, QuorumRule},
         read::ReadPlan,
         recorder::Recorder,
         request::Execution,
+        turns::Turns,
         update_queue::UpdateQueues,
     },
     key::{Key, Slot},
@@ -188,7 +196,8 @@ pub struct Coordinator {
     large_reads: Semaphore,
     draining: AtomicBool,
     queues: UpdateQueues,
-    lease_queues: LeaseQueues,
+    decision_records: DecisionRecords,
+    turns: Turns,
     updates: UpdateLimits,
     /// Until this time of the monotonic clock, Sets are executed one by one and not in batches.
     batching_paused_until_millis: AtomicU64,
@@ -217,6 +226,8 @@ struct Attempt<'a> {
     substitute: Option<&'a Arc<Substitute>>,
     /// Set if the attempt belongs to a transaction with leases.
     lease: Option<&'a Lease>,
+    /// Whether owners refuse a read if a transaction has recently changed the slot.
+    avoids_transactions: bool,
 }
 
 impl<'a> Attempt<'a> {
@@ -235,13 +246,14 @@ impl<'a> Attempt<'a> {
             function: None,
             substitute: None,
             lease: None,
+            avoids_transactions: false,
         }
     }
 }
 
 /// The slot and owners that an attempt uses. This is a snapshot: it stays the same if the slot changes its owners
 /// during the attempt.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 struct Placement {
     slot: Slot,
     configuration: Configuration,
@@ -283,7 +295,8 @@ impl Coordinator {
             large_reads: Semaphore::new(LARGE_READS_MAX),
             draining: AtomicBool::new(false),
             queues: UpdateQueues::default(),
-            lease_queues: LeaseQueues::default(),
+            decision_records: DecisionRecords::default(),
+            turns: Turns::default(),
             updates,
             batching_paused_until_millis: AtomicU64::new(0),
             store: context.store,
@@ -342,6 +355,11 @@ impl Coordinator {
             let explain = recorder.end(op, &result, options);
             Outcome { result, explain }
         }
+    }
+
+    #[must_use]
+    pub fn workers(&self) -> &dyn Workers {
+        &*self.workers
     }
 
     /// The quorum settings.

@@ -4,7 +4,7 @@
 use crate::{
     clock::Monotonic,
     coordinator::{Attempt, Coordinator, rounds::RoundsOutcome},
-    operation::{Failure, OperationReply, ReadReply},
+    operation::{Failure, OperationReply, ReadReply, RecordReply},
     protocol::Feature,
     store::{Body, Record, Value},
     update::{self, NotUpdated, Update, UpdateError, UpdateOutcome},
@@ -79,6 +79,13 @@ impl Coordinator {
                 if !self.supports_out_of_memory() =>
             {
                 OperationReply::Failed(Failure::Shed)
+            }
+            // An older node that has just joined would misread an intent.
+            OperationReply::Read(ReadReply::Holds {
+                held: RecordReply::Whole(record),
+                ..
+            }) if record.is_intent() && !self.supports_transactions() => {
+                OperationReply::Failed(Failure::Unsettled)
             }
             reply => reply,
         }

@@ -30,7 +30,7 @@ use crate::{
     protocol::Feature,
     store::{Body, Record},
     telemetry::HedgeOutcome,
-    update::Function,
+    update::{Function, NotUpdated},
     value::FLAT_BYTES_MAX,
 };
 
@@ -39,17 +39,17 @@ use crate::{
 const FETCH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Summary of the owners' answers. Small, because the request's future holds it while it waits.
-struct ReadSummary {
-    newest: Newest,
+pub(super) struct ReadSummary {
+    pub(super) newest: Newest,
     /// Number of owners that hold the newest version.
-    holders: u8,
+    pub(super) holders: u8,
     answered: u8,
     is_degraded: bool,
-    may_be_evicted: bool,
+    pub(super) may_be_evicted: bool,
 }
 
 impl ReadSummary {
-    fn of(tally: &ReadTally) -> Self {
+    pub(super) fn of(tally: &ReadTally) -> Self {
         let newest = tally.newest();
         Self {
             holders: newest.version().map_or(0, |version| tally.holders(version)),
@@ -72,6 +72,12 @@ pub(super) struct FetchedRecord<'a> {
 /// settles the key (see [`SettlePolicy`]).
 const SUPERSEDED_MAX: u32 = 2;
 
+/// A read that finds an intent asks the owners again this many times, and then settles the key.
+const READ_WAITS_MAX: u32 = 16;
+/// The error of a read that would have to settle its key, or to wait for a transaction.
+pub(super) const UNSETTLED: RequestError =
+    RequestError::Unavailable(Unavailable::Update(NotUpdated::Contended { tries: 1 }));
+
 /// Whether a read may settle the key. Settling is an atomic update that keeps the value, and completes or replaces any
 /// unfinished update of the key.
 ///
@@ -79,7 +85,7 @@ const SUPERSEDED_MAX: u32 = 2;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SettlePolicy {
     Allowed,
-    /// The read fails instead of settling the key.
+    /// The read fails with [`UNSETTLED`] instead.
     Never,
 }
 
@@ -111,6 +117,8 @@ enum QuorumResult {
     Reconfigured,
     /// The key is in doubt: an update may have been left unfinished, so the owners do not serve their copies.
     Unsettled,
+    /// The key has an intent, or the read avoids transactions and one has recently changed the slot.
+    Leased,
 }
 
 /// The next step after a read quorum has answered.
@@ -136,12 +144,16 @@ impl Coordinator {
     ) -> Result<CommandResult, RequestError> {
         let projection = plan.projection;
         if let Some(local) = self.local_slot(key, recorder)
-            && let Some(done) = self.read_at(local, key, projection, options)
+            && let Some(mut done) = self.read_at(local, key, projection, options)
         {
+            if options.detail == Detail::WithTransactions {
+                done.is_near_transaction = self.store.has_recent_transaction(key);
+            }
             return Ok(done);
         }
         self.hedges.earn();
-        let (mut attempts, mut superseded) = (0, 0);
+        let (mut attempts, mut superseded, mut waits) = (0, 0, 0);
+        let mut is_near_transaction = false;
         loop {
             attempts += 1;
             recorder.attempt();
@@ -150,8 +162,11 @@ impl Coordinator {
             recorder.planned(&placement, requirement);
             self.check_reachable(&placement, requirement, options)
                 .await?;
+            let avoids_transactions =
+                options.detail == Detail::WithTransactions && !is_near_transaction;
             let attempt = Attempt {
                 function: plan.function,
+                avoids_transactions,
                 ..Attempt::new(&placement, key, options, recorder)
             };
             let result = match self.query_owners(attempt, projection, requirement).await {
@@ -168,7 +183,12 @@ impl Coordinator {
                     let answered = replies.answered;
                     // Boxed because it is rare: it would enlarge the future of every read.
                     let resolving = match self.reply_of(attempt, projection, replies) {
-                        Ok(done) => return Ok(done),
+                        Ok(done) => {
+                            return Ok(CommandResult {
+                                is_near_transaction,
+                                ..done
+                            });
+                        }
                         Err(replies) => Box::pin(self.resolve(attempt, projection, replies)),
                     };
                     let resolution = resolving.await?;
@@ -176,7 +196,12 @@ impl Coordinator {
                         options = self.after_fetch(key, options);
                     }
                     match resolution {
-                        Resolution::Answer(done) => return Ok(done),
+                        Resolution::Answer(mut done) => {
+                            done.is_near_transaction = is_near_transaction
+                                || avoids_transactions
+                                    && Box::pin(self.finds_transaction(attempt, requirement)).await;
+                            return Ok(done);
+                        }
                         Resolution::Retry if self.clock.monotonic() < options.deadline => continue,
                         Resolution::Retry => return Err(read_timeout(answered, requirement)),
                         Resolution::Superseded if superseded < SUPERSEDED_MAX => {
@@ -184,14 +209,24 @@ impl Coordinator {
                             continue;
                         }
                         Resolution::Superseded => {
-                            return self.read_settled(key, plan, options, requirement).await;
+                            return self.read_settled(key, plan, options).await;
                         }
                         Resolution::Reconfigured => read_timeout(answered, requirement),
                     }
                 }
                 QuorumResult::Reconfigured => no_quorum(0, requirement),
-                QuorumResult::Unsettled => {
-                    return self.read_settled(key, plan, options, requirement).await;
+                QuorumResult::Leased if avoids_transactions => {
+                    is_near_transaction = true;
+                    continue;
+                }
+                QuorumResult::Leased
+                    if waits < READ_WAITS_MAX && plan.settling == SettlePolicy::Allowed =>
+                {
+                    Box::pin(self.await_transaction(&mut waits, &mut options)).await;
+                    continue;
+                }
+                QuorumResult::Leased | QuorumResult::Unsettled => {
+                    return self.read_settled(key, plan, options).await;
                 }
             };
             // Boxed because it is rare: it would enlarge the future of every read.
@@ -202,6 +237,19 @@ impl Coordinator {
         }
     }
 
+    /// Whether owners report a recent transaction, after a read whose answers have differed. The owner with the newest
+    /// record may have missed its intent, and the others may have answered before that intent arrived.
+    async fn finds_transaction(
+        &self,
+        attempt: Attempt<'_>,
+        requirement: QuorumRequirement,
+    ) -> bool {
+        let result = self
+            .query_owners(attempt, Projection::Version, requirement)
+            .await;
+        !matches!(result, Ok(QuorumResult::Answered(_)))
+    }
+
     /// Settles a key and returns its value. This keeps an update that a failed coordinator left unfinished from
     /// blocking reads.
     async fn read_settled(
@@ -209,14 +257,14 @@ impl Coordinator {
         key: &Key,
         plan: ReadPlan<'_>,
         options: RequestOptions,
-        requirement: QuorumRequirement,
     ) -> Result<CommandResult, RequestError> {
         if plan.settling == SettlePolicy::Never {
-            return Err(no_quorum(0, requirement));
+            return Err(UNSETTLED);
         }
         self.metrics.reads_settled.inc();
         let mut done = Box::pin(self.settle(key, options)).await?;
         done.hit = done.hit.filter(|_| plan.projection != Projection::Version);
+        done.is_near_transaction = true;
         Ok(done)
     }
 
@@ -400,6 +448,7 @@ impl Coordinator {
                 // The caller needs the record, not the reply of a function.
                 let attempt = Attempt {
                     function: None,
+                    avoids_transactions: false,
                     ..attempt
                 };
                 let wants: &[Projection] = if is_large {
@@ -421,7 +470,12 @@ impl Coordinator {
 
     /// Whether the newest version has to be written back. This is the case at `QUORUM` and `ALL` if fewer owners than a
     /// write quorum hold it.
-    fn must_write_back(&self, placement: &Placement, holders: u8, options: RequestOptions) -> bool {
+    pub(super) fn must_write_back(
+        &self,
+        placement: &Placement,
+        holders: u8,
+        options: RequestOptions,
+    ) -> bool {
         match options.consistency {
             Consistency::One => false,
             Consistency::Quorum | Consistency::All => {
@@ -583,6 +637,11 @@ impl Coordinator {
             {
                 Ok(QuorumResult::Unsettled)
             }
+            ReadOutcome::Reconfigured | ReadOutcome::Hopeless
+                if tally.has_failed_by(Failure::Leased) =>
+            {
+                Ok(QuorumResult::Leased)
+            }
             ReadOutcome::Reconfigured => Ok(QuorumResult::Reconfigured),
             ReadOutcome::Hopeless => Err(no_quorum(tally.answered(), requirement)),
         })
@@ -736,6 +795,7 @@ impl Coordinator {
                 is_explained: options.detail.is_explained(),
                 is_peek: options.detail == Detail::Inspected
                     && Feature::Console.is_supported_by_all(&self.view.borrow()),
+                avoids_transactions: attempt.avoids_transactions,
                 ballot: attempt.ballot.copied(),
                 function,
                 lease: attempt.lease.copied().map(Box::new),

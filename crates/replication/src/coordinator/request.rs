@@ -60,6 +60,9 @@ impl RequestOptions {
 pub enum Detail {
     /// Only the result. No timings are recorded.
     ResultOnly,
+    /// For one of several reads that must not see a part of a transaction: the result, with
+    /// [`CommandResult::is_near_transaction`]. All members must support transactions.
+    WithTransactions,
     /// The result and an [`Explanation`].
     Explained,
     /// Like `Explained`, for a read by an operator. It does not count as an access for eviction.
@@ -195,6 +198,8 @@ pub struct CommandResult {
     /// For a read without a value: whether the owners that answered may only have evicted it. A later read can then find
     /// it on another owner, so a write that relies on the absence must store a tombstone.
     pub may_be_evicted: bool,
+    /// For a read with [`Detail::WithTransactions`]: whether a transaction may have changed the key in the last 2 s.
+    pub is_near_transaction: bool,
     /// Set for atomic updates, and if an owner has executed the function of a [`Command::Evaluate`].
     pub updated: Option<Box<UpdateReply>>,
 }

@@ -19,10 +19,8 @@ use crate::{
         exchange::{Exchange, ReadExchange},
         pending::{Schedule, WakeReason},
         preference::Preference,
-        quorum::{
-            Newest, OnNewer, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome,
-        },
-        read::{ReadPlan, SettlePolicy},
+        quorum::{OnNewer, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome},
+        read::{ReadPlan, ReadSummary, SettlePolicy},
         recorder::Recorder,
         request::{CommandResult, Consistency, Detail, RequestError, RequestOptions, Unavailable},
     },
@@ -46,12 +44,8 @@ const PAUSE_DOUBLINGS_MAX: u32 = 7;
 /// After a node has released a lease, owners refuse it a new one for a few milliseconds, so that waiting updates can
 /// run. A longer pause would miss that time.
 pub(super) const LEASE_PAUSE: Monotonic = Monotonic::from_millis(1);
-/// Interval at which this node looks for promises older than `PROMISE_AGE_MILLIS` and settles their keys, at most
-/// `SETTLE_BATCH_MAX` at a time.
-const SETTLE_INTERVAL: Monotonic = Monotonic::from_secs(1);
-const PROMISE_AGE_MILLIS: u64 = 3_000;
-const SETTLE_BATCH_MAX: usize = 256;
-const SETTLE_TIMEOUT: Monotonic = Monotonic::from_millis(500);
+/// Timeout of settling a key in the background.
+pub(super) const SETTLE_TIMEOUT: Monotonic = Monotonic::from_millis(500);
 
 /// How often updates are tried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,19 +78,23 @@ pub(super) enum RoundsOutcome {
     Preempted,
     /// Nothing was stored. Another transaction holds the lease of the key.
     Leased,
+    /// The key had an intent. The rounds have resolved it instead of applying the updates.
+    Resolved,
     /// Nothing was stored. The tombstones of an owner are at their limit.
     TombstonesFull,
 }
 
 /// The result of the prepare round.
 pub(super) enum PrepareResult {
-    Promised(Newest),
+    Promised(ReadSummary),
     /// An owner holds or has promised this version, which is not below the ballot.
     Refused(Version),
     /// The slot's configuration has changed, or too few owners are full.
     Reconfigured,
     /// Another transaction holds the lease of the key.
     Leased,
+    /// The key is in doubt. Only a request for a lease has this result.
+    InDoubt,
     /// The tombstones of an owner are at their limit.
     TombstonesFull,
 }
@@ -159,6 +157,7 @@ impl Coordinator {
                     None
                 }
                 RoundsOutcome::Leased => Some(LEASE_PAUSE),
+                RoundsOutcome::Resolved => None,
                 outcome @ (RoundsOutcome::NotStored | RoundsOutcome::Preempted) => {
                     preempted += u32::from(matches!(outcome, RoundsOutcome::Preempted));
                     tries += 1;
@@ -214,6 +213,7 @@ impl Coordinator {
             }
             Lookup::Miss(absence) => (None, absence.known()),
             Lookup::InDoubt => (None, None),
+            Lookup::Intent(_) => return None,
         };
         unchanged(local.as_ref(), known)?;
         let recorder = Recorder::off(self);
@@ -234,7 +234,7 @@ impl Coordinator {
     }
 
     /// Converts the result of a read to a record. Returns `None` for a miss.
-    fn record_read(&self, done: CommandResult, version: Version) -> Option<Record> {
+    pub(super) fn record_read(&self, done: CommandResult, version: Version) -> Option<Record> {
         let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
         let hit = done.hit?;
         let left = hit.expires_in.map(|left| left.as_millis());
@@ -271,8 +271,11 @@ impl Coordinator {
             lease,
             ..Attempt::new(&placement, key, options, &recorder)
         };
-        let newest = match self.prepare_round(attempt, requirement).await? {
-            PrepareResult::Promised(newest) => newest,
+        let newest = match self
+            .prepare_round(attempt, requirement, PROMPT_RECORD)
+            .await?
+        {
+            PrepareResult::Promised(answers) => answers.newest,
             PrepareResult::Refused(by) => {
                 return self
                     .raise_clock_above(by)
@@ -280,7 +283,7 @@ impl Coordinator {
             }
             PrepareResult::Leased => return Ok(RoundsOutcome::Leased),
             PrepareResult::TombstonesFull => return Ok(RoundsOutcome::TombstonesFull),
-            PrepareResult::Reconfigured => {
+            PrepareResult::Reconfigured | PrepareResult::InDoubt => {
                 let changed = self.await_reconfiguration(placement.slot, 1, options, &recorder);
                 Box::pin(changed).await;
                 return Ok(RoundsOutcome::NotStored);
@@ -290,6 +293,9 @@ impl Coordinator {
         let fetched = Box::pin(self.record_of(attempt, newest)).await;
         if has_record && fetched.record.is_none() {
             return Ok(RoundsOutcome::NotStored);
+        }
+        if let Some(intent) = fetched.record.as_ref().filter(|it| it.is_intent()) {
+            return self.resolve_abandoned(attempt, intent).await;
         }
         // Versions serve as fencing tokens, so each update needs a higher version than the record that it replaces. The
         // promises guarantee this only for the ballot, which is the version of the last update. The version of the
@@ -338,18 +344,20 @@ impl Coordinator {
     }
 
     /// Advances the hybrid logical clock past a version that an owner has reported, so that the next ballot is higher.
-    fn raise_clock_above(&self, version: Version) -> Result<(), UpdateError> {
+    pub(super) fn raise_clock_above(&self, version: Version) -> Result<(), UpdateError> {
         match self.version_above(version) {
             Some(_) => Ok(()),
             None => Err(UpdateError::NotApplied(NotUpdated::Late)),
         }
     }
 
-    /// Asks all owners for a promise, or for a lease if the attempt has no ballot.
+    /// Asks all owners for a promise, or for a lease if the attempt has no ballot. `wanted` is what the coordinator needs of
+    /// the record.
     pub(super) async fn prepare_round(
         &self,
         attempt: Attempt<'_>,
         requirement: QuorumRequirement,
+        wanted: Projection,
     ) -> Result<PrepareResult, UpdateError> {
         if let Some(tally) = self.prepare_locally(attempt, requirement) {
             return prepare_result(&tally, requirement, WakeReason::Actionable);
@@ -380,7 +388,7 @@ impl Coordinator {
         // return only their version.
         let (own, peers): (Vec<u8>, Vec<u8>) = (0..requirement.owners).partition(is_own);
         let projection = if own.is_empty() {
-            PROMPT_RECORD
+            wanted
         } else {
             Projection::Version
         };
@@ -391,11 +399,13 @@ impl Coordinator {
         let preference = Preference::new(attempt.placement, self.own, peer_health);
         let awaited = preference.prompt_copies(requirement);
         for position in peers {
-            let is_awaited = attempt.ballot.is_none() || awaited.contains(position);
+            let asks_for_lease =
+                attempt.ballot.is_none() && attempt.lease.is_some_and(|it| !it.is_released);
+            let is_awaited = asks_for_lease || awaited.contains(position);
             self.submit_read(&handle, attempt, position, projection, is_awaited);
         }
         for position in own {
-            self.send_read(&handle, attempt, position, PROMPT_RECORD);
+            self.send_read(&handle, attempt, position, wanted);
         }
         let woken = handle.wait().await;
         let outcome = handle.read(|read| prepare_result(&read.tally, requirement, woken));
@@ -485,29 +495,6 @@ impl Coordinator {
         };
         read(all).await.is_ok() && self.settle(&key, all).await.is_ok()
     }
-
-    /// Settles keys with old promises, because the coordinators that got these promises have probably failed before
-    /// they completed their updates. Runs until the node stops.
-    pub async fn settle_old_promises(self: Arc<Self>) {
-        loop {
-            self.clock.sleep(SETTLE_INTERVAL).await;
-            let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
-            let old = now_millis.saturating_sub(PROMISE_AGE_MILLIS);
-            let mut keys = self.store.promises_older_than(old, SETTLE_BATCH_MAX);
-            // Settles only keys of slots in which this node is a full owner. Keys of other slots are left to the full
-            // owners of those slots.
-            let slots = self.map.snapshot.load();
-            keys.retain(|key| slots.is_full(slots.slot(key)));
-            for key in keys {
-                let arrived = self.clock.monotonic();
-                let options = RequestOptions::quorum(arrived, arrived + SETTLE_TIMEOUT);
-                // Failed keys are retried in the next interval.
-                if self.settle(&key, options).await.is_ok() {
-                    self.metrics.promises_settled.inc();
-                }
-            }
-        }
-    }
 }
 
 fn prepare_result(
@@ -520,10 +507,11 @@ fn prepare_result(
         WakeReason::Expired => return Err(UpdateError::NotApplied(NotUpdated::Late)),
     };
     match (outcome, tally.refused_for()) {
-        (ReadOutcome::Answered, _) => Ok(PrepareResult::Promised(tally.newest())),
+        (ReadOutcome::Answered, _) => Ok(PrepareResult::Promised(ReadSummary::of(tally))),
         _ if tally.has_failed_by(Failure::Leased) => Ok(PrepareResult::Leased),
         _ if tally.has_failed_by(Failure::OutOfMemory) => Ok(PrepareResult::TombstonesFull),
         (_, Some(by)) => Ok(PrepareResult::Refused(by)),
+        _ if tally.has_failed_by(Failure::Unsettled) => Ok(PrepareResult::InDoubt),
         _ if tally.has_failed_by(Failure::Shed) => {
             Err(UpdateError::NotApplied(NotUpdated::PromisesFull))
         }
@@ -540,7 +528,7 @@ fn prepare_result(
 }
 
 /// Converts an error that occurred before anything was stored.
-fn not_applied(unavailable: Unavailable) -> UpdateError {
+pub(super) fn not_applied(unavailable: Unavailable) -> UpdateError {
     match unavailable {
         Unavailable::NoQuorum {
             reachable,

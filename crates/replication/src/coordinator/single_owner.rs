@@ -35,7 +35,7 @@ const ATTEMPTS_MAX: usize = 4;
 /// Executes consecutive requests for keys that only this node owns. While this value exists, it blocks all changes of
 /// owners, so no request has to be retried because of such a change. Do not hold it across an `await`.
 pub struct SingleOwner<'a> {
-    coordinator: &'a Coordinator,
+    pub(super) coordinator: &'a Coordinator,
     options: RequestOptions,
     now: Now,
     _changes_blocked: RwLockReadGuard<'a, ()>,
@@ -117,13 +117,22 @@ impl SingleOwner<'_> {
             .then(|| self.note_key(key))
     }
 
+    pub(super) const fn wall_millis(&self) -> u64 {
+        self.now.wall_millis
+    }
+
+    /// Whether this node is the only owner of a key.
+    pub(super) fn owns(&self, key: &Key) -> bool {
+        self.coordinator.local_slot_at(key, || self.now).is_some()
+    }
+
     /// The time since this `SingleOwner` was created.
     pub fn taken(&self) -> Duration {
         let now = self.coordinator.clock.monotonic();
         now.saturating_sub(self.now.monotonic)
     }
 
-    fn note_key(&self, key: &Key) {
+    pub(super) fn note_key(&self, key: &Key) {
         let (hot_keys, clock) = (&self.coordinator.hot_keys, &*self.coordinator.clock);
         hot_keys.note(key, self.options.deadline, clock);
     }
@@ -285,6 +294,7 @@ impl Coordinator {
             projection: projection.for_local_copy(),
             is_explained: false,
             is_peek: false,
+            avoids_transactions: false,
             ballot,
             function: None,
             lease: lease.copied().map(Box::new),

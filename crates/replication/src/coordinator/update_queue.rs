@@ -211,7 +211,7 @@ impl UpdateQueues {
     }
 
     /// Whether the key was contended in the last `CONTENDED_FOR_MILLIS`.
-    fn is_contended(&self, key: &Key, now: Monotonic) -> bool {
+    pub(super) fn is_contended(&self, key: &Key, now: Monotonic) -> bool {
         let last = self.contended_since(key).load(Ordering::Relaxed);
         last > 0 && millis(now) < last + CONTENDED_FOR_MILLIS
     }
@@ -231,7 +231,7 @@ impl Coordinator {
     /// Number of updates and transactions that are queued at this node.
     #[must_use]
     pub fn updates_waiting(&self) -> usize {
-        self.queues.len() + self.lease_queues.len()
+        self.queues.len() + self.turns.waiting()
     }
 
     /// Executes an update and returns its result.
@@ -321,6 +321,7 @@ impl Coordinator {
             .map(|at| Monotonic::from_millis(at.saturating_sub(now_millis)));
         CommandResult {
             may_be_evicted: false,
+            is_near_transaction: false,
             hit: outcome.before.map(|value| Hit { value, expires_in }),
             found: outcome.found,
             version: Some(outcome.version),
@@ -335,7 +336,7 @@ impl Coordinator {
         }
     }
 
-    async fn queue_update(
+    pub(super) async fn queue_update(
         &self,
         key: &Key,
         update: Update,
@@ -371,7 +372,7 @@ impl Coordinator {
     }
 
     /// Creates an entry in the table of in-flight requests. The results of the updates arrive at this entry.
-    fn expect_results(
+    pub(super) fn expect_results(
         &self,
         deadline: Monotonic,
     ) -> std::result::Result<ExchangeHandle<'_>, Unavailable> {
@@ -402,7 +403,8 @@ impl Coordinator {
         Feature::Updates.is_supported_by_all(&self.view.borrow())
     }
 
-    /// Accepts updates that another node has forwarded, or the results of updates that this node has forwarded.
+    /// Accepts updates that another node has forwarded, the results of updates that this node has forwarded, or a
+    /// request for a turn.
     pub fn receive(&self, operation: Operation) -> OperationReply {
         match operation.kind {
             Kind::Updates(updates) => {
@@ -428,6 +430,10 @@ impl Coordinator {
                 let UpdateResults { token, results } = *results;
                 self.in_flight
                     .complete(token, OperationReply::UpdateResults(results));
+                OperationReply::Accepted
+            }
+            Kind::Turn(turn) => {
+                self.receive_turn(&turn, operation.token);
                 OperationReply::Accepted
             }
             Kind::Write { .. } | Kind::Read { .. } => OperationReply::Failed(Failure::Broken),
@@ -559,7 +565,7 @@ impl Coordinator {
     }
 
     /// Returns the first reachable owner, or `None` if that is this node or no owner is reachable.
-    fn first_reachable(&self, key: &Key) -> Option<NodeId> {
+    pub(super) fn first_reachable(&self, key: &Key) -> Option<NodeId> {
         let placement = self.placement(key).ok()?;
         let mut owners = placement
             .configuration
@@ -629,7 +635,7 @@ impl Coordinator {
 
     /// Sends the results of updates to the node that waits for them. If the message is lost, that node reports the
     /// outcome as unknown.
-    fn report(&self, (node, token): (NodeId, u64), mut results: Vec<Result>) {
+    pub(super) fn report(&self, (node, token): (NodeId, u64), mut results: Vec<Result>) {
         if node == self.own {
             self.in_flight
                 .complete(token, OperationReply::UpdateResults(results));
@@ -656,7 +662,7 @@ fn millis(time: Monotonic) -> u64 {
 }
 
 /// An operation for the coordinator of another node. The slot and configuration are not used.
-const fn operation(token: u64, deadline: Monotonic, kind: Kind) -> Operation {
+pub(super) const fn operation(token: u64, deadline: Monotonic, kind: Kind) -> Operation {
     Operation {
         token,
         slot: Slot(0),

@@ -23,7 +23,7 @@ use crate::{
         request::{CommandResult, RequestError, RequestOptions, Unavailable},
     },
     key::Key,
-    operation::{Kind, Operation, Substitute},
+    operation::{Failure, Kind, Operation, Substitute},
     store::{Body, Record},
     update::NotUpdated,
     version::Version,
@@ -44,7 +44,9 @@ pub(super) struct AttemptResult {
     replaced: bool,
     pub(super) may_be_applied: bool,
     is_degraded: bool,
-    is_out_of_memory: bool,
+    pub(super) is_out_of_memory: bool,
+    /// Whether an owner has refused the write because a transaction holds the lease of the key.
+    pub(super) is_leased: bool,
 }
 
 impl AttemptResult {
@@ -60,6 +62,9 @@ impl AttemptResult {
             // The write is retried. Only its last attempt keeps hints.
             WriteOutcome::Superseded { .. } | WriteOutcome::Reconfigured => {
                 write.hinting = Hinting::Disabled;
+            }
+            WriteOutcome::Hopeless if write.tally.has_failed_by(Failure::Leased) => {
+                write.hinting = Hinting::Disabled
             }
             WriteOutcome::Open | WriteOutcome::Acknowledged | WriteOutcome::Hopeless => {}
         }
@@ -86,6 +91,7 @@ impl AttemptResult {
             stored: self.stored,
             degraded: self.is_degraded,
             may_be_evicted: false,
+            is_near_transaction: false,
             updated: None,
         }
     }
@@ -103,6 +109,7 @@ impl AttemptResult {
             may_be_applied: tally.may_be_applied(),
             is_degraded: tally.is_degraded(),
             is_out_of_memory: tally.is_out_of_memory(),
+            is_leased: tally.has_failed_by(Failure::Leased),
         }
     }
 }
@@ -113,7 +120,7 @@ impl Coordinator {
         &self,
         key: &Key,
         (mut record, ttl): (Record, Option<Duration>),
-        options: RequestOptions,
+        mut options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
         if let Some(local) = self.local_slot(key, recorder)
@@ -122,7 +129,7 @@ impl Coordinator {
         {
             return Ok(done);
         }
-        let (mut attempts, mut restamps) = (0, 0);
+        let (mut attempts, mut restamps, mut waits) = (0, 0, 0);
         let (mut may_be_applied, mut found, mut substitute) = (false, false, None);
         loop {
             attempts += 1;
@@ -198,6 +205,15 @@ impl Coordinator {
                         recorder,
                     ))
                     .await => {}
+                Some(WriteOutcome::Hopeless) if result.is_leased => {
+                    if !Box::pin(self.await_transaction(&mut waits, &mut options)).await {
+                        return Err(not_attempted(
+                            NotUpdated::Late.into(),
+                            may_be_applied,
+                            requirement.required,
+                        ));
+                    }
+                }
                 Some(WriteOutcome::Open) | None => {
                     let needed = requirement.required;
                     return Err(RequestError::WriteTimeout { stored, needed });
@@ -341,6 +357,8 @@ impl Coordinator {
             slot: placement.slot,
             configuration: placement.configuration.clone(),
             hinting: match on_newer {
+                // An owner that misses an intent gets a hint for the value that replaces it.
+                OnNewer::Final if record.is_intent() => Hinting::Disabled,
                 OnNewer::Restamp | OnNewer::Final => Hinting::Enabled,
                 OnNewer::Satisfied => Hinting::Disabled,
             },

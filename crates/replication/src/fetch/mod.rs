@@ -169,8 +169,11 @@ impl Fetch {
         });
         let base = bases.max_by_key(|(version, _)| *version);
         let mut tree = base.map_or_else(|| Tree::new(kind), |(_, tree)| tree);
-        let lengths =
-            <[u64; SEQUENCES]>::try_from(&start.lengths[..]).map_err(|_count| malformed())?;
+        let mut lengths = [0; SEQUENCES];
+        (lengths
+            .get_mut(..start.lengths.len())
+            .ok_or_else(malformed)?)
+        .copy_from_slice(&start.lengths);
         for (index, len) in lengths.into_iter().enumerate() {
             match tree.sequences()[index].is_empty() {
                 true => self.copy(&mut tree, index, len as usize).await?,
@@ -187,7 +190,7 @@ impl Fetch {
         let mut missing = VecDeque::from_iter(Some(0..len).filter(|it| !it.is_empty()));
         while !missing.is_empty() {
             let page = self
-                .entries(index, tree.kind().format(), &mut missing)
+                .entries(index, tree.sequences()[index].format(), &mut missing)
                 .await?;
             tree.append(index, &page).ok_or_else(malformed)?;
         }
@@ -223,7 +226,7 @@ impl Fetch {
             while !missing.is_empty() {
                 fetched.extend_from_slice(
                     &self
-                        .entries(index, tree.kind().format(), &mut missing)
+                        .entries(index, tree.sequences()[index].format(), &mut missing)
                         .await?,
                 );
             }

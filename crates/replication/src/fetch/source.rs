@@ -9,7 +9,7 @@ use crate::{
     staging::Staging,
     store::Record,
     transport::wire::{decode_ballot, encode_ballot, encode_record, encode_version},
-    tree::{Chunk, Chunker, Sequence},
+    tree::{Chunk, Chunker, INTENT_SEQUENCE, Sequence},
 };
 
 /// A page of chunks describes this many pages of entries.
@@ -86,7 +86,10 @@ fn start(record: Record, response: peer::FetchResponse, page_bytes: usize) -> pe
     match tree.filter(|tree| tree.bytes() > page_bytes) {
         Some(tree) => peer::FetchResponse {
             kind: tree.kind() as u32,
-            lengths: tree.sequences().iter().map(|it| it.len() as u64).collect(),
+            // Older releases expect two sequences.
+            lengths: (tree.sequences().iter().map(|it| it.len() as u64))
+                .take(INTENT_SEQUENCE + usize::from(tree.is_intent()))
+                .collect(),
             size: tree.bytes() as u64,
             ..response
         },

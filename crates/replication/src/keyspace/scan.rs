@@ -12,7 +12,10 @@
 //! Cursors in queries to owners are positions. Clients get shorter cursors, which the module `cursor` computes by
 //! rounding positions down.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, HashSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -194,6 +197,8 @@ impl Keyspace {
             .map(|slot_tally| Store::cursor_of(slot_tally.slot));
         let mut next_cursor = ends.chain(incomplete).chain(end).min();
         let mut named: BTreeMap<PositionedKey, usize> = BTreeMap::new();
+        let with_intents = counted.clone().flat_map(|it| &it.result.keys.with_intents);
+        let with_intents = HashSet::<&Bytes>::from_iter(with_intents);
         for reply in counted {
             for key in &reply.result.keys.keys {
                 let position = self.position_of(key);
@@ -225,7 +230,7 @@ impl Keyspace {
         };
         let keys = named.into_iter();
         let keys = keys.map(|((position, key), names)| ListedKey {
-            is_certain: names == answers(position),
+            is_certain: names == answers(position) && !with_intents.contains(&key),
             position,
             key,
         });
@@ -258,13 +263,21 @@ impl Keyspace {
                     Err(error) if named.position <= cursor => return Err(error),
                     Err(_) => {
                         let next_cursor = Some(named.position);
-                        return Ok(KeyPage { keys, next_cursor });
+                        return Ok(KeyPage {
+                            keys,
+                            next_cursor,
+                            ..KeyPage::default()
+                        });
                     }
                 }
             }
         }
         let next_cursor = listed.next_cursor;
-        Ok(KeyPage { keys, next_cursor })
+        Ok(KeyPage {
+            keys,
+            next_cursor,
+            ..KeyPage::default()
+        })
     }
 }
 
@@ -277,8 +290,8 @@ struct KeyList {
 struct ListedKey {
     position: u64,
     key: Bytes,
-    /// Whether all answering owners have listed the key. Otherwise the coordinator must read it to learn whether it
-    /// exists.
+    /// Whether all answering owners have listed the key, and none has an intent for it. Otherwise the coordinator must
+    /// read it to learn whether it exists.
     is_certain: bool,
 }
 

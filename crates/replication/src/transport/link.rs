@@ -151,15 +151,18 @@ struct InFlight {
 }
 
 impl Queued {
-    /// A copy of a write with a substitute. `None` for other operations.
+    /// A copy of a write with a substitute, if this node can offer its value. `None` for other operations.
     fn kept(&self) -> Option<Box<Self>> {
         let Kind::Write {
-            substitute: Some(_),
+            substitute: Some(substitute),
             ..
-        } = self.operation.kind
+        } = &self.operation.kind
         else {
             return None;
         };
+        if matches!(**substitute, Substitute::BarePatch(_)) {
+            return None;
+        }
         let operation = self.operation.clone();
         Some(Box::new(Self { operation, ..*self }))
     }
@@ -671,7 +674,7 @@ pub(super) const fn kind_of(operation: &Operation) -> ReplicaOp {
     match operation.kind {
         Kind::Read { .. } => ReplicaOp::Read,
         Kind::Write { .. } => ReplicaOp::Write,
-        Kind::Updates(_) | Kind::UpdateResults(_) => ReplicaOp::Updates,
+        Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => ReplicaOp::Updates,
     }
 }
 

@@ -113,6 +113,7 @@ pub fn encode_result(result: SurveyResult) -> peer::SurveyResponse {
             .collect(),
         places,
         keys: result.keys.keys,
+        keys_with_intents: result.keys.with_intents,
         next_cursor: result.keys.next_cursor,
         count: result.count,
         digests: result.digests,
@@ -146,6 +147,7 @@ pub fn decode_result(
         clock: Stamp::from_raw(response.clock),
         keys: KeyPage {
             keys: response.keys,
+            with_intents: response.keys_with_intents,
             next_cursor: response.next_cursor,
         },
         count: response.count,
@@ -232,7 +234,8 @@ mod tests {
             promised in prop::option::of(any_version()),
         ) {
             let (slots, clock) = (votes.len(), Stamp::from_raw(clock));
-            let keys = KeyPage { keys, next_cursor };
+            let with_intents = keys.iter().skip(2).cloned().collect();
+            let keys = KeyPage { keys, with_intents, next_cursor };
             let (digests, cutoffs) = (vec![7; slots], vec![clock; slots]);
             let result = SurveyResult { votes, clock, keys, count, digests, cutoffs, promised };
             let bytes = encode_result(result.clone()).encode_to_vec();

@@ -4,6 +4,7 @@ mod aside;
 mod faults;
 mod format;
 mod successors;
+mod transactions;
 mod trees;
 
 use std::time::Duration;
@@ -138,6 +139,13 @@ impl Node {
         let starts = reader::segment_starts(&self.disk).unwrap();
         starts.into_iter().map(segment::name_of).collect()
     }
+}
+
+fn with_segment(bytes: &[u8]) -> MemoryDisk {
+    let disk = MemoryDisk::default();
+    let file = disk.open(&segment::name_of(1)).unwrap();
+    file.append(bytes).unwrap();
+    disk
 }
 
 fn key(number: u64) -> Key {

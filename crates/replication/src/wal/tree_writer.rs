@@ -18,7 +18,7 @@ use super::{
 use crate::{
     key::Key,
     patch,
-    store::{Item, ItemSink as _, Value, ValueItem},
+    store::{Item, LoggedChange, Value, ValueItem},
     tree::Tree,
     value::FLAT_BYTES_MAX,
     version::Version,
@@ -32,6 +32,35 @@ impl Writer {
         value: &Value,
         base: Option<(Version, Value)>,
     ) {
+        let changes = self.changes_of(item, value, base);
+        self.put(|out| put_value(out, item, changes.as_ref()));
+    }
+
+    /// See [`ItemSink::append_together`](crate::store::ItemSink::append_together).
+    pub(super) fn put_together(&self, changes: Vec<LoggedChange<'_>>) {
+        let mut encoded = Vec::new();
+        for change in changes {
+            match change {
+                LoggedChange::Small(item) => items::put_item(&mut encoded, &item),
+                LoggedChange::Large(item, value, base) => {
+                    put_value(
+                        &mut encoded,
+                        item,
+                        self.changes_of(item, value, base).as_ref(),
+                    );
+                }
+            }
+        }
+        self.put(|out| out.append(&mut encoded));
+    }
+
+    /// The base and the changes from which a restore computes a value. `None` if the log needs the whole flat value.
+    fn changes_of(
+        &self,
+        item: ValueItem<'_>,
+        value: &Value,
+        base: Option<(Version, Value)>,
+    ) -> Option<(Base, Vec<u8>)> {
         let from_stored = |bytes_max| {
             let (version, base) = base.as_ref()?;
             Some((
@@ -39,11 +68,8 @@ impl Writer {
                 patch::changes_between(base, value, bytes_max)?,
             ))
         };
-        let (base, changes) = match value {
-            Value::Flat { .. } => match from_stored(0) {
-                Some(unchanged) => unchanged,
-                None => return self.append(Item::Value(item)),
-            },
+        Some(match value {
+            Value::Flat { .. } => from_stored(0)?,
             Value::Tree(tree) => {
                 self.trees.largest.fetch_max(tree.bytes() as u64, SeqCst);
                 let unchanged = |it: &Tree| tree.is_same(it).then(|| vec![tree.kind() as u8]);
@@ -55,9 +81,7 @@ impl Writer {
                     })
                     .unwrap_or_else(|| (Base::EmptyTree, tree.encode()))
             }
-        };
-        let bytes = &changes;
-        self.put(|out| items::put_changes(out, &ValueItem { bytes, ..item }, base));
+        })
     }
 
     /// Appends a small tree of a checkpoint, and defers a large one.
@@ -77,6 +101,13 @@ impl Writer {
     ) {
         let bytes = &changes;
         self.put_for_checkpoint(|out| items::put_changes(out, &ValueItem { bytes, ..item }, base));
+    }
+}
+
+fn put_value(out: &mut Vec<u8>, item: ValueItem<'_>, changes: Option<&(Base, Vec<u8>)>) {
+    match changes {
+        Some((base, bytes)) => items::put_changes(out, &ValueItem { bytes, ..item }, *base),
+        None => items::put_item(out, &Item::Value(item)),
     }
 }
 

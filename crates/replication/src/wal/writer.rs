@@ -29,7 +29,7 @@ use super::{
 use crate::{
     clock::{Clock, Monotonic},
     ring::roster::GIVEN_UP_MARK_MULTIPLE,
-    store::{Item, ItemSink, Value, ValueItem},
+    store::{Item, ItemSink, LoggedChange, Value, ValueItem},
     telemetry::{Metrics, WalSource},
     tree::Tree,
     version::Version,
@@ -363,6 +363,10 @@ impl ItemSink for Writer {
 
     fn append_large(&self, item: ValueItem<'_>, value: &Value, base: Option<(Version, Value)>) {
         self.put_large(item, value, base);
+    }
+
+    fn append_together(&self, changes: Vec<LoggedChange<'_>>) {
+        self.put_together(changes);
     }
 
     fn append_changes(&self, item: ValueItem<'_>, base: Version) {

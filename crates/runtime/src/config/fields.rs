@@ -147,7 +147,7 @@ sections! {
         #[serde(with = "units::duration")]
         pub slowlog_threshold: Duration = Duration::from_millis(10),
         /// CPU time after which a Lua script is stopped, 1ms to 5s. The node estimates this time from the work of the
-        /// script. While a script runs, its thread serves no other connection.
+        /// script, and allows more for each key that it uses.
         #[check(rules::script_timeout)]
         #[serde(with = "units::duration")]
         pub script_timeout: Duration = Duration::from_millis(100),
@@ -157,6 +157,10 @@ sections! {
         #[sample = "128MiB"]
         #[serde(with = "units::optional_size")]
         pub max_value_size: Option<u64> = None,
+        /// `atomic`: commands on several keys are atomic, and a pipeline's writes become visible in their order, except
+        /// for expiry commands and runs of one command. `strict`: all commands of a pipeline take effect in their order.
+        /// `per_key`, which is faster: MSET, DEL, EXEC of independent commands and pipelines treat each key separately.
+        pub isolation: Isolation = Isolation::Atomic,
     }
 
     #[derive(Copy)]
@@ -851,6 +855,15 @@ pub enum OnLoss {
 pub enum OnStop {
     Leave,
     Stay,
+}
+
+/// What Redis clients can see of commands on several keys, and of pipelines.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Isolation {
+    PerKey,
+    Atomic,
+    Strict,
 }
 
 /// When a node syncs its write-ahead log.

@@ -43,7 +43,7 @@ pub use example::{example, print, print_with_origins};
 pub use fields::{
     BackgroundConfig, CacheConfig, ClientConfig, ClusterConfig, Config, Console, DebugConfig,
     DegradeConfig, Eviction, Exposure, GossipConfig, GossipProfile, GrpcConfig, HandoffConfig,
-    HedgingConfig, HintsConfig, HttpConfig, LimitsConfig, LinkKind, LogFormat, LogLevel,
+    HedgingConfig, HintsConfig, HttpConfig, Isolation, LimitsConfig, LinkKind, LogFormat, LogLevel,
     NodeConfig, OnLoss, OnStop, PeerConfig, PersistenceConfig, Policy, QuorumConfig, RepairConfig,
     SecurityConfig, SecurityMode, ServerConfig, SyncPolicy, TelemetryConfig, TombstonesConfig,
     TracesConfig, TracesSampler,

@@ -163,6 +163,14 @@ metrics! {
     /// Atomic updates that this node completed or cancelled in the background, because their coordinator had left them
     /// unfinished.
     promises_settled: Counter,
+    /// Intents that this node resolved for another transaction, whose coordinator had left them behind.
+    intents_resolved: Counter,
+    /// Keys that this node deleted because the decision record of their unfinished transaction was lost.
+    transaction_outcomes_lost: Counter,
+    /// Decision records that this node created. It reuses up to 256, and replaces one after a failure.
+    decision_records_created: Counter,
+    /// Runs of long scripts and large transactions that this node moved to a separate thread.
+    long_runs: Counter,
     /// Hints that this node stored, each for one owner.
     hints_written: Counter,
     /// Hints that other nodes have accepted from this node.

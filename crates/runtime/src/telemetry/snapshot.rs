@@ -72,6 +72,8 @@ figures! {
         pub ghosts_forgotten: u64 => counter,
         /// Keys for which this node, as an owner, has answered the first round of an atomic update and awaits the second.
         pub promises: u64 => gauge,
+        /// Keys that this node, as an owner, holds for an unfinished transaction.
+        pub intents: u64 => gauge,
         /// Atomic updates and Redis transactions at this node that wait for earlier ones on the same key.
         pub updates_waiting: u64 => gauge,
 

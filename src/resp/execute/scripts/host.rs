@@ -1,13 +1,10 @@
 //! Executes the commands that scripts call.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::work::ScriptWork;
+use super::{answers::Answers, work::ScriptWork};
 use crate::{
     frontend::ApiError,
     key::{Database, Key},
@@ -19,7 +16,7 @@ use crate::{
         commands::{
             call::Call,
             command::{About, ChannelCommand, ParsedCommand, Question, SessionCommand},
-            entry::{Caller, Entry},
+            entry::{Context, Entry},
             scanning::ScanOptions,
             table,
         },
@@ -42,30 +39,18 @@ use crate::{
 
 /// Maximum size of the messages that the scripts of a transaction publish, in bytes.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// Memory for a key or a question that a script uses without declaring it, in addition to its name, in bytes.
-const UNDECLARED_BYTES: usize = 512;
 /// A larger workspace is reserved as temporary memory.
 const LARGE_WORKSPACE_BYTES: usize = 1 << 20;
 
 /// What the commands and scripts of a transaction share.
-#[derive(Default)]
 pub(in crate::resp) struct TransactionState {
     pub(in crate::resp) workspace: Workspace,
-    /// Replies to questions, which are commands on all keys such as KEYS and DBSIZE. Indexed by the database and the
-    /// arguments of the command.
-    pub(in crate::resp) answers: BTreeMap<(Database, Vec<Bytes>), Reply>,
+    pub(in crate::resp) answers: Answers,
     /// The messages to publish after the changes are stored, and their size.
     pub(in crate::resp) messages: Vec<ChannelCommand>,
     pub(in crate::resp) message_bytes: usize,
     /// The estimated run time of all scripts of the transaction, including repeated runs.
     pub(in crate::resp) work: ScriptWork,
-    /// The system time that all commands see. It is set when the first keys are read.
-    pub(in crate::resp) now_millis: Option<u64>,
-    /// The random seed for RANDOMKEY, which must return the same key in each run of a script.
-    seed: u64,
-    /// The keys and questions that scripts have reported as [`Missing`]. Each is reported once.
-    requested_keys: HashSet<Key>,
-    requested_questions: BTreeSet<(Database, Vec<Bytes>)>,
     reservation: Reservation,
 }
 
@@ -78,31 +63,20 @@ impl TransactionState {
         }
     }
 
-    pub(in crate::resp) fn new(caller: &Caller) -> Self {
+    pub(in crate::resp) fn new(context: Context) -> Self {
         Self {
-            work: ScriptWork::new(caller),
-            seed: caller.seed,
-            ..Self::default()
+            workspace: Workspace::new(context),
+            answers: Answers::default(),
+            messages: Vec::new(),
+            message_bytes: 0,
+            work: ScriptWork::new(&context.caller),
+            reservation: Reservation::default(),
         }
     }
-}
 
-/// Keys and replies that a script needed, but that had not been read yet. The node reads them and runs the script
-/// again.
-#[derive(Default)]
-pub(in crate::resp) struct Missing {
-    pub(in crate::resp) keys: Vec<Key>,
-    pub(in crate::resp) questions: Vec<((Database, Vec<Bytes>), Question)>,
-}
-
-impl Missing {
-    pub(in crate::resp) const fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.questions.is_empty()
-    }
-
-    pub(in crate::resp) fn add(&mut self, other: Self) {
-        self.keys.extend(other.keys);
-        self.questions.extend(other.questions);
+    /// Whether the last run has needed keys or replies that had not been read.
+    pub(in crate::resp) const fn has_missing(&self) -> bool {
+        self.workspace.has_missing() || self.answers.has_missing()
     }
 }
 
@@ -182,7 +156,7 @@ pub(super) struct Keyspace {
     pub(super) access: Access,
     pub(super) is_read_only: bool,
     pub(super) state: TransactionState,
-    pub(super) missing: Missing,
+
     /// Number of commands such as KEYS or RANDOMKEY that this run has answered from `state.answers`. It is added to the
     /// seed, so that successive RANDOMKEY calls can return different keys.
     pub(super) questions: u64,
@@ -192,7 +166,7 @@ pub(super) struct Keyspace {
 }
 
 impl Keyspace {
-    fn apply(&mut self, call: &Call, command: &Arguments) -> Result<Reply, ApiError> {
+    fn apply(&mut self, call: &Call) -> Result<Reply, ApiError> {
         let guard = &self.port.guard;
         let op = if call.is_write { Op::Update } else { Op::Get };
         let keys = call.keys_in(self.database).map(|(database, name)| {
@@ -202,31 +176,12 @@ impl Keyspace {
         });
         let keys: Vec<Key> = keys.collect::<Result<_, ApiError>>()?;
         let workspace = &mut self.state.workspace;
-        let reply = workspace.apply(&keys, call);
-        self.work
-            .note_command(call, workspace.bytes_of(&keys, Entry::accessed_bytes));
-        if reply.is_none() {
-            for key in &keys {
-                self.request(key);
-            }
-        } else if call.is_write {
-            workspace.detach(&keys, command.buffer());
-        }
+        let used_before = workspace.used_keys();
+        let (reply, value_bytes) = workspace.apply(&keys, call);
+        self.work.note_command(call, value_bytes);
+        self.work.note_keys(workspace.used_keys() - used_before);
         self.state.reserve_memory();
-        Ok(reply.unwrap_or(Reply::Null))
-    }
-
-    /// Reports a key as missing, unless it has been read or reported.
-    fn request(&mut self, key: &Key) {
-        let state = &mut self.state;
-        if state.workspace.contains(key) || state.requested_keys.contains(key) {
-            return;
-        }
-        // The name is a slice of the command, and would keep the command's values in memory.
-        let key = Key::new(Bytes::copy_from_slice(key.bytes()));
-        state.workspace.charge(key.bytes().len() + UNDECLARED_BYTES);
-        state.requested_keys.insert(key.clone());
-        self.missing.keys.push(key);
+        Ok(reply)
     }
 
     /// Keeps a message until the script has ended. Returns the number of subscribers that it would reach now.
@@ -257,9 +212,10 @@ impl Keyspace {
         }
         let asked = (self.database, command.bytes_from(0));
         if let Some(answer) = self.state.answers.get(&asked) {
-            let changes = self.state.workspace.changed_keys(self.database);
+            let changes = (&self.state.workspace, self.database);
             self.questions += 1;
-            let seed = self.state.seed.wrapping_add(self.questions);
+            self.work.note_answer(answer.encoded_bytes());
+            let seed = self.seed.wrapping_add(self.questions);
             let seed = xxhash_rust::xxh3::xxh3_64(&seed.to_le_bytes());
             return pending_keys::adapt(&question, answer.clone(), changes, seed);
         }
@@ -281,13 +237,10 @@ impl Keyspace {
             Question::RandomKey => Question::Scan(ScanOptions::FIRST),
             question => question,
         };
-        if self.state.requested_questions.insert(asked.clone()) {
-            self.state
-                .workspace
-                .charge(command.size() + UNDECLARED_BYTES);
-            self.state.reserve_memory();
-            self.missing.questions.push((asked, question));
-        }
+        self.state
+            .answers
+            .request(asked, question, &mut self.state.workspace);
+        self.state.reserve_memory();
         placeholder
     }
 }
@@ -296,18 +249,14 @@ impl Host for Keyspace {
     fn call(&mut self, command: Arguments) -> Reply {
         match parse_in_script(&command, self.is_read_only) {
             Err(fault) => fault.into(),
-            Ok(ParsedCommand::Call(call)) => self
-                .apply(&call, &command)
-                .unwrap_or_else(|it| refused(&it)),
+            Ok(ParsedCommand::Call(call)) => self.apply(&call).unwrap_or_else(|it| refused(&it)),
             Ok(ParsedCommand::Cluster(question)) => {
                 match authorize_question(&self.access, &question) {
                     Ok(()) => self.ask(question, &command),
                     Err(denied) => refused(&self.port.guard.refused(denied)),
                 }
             }
-            Ok(ParsedCommand::Node(About::Time)) => {
-                about::time(self.state.now_millis.unwrap_or_default())
-            }
+            Ok(ParsedCommand::Node(About::Time)) => about::time(self.state.workspace.now_millis()),
             Ok(ParsedCommand::Node(question)) => {
                 about::answer(&self.port, PortKind::Standalone, question)
             }

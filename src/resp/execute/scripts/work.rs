@@ -11,11 +11,15 @@ use crate::{
 ///
 /// Unlike a measured time, the estimate is the same on every node and under any load. The exception is a script that
 /// uses far more CPU time than estimated: see `MEASURED_SHARE`.
-#[derive(Default)]
 pub(in crate::resp) struct ScriptWork {
     done: Cell<u64>,
     /// The limit for one script: `server.resp.script_timeout`, converted to the unit of the estimate.
     script_max: u64,
+    /// What the script has earned beyond `script_max` by its keys, and by its writes. For a transaction, the most that one of
+    /// its scripts has earned.
+    credit: Cell<(u64, u64)>,
+    /// On a thread that serves connections, how much work is left until the run counts as *long*. `None` elsewhere.
+    short_max: Option<u64>,
     /// The CPU time of the thread when it was first measured.
     started: Cell<Option<Duration>>,
     /// The [`coarse_time`] at the last call of `is_overdue`.
@@ -35,11 +39,22 @@ impl ScriptWork {
     /// A read costs the size of its values divided by this number, because most reads use an index and access only a
     /// part of a value.
     const READ_SHARE: u64 = 16;
+    /// A longer run is repeated on a separate thread.
+    const SHORT_MAX: u64 = 5 * Self::PER_MILLISECOND;
+    /// What a script earns for each distinct key, and for each write command. The size of the workspace bounds the former,
+    /// and `WRITE_CREDITS_MAX` times the limit bounds the latter.
+    const KEY_CREDIT: u64 = Self::PER_MILLISECOND / 50;
+    const WRITE_CREDIT: u64 = Self::PER_MILLISECOND / 500;
+    const WRITE_CREDITS_MAX: u64 = 4;
+    /// The work for each byte of the reply to a command such as SCAN.
+    const ANSWER_BYTE: u64 = 16;
 
     pub(super) fn new(caller: &Caller) -> Self {
         Self {
             done: Cell::new(0),
             script_max: u64::from(caller.script_timeout_millis) * Self::PER_MILLISECOND,
+            credit: Cell::new((0, 0)),
+            short_max: Some(Self::SHORT_MAX),
             started: Cell::new(None),
             checked: Cell::new(None),
         }
@@ -50,6 +65,8 @@ impl ScriptWork {
         Self {
             done: Cell::new(0),
             script_max: self.script_max,
+            credit: Cell::new((0, 0)),
+            short_max: self.short_max,
             started: Cell::new(None),
             checked: Cell::new(None),
         }
@@ -72,7 +89,27 @@ impl ScriptWork {
         if self.checked.replace(Some(now)).is_some_and(|it| it != now) {
             self.measure();
         }
-        self.done.get() > self.script_max
+        self.is_long() || self.done.get() > self.limit()
+    }
+
+    const fn limit(&self) -> u64 {
+        let (for_keys, for_writes) = self.credit.get();
+        self.script_max + for_keys + for_writes
+    }
+
+    /// Whether the script has stopped within its limit, because it would hold up the other connections of this thread.
+    pub(super) fn is_long(&self) -> bool {
+        (self.short_max).is_some_and(|max| max < self.done.get() && max < self.script_max)
+    }
+
+    /// Whether the scripts of a transaction's present run have used up the time that they may take on this thread.
+    pub(in crate::resp) fn is_run_long(&self) -> bool {
+        self.short_max == Some(0)
+    }
+
+    /// Begins a run of a transaction. `is_shared` is whether the thread serves connections.
+    pub(in crate::resp) fn begin_run(&mut self, is_shared: bool) {
+        self.short_max = is_shared.then_some(Self::SHORT_MAX);
     }
 
     /// Raises the estimate to the share of the measured CPU time.
@@ -93,14 +130,34 @@ impl ScriptWork {
             Self::READ_SHARE
         };
         self.spend(value_bytes as u64 / share);
+        if command.is_write {
+            let (for_keys, for_writes) = self.credit.get();
+            let for_writes =
+                (for_writes + Self::WRITE_CREDIT).min(Self::WRITE_CREDITS_MAX * self.script_max);
+            self.credit.set((for_keys, for_writes));
+        }
     }
 
-    pub(super) fn add(&self, other: &Self) {
-        self.spend(other.done.get());
+    /// Counts keys that the script uses for the first time.
+    pub(super) fn note_keys(&self, count: usize) {
+        let (for_keys, for_writes) = self.credit.get();
+        self.credit
+            .set((for_keys + count as u64 * Self::KEY_CREDIT, for_writes));
+    }
+
+    pub(super) fn note_answer(&self, bytes: usize) {
+        self.spend(bytes as u64 * Self::ANSWER_BYTE);
+    }
+
+    /// Adds the work of a script to that of its transaction.
+    pub(super) fn add(&mut self, script: &Self) {
+        self.spend(script.done.get());
+        self.credit.set(self.credit.get().max(script.credit.get()));
+        self.short_max = (self.short_max).map(|left| left.saturating_sub(script.done.get()));
     }
 
     /// Whether the scripts of a transaction have exceeded their limit.
     pub(in crate::resp) fn is_exceeded(&self) -> bool {
-        self.done.get() > self.script_max * Self::SCRIPTS_PER_TRANSACTION
+        self.done.get() > self.limit() * Self::SCRIPTS_PER_TRANSACTION
     }
 }

@@ -211,6 +211,10 @@ impl Tracked {
 }
 
 impl TrackedRequest<'_> {
+    pub(in crate::resp) const fn key(&self) -> &Key {
+        &self.key
+    }
+
     /// `done` is the result if the request has succeeded.
     pub(in crate::resp) fn end(self, done: Option<&CommandResult>) {
         let (tracker, key) = (&self.tracked.tracker, self.key.bytes());

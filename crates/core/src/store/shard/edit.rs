@@ -20,7 +20,10 @@ pub struct Edit<'a> {
 impl Shard {
     /// The version of the key's value, if that is a live tree.
     pub(in crate::store) fn tree_version(&self, state: &KeyState) -> Option<Version> {
-        let Stored { location, head, .. } = state.found.record.filter(|_| state.is_live)?;
+        let Stored { location, head, .. } = state
+            .found
+            .record
+            .filter(|_| state.is_live && !state.has_intent())?;
         self.pages.tree(location, &head).map(|_| head.version)
     }
 

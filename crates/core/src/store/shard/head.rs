@@ -30,6 +30,12 @@ pub(super) const UPDATED: u16 = 1 << 4;
 pub(super) const SEPARATE: u16 = 1 << 5;
 /// The ghost's value was removed on this node.
 pub(super) const OWN: u16 = 1 << 6;
+/// The value is an intent of a transaction.
+pub(super) const INTENT: u16 = 1 << 7;
+/// The value that an intent has replaced was in the main queue.
+pub(super) const WAS_MAIN: u16 = 1 << 8;
+/// The value is a decision record.
+pub(super) const DECISION: u16 = 1 << 9;
 /// The upper three bits of the flags are the access count of a value, or the cause of a ghost.
 const COUNT_SHIFT: u32 = 13;
 pub(super) const COUNT_MAX: u16 = 7;

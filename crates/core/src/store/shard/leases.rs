@@ -1,180 +1,185 @@
-//! Leases. While a transaction holds the lease of a key, the owner refuses promises to all other updates of this key.
+//! Leases. While a transaction holds the lease of a key, the owner refuses all other updates and writes of this key.
 //!
 //! Leases only prevent conflicts. No guarantee depends on them, so they expire, and they are not copied to new owners.
-//! The *holder* of a lease is a version that the coordinator has created for the transaction.
+//! Each request of a holder renews all its leases in the shard, so a large transaction needs no messages to keep them.
+
+use std::collections::BTreeMap;
 
 use crate::{store::entry::Position, version::Version};
 
-/// A lease expires after this time, in case the node of its holder fails.
-const LEASE_MILLIS: u64 = 500;
+/// How long the leases of a holder without intents last, in milliseconds.
+const PER_KEY_MILLIS: u32 = 500;
+/// No lease lasts longer after the last request of its holder, in milliseconds.
+const MILLIS_MAX: u32 = 60_000;
 /// If others have waited for a lease, the node that releases it cannot take it again for this time. Otherwise a node
 /// with a queue of transactions would never let others use the key.
 const YIELD_MILLIS: u64 = 4;
 /// Maximum number of leases per shard. Further leases are granted, but not recorded.
-const LEASES_MAX: usize = 256;
+const LEASES_MAX: usize = 1 << 17;
+
+/// One attempt of a transaction, as the holder of leases.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Holder {
+    /// A version that the coordinator has created for the attempt.
+    pub id: Version,
+    /// How long its leases last after its last request, in milliseconds. 0 for a transaction that stores its keys one by
+    /// one, as in a cluster with older members. Its leases do not stop plain writes.
+    pub millis: u32,
+}
+
+impl Holder {
+    pub const fn uses_intents(self) -> bool {
+        self.millis > 0
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Held,
     /// It is held, and the owner has refused another request because of it.
     Awaited,
-    /// It was released while others waited.
-    Yielded,
-}
-
-#[derive(Debug)]
-struct Lease {
-    position: Position,
-    holder: Version,
-    /// When it expires, in hybrid milliseconds.
-    until_millis: u64,
-    state: State,
+    /// It was released while others waited. This ends at the given hybrid time in milliseconds.
+    Yielded(u64),
 }
 
 /// The leases of one shard.
 #[derive(Default, Debug)]
-pub(in crate::store) struct Leases(Vec<Lease>);
+pub(in crate::store) struct Leases {
+    keys: BTreeMap<Position, (Holder, State)>,
+    /// When the leases of each holder expire, in hybrid milliseconds.
+    until_millis: BTreeMap<Version, u64>,
+    /// The time of the last request for a leased key.
+    now_millis: u64,
+}
 
 impl Leases {
     /// Grants or extends a lease. Returns `false` if it is refused.
     pub(in crate::store) fn acquire(
         &mut self,
         position: Position,
-        holder: Version,
+        holder: Holder,
         now_millis: u64,
     ) -> bool {
-        let until_millis = now_millis + LEASE_MILLIS;
-        let new = Lease {
-            position,
-            holder,
-            until_millis,
-            state: State::Held,
+        let millis = match holder.millis {
+            0 => PER_KEY_MILLIS,
+            millis => millis.min(MILLIS_MAX),
         };
-        let Some(index) = self.find(position, now_millis) else {
-            if self.0.len() < LEASES_MAX {
-                self.0.push(new);
-            }
-            return true;
-        };
-        let lease = &mut self.0[index];
-        match lease.state {
-            State::Yielded if lease.holder.writer == holder.writer => return false,
-            State::Yielded => *lease = new,
-            State::Held | State::Awaited if lease.holder == holder => {
-                lease.until_millis = until_millis;
-            }
-            State::Held | State::Awaited => {
-                lease.state = State::Awaited;
+        self.until_millis
+            .insert(holder.id, now_millis + u64::from(millis));
+        match self.find(position, now_millis) {
+            Some((other, State::Yielded(_))) if other.id.writer == holder.id.writer => {
                 return false;
+            }
+            Some((other, State::Held | State::Awaited)) if other.id == holder.id => {}
+            Some((_, state @ (State::Held | State::Awaited))) => {
+                *state = State::Awaited;
+                return false;
+            }
+            Some(yielded) => *yielded = (holder, State::Held),
+            None => {
+                if self.keys.len() < LEASES_MAX {
+                    self.keys.insert(position, (holder, State::Held));
+                }
             }
         }
         true
     }
 
-    /// Ends a lease, unless it has another holder.
+    /// Ends a lease. Returns `false` if `holder` does not hold it.
     pub(in crate::store) fn release(
         &mut self,
         position: Position,
         holder: Version,
         now_millis: u64,
-    ) {
-        let found = self.find(position, now_millis);
-        let Some(index) = found.filter(|index| self.0[*index].holder == holder) else {
-            return;
-        };
-        let lease = &mut self.0[index];
-        match lease.state {
-            State::Held => drop(self.0.swap_remove(index)),
-            State::Awaited => {
-                lease.state = State::Yielded;
-                lease.until_millis = now_millis + YIELD_MILLIS;
+    ) -> bool {
+        match self.find(position, now_millis) {
+            Some((it, State::Held)) if it.id == holder => drop(self.keys.remove(&position)),
+            Some((it, state @ State::Awaited)) if it.id == holder => {
+                *state = State::Yielded(now_millis + YIELD_MILLIS)
             }
-            State::Yielded => {}
+            _ => return false,
+        }
+        true
+    }
+
+    /// Notes that a key has a new record other than an intent. If that resolves the holder's intent, its lease ends.
+    #[inline]
+    pub(super) fn note_stored(&mut self, position: Position, version: Version) {
+        if !self.keys.is_empty() {
+            self.end_by(position, version);
+        }
+    }
+
+    #[inline(never)]
+    fn end_by(&mut self, position: Position, version: Version) {
+        if let Some(&(holder, _)) = self.keys.get(&position)
+            && holder.uses_intents()
+            && holder.id.writer == version.writer
+            && holder.id < version
+        {
+            self.release(
+                position,
+                holder.id,
+                self.now_millis.max(version.stamp.millis()),
+            );
         }
     }
 
     /// Whether an update of the key may start. `holder` is set if the update belongs to a transaction.
+    #[inline]
     pub(in crate::store) fn admit(
         &mut self,
         position: Position,
         holder: Option<Version>,
         now_millis: u64,
     ) -> bool {
-        let Some(index) = self.find(position, now_millis) else {
-            return true;
-        };
-        let lease = &mut self.0[index];
-        if lease.state == State::Yielded {
-            self.0.swap_remove(index);
-        } else if holder != Some(lease.holder) {
-            lease.state = State::Awaited;
-            return false;
+        self.keys.is_empty() || self.admit_if(position, now_millis, &|it| Some(it.id) == holder)
+    }
+
+    /// Whether a client's Set or Delete may change the key.
+    #[inline]
+    pub(in crate::store) fn admit_write(&mut self, position: Position, now_millis: u64) -> bool {
+        self.keys.is_empty() || self.admit_if(position, now_millis, &|it| !it.uses_intents())
+    }
+
+    #[inline(never)]
+    fn admit_if(
+        &mut self,
+        position: Position,
+        now_millis: u64,
+        permits: &dyn Fn(Holder) -> bool,
+    ) -> bool {
+        match self.find(position, now_millis) {
+            Some((_, State::Yielded(_))) => drop(self.keys.remove(&position)),
+            Some((holder, state)) if !permits(*holder) => {
+                *state = State::Awaited;
+                return false;
+            }
+            Some(_) | None => {}
         }
         true
     }
 
-    /// Removes expired leases, and returns the index of the key's lease.
-    fn find(&mut self, position: Position, now_millis: u64) -> Option<usize> {
-        if self.0.is_empty() {
-            return None;
+    /// Removes expired leases.
+    pub(super) fn expire(&mut self, now_millis: u64) {
+        let (holders, until_millis) = (self.until_millis.len(), &mut self.until_millis);
+        until_millis.retain(|_, until| *until > now_millis);
+        if until_millis.len() < holders {
+            self.keys
+                .retain(|_, (holder, _)| until_millis.contains_key(&holder.id));
         }
-        self.0.retain(|lease| lease.until_millis > now_millis);
-        self.0.iter().position(|lease| lease.position == position)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{key::Slot, version::Stamp};
-
-    /// Transaction number `number` of a node.
-    fn holder(node: u64, number: u64) -> Version {
-        Version::new(Stamp::from_raw(number), node)
     }
 
-    fn key(number: u16) -> Position {
-        Position::first(Slot(number))
-    }
-
-    #[test]
-    fn a_lease_admits_only_its_holder_until_it_expires() {
-        let (mut leases, first, second) = (Leases::default(), holder(1, 1), holder(2, 2));
-        assert!(leases.acquire(key(0), first, 0));
-        leases.release(key(0), second, 0);
-        assert!(!leases.acquire(key(0), second, LEASE_MILLIS - 1));
-        assert!(!leases.admit(key(0), None, LEASE_MILLIS - 1));
-        assert!(!leases.admit(key(0), Some(second), LEASE_MILLIS - 1));
-        assert!(leases.admit(key(0), Some(first), LEASE_MILLIS - 1));
-        assert!(leases.admit(key(1), None, LEASE_MILLIS - 1));
-        assert!(leases.admit(key(0), None, LEASE_MILLIS));
-    }
-
-    #[test]
-    fn a_node_takes_a_lease_again_only_after_those_that_waited() {
-        let mut leases = Leases::default();
-        assert!(leases.acquire(key(0), holder(1, 1), 0));
-        leases.release(key(0), holder(1, 1), 0);
-        assert!(leases.acquire(key(0), holder(1, 2), 0), "no one has waited");
-
-        assert!(!leases.acquire(key(0), holder(2, 3), 0));
-        leases.release(key(0), holder(1, 2), 0);
-        assert!(!leases.acquire(key(0), holder(1, 4), 0));
-        assert!(leases.acquire(key(0), holder(2, 3), 0));
-
-        assert!(!leases.admit(key(0), None, 0));
-        leases.release(key(0), holder(2, 3), 0);
-        assert!(!leases.acquire(key(0), holder(2, 5), YIELD_MILLIS - 1));
-        assert!(leases.admit(key(0), None, YIELD_MILLIS - 1));
-        assert!(leases.acquire(key(0), holder(2, 5), YIELD_MILLIS - 1));
-    }
-
-    #[test]
-    fn leases_beyond_the_limit_are_granted_but_not_recorded() {
-        let mut leases = Leases::default();
-        for number in 0..300 {
-            assert!(leases.acquire(key(number), holder(1, 1), 0));
+    /// The lease of a key. Removes it if it has expired.
+    fn find(&mut self, position: Position, now_millis: u64) -> Option<&mut (Holder, State)> {
+        let until_millis = match self.keys.get(&position)? {
+            (_, State::Yielded(until_millis)) => Some(until_millis),
+            (holder, _) => self.until_millis.get(&holder.id),
+        };
+        self.now_millis = self.now_millis.max(now_millis);
+        if until_millis.is_none_or(|until| *until <= now_millis) {
+            self.keys.remove(&position);
         }
-        assert_eq!(leases.0.len(), LEASES_MAX);
+        self.keys.get_mut(&position)
     }
 }

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     key::Slot,
-    store::item::{Bound, GhostItem, Item, ItemSink, ValueItem},
+    store::item::{Bound, GhostItem, Item, ItemSink, LoggedChange, ValueItem},
     tree::Tree,
     version::Version,
 };
@@ -57,6 +57,28 @@ impl Shard {
 
     #[inline(never)]
     fn append_value(&self, wal: &dyn ItemSink, probe: &Probe, entry: &Entry<'_>, found: &Found) {
+        match self.describe(probe, entry, found) {
+            LoggedChange::Small(item) => wal.append(item),
+            LoggedChange::Large(item, value, base) => wal.append_large(item, value, base),
+        }
+    }
+
+    /// What the log gets for a value that is about to be stored.
+    pub(in crate::store) fn logged_change<'a>(
+        &self,
+        probe: &Probe<'a>,
+        entry: &Entry<'a>,
+    ) -> LoggedChange<'a> {
+        self.describe(probe, entry, &self.find(probe))
+    }
+
+    #[inline]
+    fn describe<'a>(
+        &self,
+        probe: &Probe<'a>,
+        entry: &Entry<'a>,
+        found: &Found,
+    ) -> LoggedChange<'a> {
         let value = ValueItem {
             key: probe.bytes,
             version: entry.version,
@@ -70,11 +92,11 @@ impl Shard {
             it.head.has(SEPARATE) && it.head.is_value() && Some(it.head.version) > self.floor(probe)
         };
         if entry.separate.is_none() {
-            return wal.append(Item::Value(value));
+            return LoggedChange::Small(Item::Value(value));
         }
         let base = found.record.filter(is_base);
         let base = base.map(|it| (it.head.version, self.pages.value(it.location, &it.head)));
-        wal.append_large(value, entry.value, base);
+        LoggedChange::Large(value, entry.value, base)
     }
 
     /// See [`Store::checkpoint_tree`](crate::store::Store::checkpoint_tree).

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::{
     Amount, Position, Probe, Separate, Shard, digest,
-    head::{GHOST, Head, NEVER, SEPARATE, TOMBSTONE},
+    head::{DECISION, GHOST, Head, INTENT, NEVER, SEPARATE, TOMBSTONE},
     pages::{Location, Pages, Queue},
 };
 use crate::{
@@ -117,8 +117,11 @@ impl Shard {
     /// What a record counts towards the limits of the store.
     #[inline]
     pub(super) fn cost(&self, Stored { location, head, .. }: &Stored) -> Amount {
-        if head.has(GHOST) {
-            return Amount::one(0);
+        if head.has(GHOST | DECISION) {
+            return Amount {
+                entries: head.has(GHOST).into(),
+                bytes: 0,
+            };
         }
         let mut bytes = usize::from(head.key_bytes + head.value_bytes);
         if head.has(SEPARATE) {
@@ -144,6 +147,14 @@ impl Shard {
         }
         if head.has(TOMBSTONE) {
             self.tombstone_digests[span] ^= digest::term(position, head.version);
+        }
+        if head.has(INTENT | DECISION) {
+            match head.has(INTENT) {
+                true => self
+                    .intents
+                    .account((head.version, position), span, is_added),
+                false => return,
+            }
         }
         let queued = &mut self.queued[self.pages.queue(stored.location) as usize];
         let (count, sum) = self.expiring;

@@ -51,6 +51,7 @@ fn operation(token: u64, key_bytes: usize) -> Operation {
             projection: Projection::Record,
             is_explained: false,
             is_peek: false,
+            avoids_transactions: false,
             ballot: None,
             function: None,
             lease: None,

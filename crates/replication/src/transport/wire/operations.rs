@@ -19,7 +19,7 @@ use crate::{
     operation::{Kind, Lease, Operation, Origin, Projection, Substitute},
     patch::Patch,
     ring::SlotConfiguration,
-    store::{Body, Record, Value},
+    store::{Body, Holder, Record, Value},
     trace::TraceParent,
     version::{Stamp, Version},
 };
@@ -31,10 +31,11 @@ const FIXED: u8 = 1;
 const LENGTH: u8 = 2;
 /// Field number of `Batch.operations`.
 const BATCH_OPERATIONS: u8 = 4;
-/// Field numbers of the kinds of writes in `Operation`.
+/// Field numbers of some kinds in `Operation`.
 const WRITE: u8 = 6;
 const OLDER_PATCH: u8 = 10;
 const LARGE_WRITE: u8 = 11;
+const TURN: u8 = 12;
 /// Typical size of a small operation, in bytes.
 const OPERATION_BYTES: usize = 96;
 
@@ -154,7 +155,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
                     ..record
                 },
             });
-            if let Some(Substitute::Patch(patch)) = substitute {
+            if let Some(Substitute::Patch(patch) | Substitute::BarePatch(patch)) = substitute {
                 record.value = patch.changes.clone();
             }
             let mut of_value = Head::<40>::new();
@@ -170,7 +171,9 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             end.varint(3, u64::from(origin == Origin::Read));
             end.varint(4, u64::from(origin == Origin::Update));
             match substitute {
-                Some(Substitute::Patch(patch)) => end.version(5, patch.base),
+                Some(Substitute::Patch(patch) | Substitute::BarePatch(patch)) => {
+                    end.version(5, patch.base)
+                }
                 Some(Substitute::Reference(source)) => {
                     end.begin(6, FIXED);
                     end.put(&source.0.to_le_bytes());
@@ -190,6 +193,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             projection,
             is_explained,
             is_peek,
+            avoids_transactions,
             ballot,
             function,
             lease,
@@ -203,18 +207,26 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             if let Some(version) = ballot {
                 end.version(5, version);
             }
-            if let Some(lease) = lease {
-                end.version(6, lease.holder);
+            if let Some(lease) = &lease {
+                end.version(6, lease.holder.id);
                 end.varint(7, u64::from(lease.is_released));
             }
             let function = function.as_ref().map_or(&[][..], |function| function);
             end.length_unless_empty(8, function.len());
-            let peek: &[u8] = if is_peek { &[9 << 3 | VARINT, 1] } else { &[] };
-            put_parts(7, &key, &[end.bytes(), function, peek], out);
+            let mut last = Head::<12>::new();
+            last.varint(9, u64::from(is_peek));
+            last.varint(10, lease.map_or(0, |it| it.holder.millis.into()));
+            last.varint(11, u64::from(avoids_transactions));
+            put_parts(7, &key, &[end.bytes(), function, last.bytes()], out);
         }
         Kind::Updates(updates) => {
             let message = updates::encode(*updates, now);
             begin(8, message.encoded_len(), out);
+            message.encode_raw(out);
+        }
+        Kind::Turn(turn) => {
+            let message = updates::encode_turn(&turn);
+            begin(TURN, message.encoded_len(), out);
             message.encode_raw(out);
         }
         Kind::UpdateResults(updated) => {
@@ -244,6 +256,8 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
         read_write(patch, OLDER_PATCH)?
     } else if let Some(write) = fields.message(LARGE_WRITE)? {
         read_write(write, LARGE_WRITE)?
+    } else if let Some(turn) = fields.message(TURN)? {
+        Kind::Turn(Box::new(updates::decode_turn(turn.decode()?)))
     } else {
         return Err(Malformed::NoKind);
     };
@@ -318,17 +332,19 @@ fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         .message(8)?
         .map(|it| Box::new(it.frame.slice_ref(it.rest)));
     let is_peek = fields.varint(9)? > 0;
+    let (millis, avoids_transactions) = (fields.varint(10)? as u32, fields.varint(11)? > 0);
     fields.end()?;
     Ok(Kind::Read {
         key: Key::new(key),
         projection,
         is_explained: explain,
         is_peek,
+        avoids_transactions,
         ballot,
         function,
-        lease: holder.map(|holder| {
+        lease: holder.map(|id| {
             Box::new(Lease {
-                holder,
+                holder: Holder { id, millis },
                 is_released,
             })
         }),

@@ -18,13 +18,13 @@ const FLATTENED_BYTES_MAX: usize = 8 << 20;
 /// The reply to a read has a larger tree only as a reference, in bytes. The reader may have most of it already.
 const REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// A record as older releases store it. `None` if its value is too large for them.
+/// A record as older releases store it. `None` if its value is too large for them, or an intent.
 pub fn flattened(record: &Record) -> Option<Record> {
     let Some(value @ Value::Tree(_)) = record.value() else {
         return Some(record.clone());
     };
-    let bytes =
-        (value.size() <= FLATTENED_BYTES_MAX).then(|| collections::flatten(value.clone()))?;
+    let bytes = (value.size() <= FLATTENED_BYTES_MAX && !value.is_intent())
+        .then(|| collections::flatten(value.clone()))?;
     let form = value.form();
     Some(Record {
         body: Body::Value(Value::Flat { bytes, form }),

@@ -3,6 +3,7 @@ use proptest::prelude::*;
 use prost::{Message as _, encoding};
 
 use super::*;
+use crate::store::Holder;
 use crate::{
     key::{Key, Slot},
     operation::{Kind, Lease, Operation, Origin, Projection},
@@ -66,10 +67,14 @@ fn any_kind() -> impl Strategy<Value = Kind> {
             projection,
             is_explained,
             is_peek: is_explained != ballot.is_some(),
+            avoids_transactions: is_explained,
             ballot,
             function: is_explained.then(|| Box::new(Bytes::from_static(b"function"))),
-            lease: ballot.map(|holder| Box::new(Lease {
-                holder,
+            lease: ballot.map(|id| Box::new(Lease {
+                holder: Holder {
+                    id,
+                    millis: id.writer as u32
+                },
                 is_released: is_explained
             })),
         }),
@@ -283,6 +288,7 @@ fn read() -> Operation {
             projection: Projection::Record,
             is_explained: false,
             is_peek: false,
+            avoids_transactions: false,
             ballot: None,
             function: None,
             lease: None,
@@ -311,10 +317,14 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         projection: Projection::RecordUpTo(7),
         is_explained: true,
         is_peek: true,
+        avoids_transactions: true,
         ballot: Some(version),
         function: Some(Box::new(Bytes::from_static(b"function"))),
         lease: Some(Box::new(Lease {
-            holder: version,
+            holder: Holder {
+                id: version,
+                millis: 200,
+            },
             is_released: true,
         })),
     };
@@ -337,6 +347,8 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         ballot: Some(encode_ballot(version)),
         lease_holder: Some(encode_ballot(version)),
         releases_lease: true,
+        lease_millis: 200,
+        avoids_transactions: true,
         function: Bytes::from_static(b"function"),
     };
     let wire_write = peer::Write {

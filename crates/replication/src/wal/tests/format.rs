@@ -144,13 +144,6 @@ async fn assert_all_items(disk: &MemoryDisk) {
     assert_eq!(node.store.flushed(), [flushed]);
 }
 
-fn with_segment(bytes: &[u8]) -> MemoryDisk {
-    let disk = MemoryDisk::default();
-    let file = disk.open(&segment::name_of(1)).unwrap();
-    file.append(bytes).unwrap();
-    disk
-}
-
 #[tokio::test]
 async fn every_kind_of_item_is_read_back() {
     assert_all_items(&with_all_items().await).await;

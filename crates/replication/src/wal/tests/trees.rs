@@ -78,12 +78,7 @@ async fn a_tree_is_restored_from_each_kind_of_base() {
 
 #[tokio::test]
 async fn format_version_2_is_read_whole() {
-    let disk = MemoryDisk::default();
-    disk.open(&segment::name_of(1))
-        .unwrap()
-        .append(VERSION_2)
-        .unwrap();
-    let node = Node::on(&disk, LIMITS, AMPLE);
+    let node = Node::on(&with_segment(VERSION_2), LIMITS, AMPLE);
     node.load().await.unwrap().expect("a log");
     assert_eq!(node.records(), with_each_kind_of_base().await.records());
 }

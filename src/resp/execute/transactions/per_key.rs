@@ -1,25 +1,18 @@
-//! Stores the changes of a transaction on several keys. Each change is an atomic update that checks whether its key is
-//! still as it was read.
+//! Stores the changes of a transaction one by one, while a member runs a release without intents. Each change is an atomic
+//! update that checks whether its key is still as it was read.
 
-use std::{collections::HashSet, pin::pin, sync::Arc};
+use std::{collections::HashSet, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::{CONCURRENT_REQUESTS, Transaction, Unfinished};
+use super::{CONCURRENT_REQUESTS, Transaction, attempt::Unfinished};
 use crate::{
-    coordinator::{CommandResult, Leases, RequestOptions},
+    coordinator::{Leases, RequestOptions, transaction::TransactionKey},
     frontend::ApiError,
     key::Key,
-    resp::{
-        commands::call::WatchedState,
-        execute::{
-            requests::{Requests, refused},
-            workspace::PendingChange,
-        },
-        wire::fault::Fault,
-    },
-    telemetry::{Api, Op},
+    resp::{commands::call::WatchedState, execute::requests::Requests, wire::fault::Fault},
+    telemetry::Op,
     update::{Effect, Function, Input, NewValue},
 };
 
@@ -79,61 +72,52 @@ impl Function for ConditionalChange {
 }
 
 impl Requests {
-    /// Stores all changes as one request, so that load shedding rejects either all of them or none.
-    ///
-    /// Releases the leases before the request waits for the disk. Otherwise a node whose disk hangs would keep the
-    /// transactions of other nodes from these keys.
-    pub(super) async fn commit(
+    /// Stores the changes of `keys`. `shrinking` has the keys whose values become shorter.
+    pub(super) async fn commit_per_key(
         &self,
         transaction: &Transaction,
-        mut changes: Vec<PendingChange>,
-        leases: Leases<'_>,
+        (keys, shrinking): (Vec<TransactionKey>, HashSet<Key>),
+        leases: &Leases<'_>,
     ) -> Result<(), Unfinished> {
+        let watched: HashSet<&Key> = transaction.watched.iter().map(|it| &it.key).collect();
+        let changes = keys.into_iter().filter_map(
+            |TransactionKey {
+                 key,
+                 observed,
+                 change,
+                 ..
+             }| {
+                let change = change?;
+                let (value, expires_at) = change.content.unzip();
+                let change = ConditionalChange {
+                    read: WatchedState {
+                        newest: observed.version,
+                        has_value: observed.has_value,
+                    },
+                    is_watched: watched.contains(&key),
+                    new: NewValue {
+                        value,
+                        expires_at: expires_at.flatten(),
+                    },
+                    keeps_expiry: change.keeps_expiry,
+                };
+                Some((key, Arc::new(change)))
+            },
+        );
+        // These tombstones only supersede evicted values, so the transaction can start again after them.
+        let (tombstones, mut changes): (Vec<_>, Vec<_>) =
+            changes.partition(|(_, it)| !it.read.has_value && it.new.value.is_none());
+        for some in tombstones.chunks(CONCURRENT_REQUESTS) {
+            for is_stored in join_all(some.iter().map(|it| self.store(it, leases))).await {
+                if !is_stored? {
+                    return Err(Unfinished::Conflict);
+                }
+            }
+        }
         // Values that shrink are stored last. If LMOVE or RENAME fails between its two changes, the moved data is then
         // in both keys instead of being lost.
-        changes.sort_by_key(|pending| (!pending.only_supersedes, pending.shrinks));
-        let superseding = changes.partition_point(|pending| pending.only_supersedes);
-        let watched: HashSet<&Key> = transaction.watched.iter().map(|it| &it.key).collect();
-        let to_hybrid = |at: u64| at.saturating_add_signed(-transaction.caller.system_offset);
-        let changes = changes.into_iter().map(|pending| {
-            let change = ConditionalChange {
-                read: pending.read,
-                is_watched: watched.contains(&pending.key),
-                new: NewValue {
-                    expires_at: pending.new.expires_at.map(to_hybrid),
-                    ..pending.new
-                },
-                keeps_expiry: pending.keeps_expiry,
-            };
-            (pending.key, Arc::new(change))
-        });
-        let changes: Vec<_> = changes.collect();
-        let guard = &self.route.guard;
-        let mut outcome = Err(Unfinished::Conflict);
-        let executed = {
-            let work = pin!(async {
-                // The future owns the leases, and drops them when it completes.
-                let owned = leases;
-                let leases = &owned;
-                // These tombstones change nothing that a client has read, so the transaction can start again after them.
-                let (tombstones, changes) = changes.split_at(superseding);
-                for some in tombstones.chunks(CONCURRENT_REQUESTS) {
-                    for is_stored in join_all(some.iter().map(|it| self.store(it, leases))).await {
-                        if !is_stored? {
-                            return Ok(CommandResult::default());
-                        }
-                    }
-                }
-                outcome = self.store_all(changes, leases).await?;
-                Ok(CommandResult::default())
-            });
-            let span = guard.begin_command_span(Op::Update);
-            guard
-                .execute(Api::Resp, Op::Update, guard.clock.monotonic(), span, work)
-                .await
-        };
-        executed.map_err(|refusal| Unfinished::Failed(refused(&refusal)))?;
-        outcome
+        changes.sort_by_key(|(key, _)| shrinking.contains(key));
+        self.store_all(&changes, leases).await?
     }
 
     /// Stores the first change alone, and then the others concurrently.
@@ -155,7 +139,7 @@ impl Requests {
         for some in others.chunks(CONCURRENT_REQUESTS) {
             let outcomes = join_all(some.iter().map(|change| self.store(change, leases))).await;
             if !outcomes.iter().all(|outcome| matches!(outcome, Ok(true))) {
-                return Ok(Err(Unfinished::Failed(Fault::PartlyStored.into())));
+                return Ok(Err(Unfinished::Fault(Fault::PartlyStored)));
             }
         }
         Ok(Ok(()))

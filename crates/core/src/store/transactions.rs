@@ -1,0 +1,72 @@
+//! What an owner does for the transactions of any coordinator: it grants leases, and reports intents.
+
+use super::{Holder, Lookup, NotPromised, Store, entry::Probe, shard::Shard};
+use crate::{key::Key, sync::lock, version::Version};
+
+impl Store {
+    /// Grants the lease of a key to a transaction, and reads the key. An intent is a hit.
+    ///
+    /// # Errors
+    /// [`NotPromised::Leased`] if the lease is refused. [`NotPromised::Newer`] if it is granted, but an update of the key
+    /// is still in progress. The transaction should then ask again.
+    pub fn lease(&self, key: &Key, holder: Holder, now_millis: u64) -> Result<Lookup, NotPromised> {
+        let probe = self.probe(key);
+        let mut shard = lock(self.shard(probe.position.slot()));
+        if !shard.leases.acquire(probe.position, holder, now_millis) {
+            return Err(NotPromised::Leased);
+        }
+        match shard.promise_of(&probe) {
+            Some(promise) if promise.is_fresh(now_millis) => {
+                Err(NotPromised::Newer(promise.version))
+            }
+            Some(_) | None => Ok(read_any(
+                &mut shard,
+                &probe,
+                now_millis,
+                holder.uses_intents(),
+            )),
+        }
+    }
+
+    /// Ends the lease of a key, unless it has another holder, and reads the key. An intent is a hit.
+    pub fn release(&self, key: &Key, holder: Version, now_millis: u64) -> Lookup {
+        let probe = self.probe(key);
+        let mut shard = lock(self.shard(probe.position.slot()));
+        if shard.leases.release(probe.position, holder, now_millis) {
+            shard.end_reservation(&probe, holder.writer);
+        }
+        read_any(&mut shard, &probe, now_millis, false)
+    }
+
+    /// Whether a transaction may have changed a key of this key's slot in the last 2 s. Ask this after the key was read.
+    pub fn has_recent_transaction(&self, key: &Key) -> bool {
+        let slot = self.probe(key).position.slot();
+        let shard = lock(self.shard(slot));
+        shard.intents.has_recent_change(shard.span(slot))
+    }
+
+    /// How many intents there are. Takes each lock in turn.
+    pub fn intents(&self) -> usize {
+        self.shards
+            .iter()
+            .map(|shard| lock(shard).intents.len())
+            .sum()
+    }
+
+    /// Up to `most` keys with intents from before `millis` of hybrid time.
+    pub fn intents_older_than(&self, millis: u64, most: usize) -> Vec<Key> {
+        let mut keys = Vec::new();
+        for shard in &self.shards {
+            let room = most - keys.len();
+            keys.extend(lock(shard).intents_older_than(millis).take(room));
+        }
+        keys
+    }
+}
+
+fn read_any(shard: &mut Shard, probe: &Probe<'_>, now_millis: u64, is_access: bool) -> Lookup {
+    match shard.is_in_doubt(probe) {
+        true => Lookup::InDoubt,
+        false => shard.look_up_any(probe, now_millis, is_access),
+    }
+}

@@ -1,0 +1,144 @@
+//! What requests do if a transaction holds their key, and how keys are freed after its coordinator has failed.
+//! `docs/internals/transactions.md` has the rules.
+
+use std::{pin::Pin, sync::Arc};
+
+use futures_util::future::join_all;
+
+use crate::{
+    clock::Monotonic,
+    coordinator::{
+        Attempt, Coordinator,
+        request::RequestOptions,
+        rounds::{LEASE_PAUSE, RoundsOutcome, SETTLE_TIMEOUT},
+    },
+    intent::{Intent, Outcome},
+    key::Key,
+    protocol::Feature,
+    store::Record,
+    update::{NotUpdated, UpdateError},
+};
+
+/// The time by which a read or a write may exceed its deadline while it waits for a transaction.
+const TRANSACTION_WAIT: Monotonic = Monotonic::from_secs(5);
+/// The pause of a waiting request grows by `LEASE_PAUSE` after this many pauses.
+const PAUSES_PER_STEP: u32 = 16;
+/// Interval at which this node looks for promises and intents that are older than `ABANDONED_MILLIS`.
+const SETTLE_INTERVAL: Monotonic = Monotonic::from_secs(1);
+const ABANDONED_MILLIS: u64 = 3_000;
+/// Maximum numbers of keys with promises and with intents that this node settles in one interval.
+const PROMISES_MAX: usize = 256;
+const INTENTS_MAX: usize = 8192;
+/// Number of keys with intents that this node settles concurrently.
+const CONCURRENT_INTENTS: usize = 64;
+
+type RoundsFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<RoundsOutcome, UpdateError>> + Send + 'a>>;
+
+impl Coordinator {
+    /// Whether all members support intents, including those that are offline.
+    #[must_use]
+    pub fn supports_transactions(&self) -> bool {
+        Feature::Transactions.is_supported_by_offline_members_too(&self.view.borrow())
+    }
+
+    /// Pauses before the next attempt of a request whose key a transaction holds. `waits` counts the pauses, and the first
+    /// one extends the deadline. Returns whether the deadline allows another attempt.
+    pub(super) async fn await_transaction(
+        &self,
+        waits: &mut u32,
+        options: &mut RequestOptions,
+    ) -> bool {
+        if *waits == 0 {
+            options.deadline += TRANSACTION_WAIT;
+        }
+        self.clock
+            .sleep(LEASE_PAUSE * (1 + *waits / PAUSES_PER_STEP))
+            .await;
+        *waits += 1;
+        self.clock.monotonic() < options.deadline
+    }
+
+    /// Resolves the intent that the prepare round of `attempt` has found. The owners have given their promises, so the
+    /// leases of its transaction have expired, and this aborts the transaction unless it is decided.
+    ///
+    /// The caller must start again afterwards. If the decision record has been reused, the intent is outdated, and its old
+    /// value may be wrong.
+    ///
+    /// The future is boxed because it runs updates itself.
+    pub(super) fn resolve_abandoned<'a>(
+        &'a self,
+        attempt: Attempt<'a>,
+        record: &'a Record,
+    ) -> RoundsFuture<'a> {
+        Box::pin(async move {
+            let (Some(intent), Some(ballot)) =
+                (record.value().and_then(Intent::of), attempt.ballot)
+            else {
+                return Ok(RoundsOutcome::NotStored);
+            };
+            let decided = self
+                .decide(intent.id, false, attempt.options.deadline)
+                .await;
+            let outcome =
+                decided.map_err(|_undecided| UpdateError::NotApplied(NotUpdated::Late))?;
+            let resolved = Record::of_content(*ballot, intent.resolved(outcome));
+            let patch = self.patch(attempt, record, &resolved);
+            let attempt = Attempt {
+                substitute: patch.as_ref(),
+                ..attempt
+            };
+            if !matches!(
+                self.accept_round(attempt, (resolved, Vec::new())).await,
+                Ok(RoundsOutcome::Done(_))
+            ) {
+                return Ok(RoundsOutcome::NotStored);
+            }
+            self.metrics.intents_resolved.inc();
+            if outcome == Outcome::Lost {
+                self.metrics.transaction_outcomes_lost.inc();
+            }
+            Ok(RoundsOutcome::Resolved)
+        })
+    }
+
+    /// Settles keys with old promises or intents, because their coordinators have probably failed. Runs until the node
+    /// stops.
+    pub async fn settle_abandoned_keys(self: Arc<Self>) {
+        loop {
+            self.clock.sleep(SETTLE_INTERVAL).await;
+            self.turns.expire(self.clock.monotonic());
+            let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
+            let old = now_millis.saturating_sub(ABANDONED_MILLIS);
+            let intents = self.in_full_slots(self.store.intents_older_than(old, INTENTS_MAX));
+            for some in intents.chunks(CONCURRENT_INTENTS) {
+                // If no key can be settled, the transaction is still running, or owners are unreachable.
+                if !join_all(some.iter().map(|key| self.settle_in_background(key)))
+                    .await
+                    .contains(&true)
+                {
+                    break;
+                }
+            }
+            for key in self.in_full_slots(self.store.promises_older_than(old, PROMISES_MAX)) {
+                if self.settle_in_background(&key).await {
+                    self.metrics.promises_settled.inc();
+                }
+            }
+        }
+    }
+
+    /// The keys of which this node is a full owner. Other keys are left to their full owners.
+    fn in_full_slots(&self, mut keys: Vec<Key>) -> Vec<Key> {
+        let slots = self.map.snapshot.load();
+        keys.retain(|key| slots.is_full(slots.slot(key)));
+        keys
+    }
+
+    /// Returns whether the key was settled.
+    async fn settle_in_background(&self, key: &Key) -> bool {
+        let arrived = self.clock.monotonic();
+        let options = RequestOptions::quorum(arrived, arrived + SETTLE_TIMEOUT);
+        self.settle(key, options).await.is_ok()
+    }
+}

@@ -1,0 +1,319 @@
+//! The rounds of a transaction on one key: lease or prepare, and accept.
+
+use std::sync::Arc;
+
+use super::{Setback, Transaction};
+use crate::{
+    coordinator::{
+        Attempt, PROMPT_RECORD, Placement, RequestOptions, Unavailable,
+        quorum::{Newest, OnNewer, WriteOutcome},
+        recorder::Recorder,
+        rounds::{LEASE_PAUSE, PrepareResult, Tries},
+    },
+    intent::{Intent, Outcome, Outline, TransactionId},
+    key::Key,
+    operation::{Lease, Projection, Substitute},
+    store::Record,
+    update::{NotUpdated, Update, UpdateError},
+    version::Version,
+};
+
+/// What a round asks of the owners.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Round {
+    Lease,
+    /// A lease and a promise.
+    Prepare,
+    /// A promise for a decision record, which needs no lease.
+    PrepareDecision,
+    /// The end of the lease.
+    Release,
+}
+
+/// What the owners have answered in a round.
+#[derive(Debug)]
+pub(super) struct Answer {
+    /// The promised version. Only a prepare round has promises.
+    pub(super) ballot: Version,
+    pub(super) placement: Placement,
+    round: Round,
+    pub(super) newest: Newest,
+    /// Whether a write quorum holds the newest version.
+    pub(super) is_on_quorum: bool,
+    pub(super) may_be_evicted: bool,
+}
+
+/// A promise of a cover of a key's owners, with the newest record that they have.
+pub(super) type Promise = Answer;
+
+impl Answer {
+    pub(super) const fn has_value(&self) -> bool {
+        matches!(self.newest, Newest::Value { .. })
+    }
+
+    /// The newest record, if it is a value that this node has.
+    pub(super) const fn record(&self) -> Option<&Record> {
+        match &self.newest {
+            Newest::Value { record, .. } => record.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// The outline of the newest value, if an owner has returned that instead.
+    pub(super) fn outline(&self) -> Option<Outline> {
+        match &self.newest {
+            Newest::Value { function_reply, .. } => Outline::decode(function_reply.as_deref()?),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_intent(&self) -> bool {
+        self.record().is_some_and(Record::is_intent)
+            || self.outline().is_some_and(|it| it.is_intent)
+    }
+
+    /// Whether the newest record is the value or the intent with this version.
+    pub(super) fn has(&self, version: Version) -> bool {
+        self.has_value() && self.newest.version() == Some(version)
+    }
+
+    /// Supplies the record of the newest value, if the owners have returned only its version.
+    pub(super) fn supply(&mut self, known: Record) {
+        if let Newest::Value {
+            version,
+            record: record @ None,
+            ..
+        } = &mut self.newest
+            && *version == known.version
+        {
+            *record = Some(known);
+        }
+    }
+}
+
+const LATE: UpdateError = UpdateError::NotApplied(NotUpdated::Late);
+
+impl Transaction<'_> {
+    fn lease_of(&self, round: Round) -> Option<Lease> {
+        let is_released = round == Round::Release;
+        (round != Round::PrepareDecision).then_some(Lease {
+            is_released,
+            ..self.lease
+        })
+    }
+
+    /// Runs a round until a cover of the owners has answered. `wanted` is what the transaction needs of the record.
+    pub(super) async fn ask(
+        &self,
+        key: &Key,
+        round: Round,
+        wanted: Projection,
+    ) -> Result<Answer, Setback> {
+        let (coordinator, options) = (self.coordinator, self.round_options());
+        let (recorder, lease) = (Recorder::off(coordinator), self.lease_of(round));
+        let not_sent = |unavailable: Unavailable| Setback::Failed(unavailable.into());
+        for attempts in 1.. {
+            let placement = coordinator.placement(key).map_err(not_sent)?;
+            let requirement = coordinator.prepare_requirement(&placement);
+            (coordinator
+                .check_reachable(&placement, requirement, options)
+                .await)
+                .map_err(not_sent)?;
+            let is_prepare = matches!(round, Round::Prepare | Round::PrepareDecision);
+            let ballot = is_prepare.then(|| coordinator.next_version());
+            let attempt = Attempt {
+                ballot: ballot.as_ref(),
+                lease: lease.as_ref(),
+                ..Attempt::new(&placement, key, options, &recorder)
+            };
+            match coordinator
+                .prepare_round(attempt, requirement, wanted)
+                .await?
+            {
+                PrepareResult::Promised(answers) => {
+                    let is_spread =
+                        !coordinator.must_write_back(&placement, answers.holders, options);
+                    return Ok(Answer {
+                        ballot: ballot.unwrap_or_default(),
+                        round,
+                        is_on_quorum: is_spread || answers.newest.version().is_none(),
+                        may_be_evicted: answers.may_be_evicted,
+                        newest: answers.newest,
+                        placement,
+                    });
+                }
+                PrepareResult::Leased if round == Round::Lease && self.options.waits_for_leases => {
+                    if coordinator.clock.monotonic() + 2 * LEASE_PAUSE >= options.deadline {
+                        return Err(Setback::Leased);
+                    }
+                    coordinator.clock.sleep(LEASE_PAUSE).await;
+                }
+                PrepareResult::Leased => {
+                    coordinator
+                        .queues
+                        .note_contended(key, coordinator.clock.monotonic());
+                    return Err(Setback::Leased);
+                }
+                // The clock is behind, or an update is in progress. The lease keeps further updates out.
+                PrepareResult::Refused(by) => {
+                    coordinator.raise_clock_above(by)?;
+                    if attempts > 1 || !is_prepare {
+                        coordinator.clock.sleep(LEASE_PAUSE).await;
+                    }
+                }
+                PrepareResult::InDoubt if round == Round::Lease => self.settle(key).await?,
+                PrepareResult::InDoubt => return Err(Setback::Conflict),
+                PrepareResult::TombstonesFull => {
+                    if !Box::pin(coordinator.await_tombstone_room(options.deadline)).await {
+                        return Err(UpdateError::NotApplied(NotUpdated::TombstonesFull).into());
+                    }
+                }
+                PrepareResult::Reconfigured => {
+                    Box::pin(coordinator.await_reconfiguration(
+                        placement.slot,
+                        attempts,
+                        options,
+                        &recorder,
+                    ))
+                    .await;
+                }
+            }
+            if coordinator.clock.monotonic() >= options.deadline {
+                break;
+            }
+        }
+        Err(LATE.into())
+    }
+
+    /// Gets the newest value from an owner, unless the answer has it.
+    pub(super) async fn fetch(&self, key: &Key, answer: &mut Answer) -> Result<(), Setback> {
+        if !answer.has_value() || answer.record().is_some() {
+            return Ok(());
+        }
+        let (recorder, lease) = (Recorder::off(self.coordinator), self.lease_of(answer.round));
+        let attempt = Attempt {
+            ballot: Some(&answer.ballot).filter(|_| answer.round != Round::Lease),
+            lease: lease.as_ref(),
+            ..Attempt::new(&answer.placement, key, self.round_options(), &recorder)
+        };
+        let fetched = Box::pin(self.coordinator.record_of(attempt, answer.newest.clone())).await;
+        fetched
+            .record
+            .into_iter()
+            .for_each(|record| answer.supply(record));
+        answer.record().map(|_| ()).ok_or(Setback::Conflict)
+    }
+
+    /// Settles a key under the transaction's lease. This resolves its intent by the decision record, if it has one.
+    pub(super) async fn settle(&self, key: &Key) -> Result<(), Setback> {
+        let how = (Tries::UntilDeadline, Some(&self.lease));
+        match Box::pin(self.coordinator.repeat_rounds(
+            key,
+            &[&Update::KEEP],
+            self.round_options(),
+            how,
+        ))
+        .await
+        {
+            Ok(_) => Ok(()),
+            Err(
+                UpdateError::Unknown { .. } | UpdateError::NotApplied(NotUpdated::Contended { .. }),
+            ) => Err(Setback::Conflict),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Stores a record whose version is the ballot of `promise`. If the owners have a large `base`, they get a patch.
+    pub(super) async fn accept(
+        &self,
+        key: &Key,
+        promise: &Promise,
+        record: &Record,
+        base: Option<&Record>,
+    ) -> Result<(), Setback> {
+        let recorder = Recorder::off(self.coordinator);
+        let attempt = Attempt::new(&promise.placement, key, self.round_options(), &recorder);
+        let patch = base.and_then(|base| self.coordinator.patch(attempt, base, record));
+        self.accept_as(key, promise, record, patch).await
+    }
+
+    /// Like [`Self::accept`], with what the other owners get instead of the value. After an error, some owners may have
+    /// stored the record.
+    pub(super) async fn accept_as(
+        &self,
+        key: &Key,
+        promise: &Promise,
+        record: &Record,
+        substitute: Option<Arc<Substitute>>,
+    ) -> Result<(), Setback> {
+        let (coordinator, options) = (self.coordinator, self.round_options());
+        let recorder = Recorder::off(coordinator);
+        let attempt = Attempt {
+            substitute: substitute.as_ref(),
+            ..Attempt::new(&promise.placement, key, options, &recorder)
+        };
+        let requirement =
+            coordinator.requirement(&promise.placement, options, coordinator.policy.write_quorum);
+        let written = coordinator
+            .attempt_write(attempt, requirement, OnNewer::Final, record)
+            .await;
+        let result = written.map_err(|unavailable| Setback::Failed(unavailable.into()))?;
+        match result.outcome {
+            Some(WriteOutcome::Acknowledged) => Ok(()),
+            Some(WriteOutcome::Hopeless) if result.is_out_of_memory => {
+                Err(Setback::Failed(Unavailable::OutOfMemory.into()))
+            }
+            Some(
+                WriteOutcome::Superseded { .. }
+                | WriteOutcome::Reconfigured
+                | WriteOutcome::Hopeless,
+            ) => Err(Setback::Conflict),
+            Some(WriteOutcome::Open) | None => Err(LATE.into()),
+        }
+    }
+
+    /// Ensures that a write quorum holds a record above any intent of this transaction. `own` is the id of these intents,
+    /// and their outcome.
+    ///
+    /// This needs both rounds even if the intent has been replaced, because the newer record may be on one owner only.
+    /// Returns the version that was found, and the new one unless another intent was found.
+    pub(super) async fn rewrite(
+        &self,
+        key: &Key,
+        own: Option<(TransactionId, Outcome)>,
+    ) -> Result<(Option<Version>, Option<Version>), Setback> {
+        let RequestOptions { deadline, .. } = self.round_options();
+        let clock = &self.coordinator.clock;
+        loop {
+            match self.rewrite_once(key, own).await {
+                Err(Setback::Leased | Setback::Conflict) if clock.monotonic() < deadline => {
+                    clock.sleep(LEASE_PAUSE).await
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn rewrite_once(
+        &self,
+        key: &Key,
+        own: Option<(TransactionId, Outcome)>,
+    ) -> Result<(Option<Version>, Option<Version>), Setback> {
+        let mut promise = self.ask(key, Round::Prepare, PROMPT_RECORD).await?;
+        self.fetch(key, &mut promise).await?;
+        let (found, version) = (promise.record(), promise.newest.version());
+        let content = match (found.and_then(Record::value).and_then(Intent::of), own) {
+            (None, _) => found.and_then(|it| Some((it.value()?.clone(), it.expires_at))),
+            (Some(intent), Some((id, outcome))) if intent.id == id => intent.resolved(outcome),
+            (Some(_), _) => return self.settle(key).await.map(|()| (version, None)),
+        };
+        self.accept(
+            key,
+            &promise,
+            &Record::of_content(promise.ballot, content),
+            found,
+        )
+        .await?;
+        Ok((version, Some(promise.ballot)))
+    }
+}

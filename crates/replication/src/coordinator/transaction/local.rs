@@ -1,0 +1,101 @@
+//! Transactions whose keys only this node owns. They need no rounds and no intents.
+
+use smallvec::SmallVec;
+
+use super::{Dependency, KeyRead, Observed, Rewritten, Transaction, TransactionKey};
+use crate::{
+    coordinator::{CommandResult, Coordinator, SingleOwner},
+    key::Key,
+    store::{LocalKey, Lookup, NotCommitted},
+    version::Version,
+};
+
+impl Coordinator {
+    #[must_use]
+    pub fn is_only_owner(&self, key: &Key) -> bool {
+        self.map.snapshot.of_sole_owner(key, self.own).is_some()
+    }
+}
+
+impl SingleOwner<'_> {
+    /// Reads a key for [`Self::commit`]. Returns `None` if the key has other owners, has an intent, or is in doubt.
+    /// With `is_lookup`, the read counts as a hit or a miss.
+    pub fn read(&self, key: &Key, is_lookup: bool) -> Option<KeyRead> {
+        let (coordinator, wall_millis) = (self.coordinator, self.wall_millis());
+        if !self.owns(key) {
+            return None;
+        }
+        let (version, hit) = match coordinator
+            .store
+            .read(key, coordinator.hybrid.now(wall_millis).millis())
+        {
+            Lookup::Hit(record) => (Some(record.version), coordinator.hit(record, wall_millis)),
+            Lookup::Miss(absence) => (absence.known(), None),
+            Lookup::Intent(_) | Lookup::InDoubt => return None,
+        };
+        let found = hit.is_some();
+        if is_lookup {
+            coordinator.count_lookup(&CommandResult {
+                found,
+                ..CommandResult::default()
+            });
+        }
+        self.note_key(key);
+        let observed = Observed {
+            version,
+            has_value: found,
+            is_on_quorum: true,
+            ..Observed::default()
+        };
+        Some((observed, hit))
+    }
+
+    /// Stores all changes or none, if all keys are still as they were read. Returns their version. `holder` is set if the
+    /// transaction has leases.
+    ///
+    /// # Errors
+    /// [`NotCommitted`]
+    pub fn commit(
+        &self,
+        keys: &[TransactionKey],
+        holder: Option<Version>,
+    ) -> Result<Version, NotCommitted> {
+        let used = keys.iter().filter(|it| it.dependency != Dependency::None);
+        let local = used.map(|it| {
+            let change = it.change.as_ref();
+            (self.owns(&it.key) && it.observed.promise.is_none()).then(|| LocalKey {
+                key: &it.key,
+                newest: it.observed.version,
+                change: change.map(|change| change.content.as_ref()),
+                keeps_expiry: change.is_some_and(|change| change.keeps_expiry),
+            })
+        });
+        let local: SmallVec<[LocalKey<'_>; 4]> = local
+            .collect::<Option<_>>()
+            .ok_or(NotCommitted::NeedsRounds)?;
+        let version = self.coordinator.version_at(self.wall_millis());
+        self.coordinator
+            .store
+            .commit(&local, version, holder)
+            .map(|()| version)
+    }
+}
+
+impl Transaction<'_> {
+    pub(super) fn commit_locally(&mut self, keys: &[TransactionKey]) -> Result<(), NotCommitted> {
+        let first = keys.first().ok_or(NotCommitted::NeedsRounds)?;
+        let owner = self
+            .coordinator
+            .single_owner(&first.key, self.round_options());
+        let after =
+            (owner.ok_or(NotCommitted::NeedsRounds)?).commit(keys, Some(self.lease.holder.id))?;
+        let changed = keys.iter().filter(|it| it.change.is_some());
+        let rewritten = changed.map(|it| Rewritten {
+            key: it.key.clone(),
+            before: it.observed.version,
+            after,
+        });
+        self.rewritten = rewritten.collect();
+        Ok(())
+    }
+}

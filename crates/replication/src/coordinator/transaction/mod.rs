@@ -1,0 +1,257 @@
+//! Transactions: atomic changes of several keys. `docs/internals/transactions.md` has the rules.
+//!
+//! A [`Transaction`] is one attempt. Its caller reads keys, computes the changes, and commits them. After a conflict, the
+//! caller begins another attempt.
+//!
+//! - `read`: reads and leases keys.
+//! - `commit`: stores intents, validates, decides, and resolves the intents.
+//! - `key_rounds`: the rounds on one key.
+//! - `local`: transactions whose keys only this node owns.
+
+mod commit;
+mod key_rounds;
+mod local;
+mod read;
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use self::key_rounds::Promise;
+use crate::{
+    coordinator::{Coordinator, Degrade, Hit, RequestError, RequestOptions},
+    intent::Content,
+    key::Key,
+    operation::Lease,
+    store::{Holder, Record},
+    update::{NotUpdated, UpdateError},
+    version::Version,
+    workers::yield_to_ready_tasks,
+};
+
+/// How long the leases of a first attempt last after its last request to an owner, in milliseconds. This is also how long a
+/// failed coordinator blocks its keys. It doubles after each attempt that has lost a key, up to `LEASE_DOUBLINGS_MAX` times.
+const LEASE_MILLIS: u32 = 200;
+const LEASE_DOUBLINGS_MAX: u32 = 5;
+/// Limits for the keys that a transaction works on concurrently: their number, and the bytes that it sends for them.
+const WAVE_KEYS_MAX: usize = 256;
+const WAVE_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of keys for which a transaction holds promises. A larger transaction needs one more round.
+pub const PROMISED_KEYS_MAX: usize = 1024;
+
+/// How an attempt runs.
+#[derive(Clone, Copy, Debug)]
+pub struct TransactionOptions {
+    /// The timeout of each round on a key.
+    pub timeout: Duration,
+    /// Applies to reads without a lease.
+    pub degrade: Degrade,
+    /// Number of earlier attempts that had leases and still ended with [`Setback::Conflict`].
+    pub conflicts: u32,
+    /// Whether to keep the leases and wait if another transaction holds one. Two such transactions can block each other
+    /// until their timeout, so the caller must have the turn of [`Coordinator::starvation_key`].
+    pub waits_for_leases: bool,
+}
+
+/// Why an attempt has not committed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Setback {
+    /// Another transaction holds the lease of a key. Nothing has changed.
+    Leased,
+    /// A key has changed since it was read, or its owners have. Nothing has changed.
+    Conflict,
+    /// After [`RequestError::Unknown`], all changes take effect or none. After other errors, nothing has changed.
+    Failed(RequestError),
+}
+
+impl From<UpdateError> for Setback {
+    fn from(error: UpdateError) -> Self {
+        match error {
+            // The promises of other transactions end soon.
+            UpdateError::NotApplied(NotUpdated::PromisesFull) => Self::Leased,
+            error => Self::Failed(error.into()),
+        }
+    }
+}
+
+/// How much of a key a transaction needs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Need {
+    /// Whether the key has a value.
+    Presence,
+    /// The value, unless this node would have to fetch a large one.
+    SmallValue,
+    Value,
+}
+
+/// How a read protects its key from other writers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Locking {
+    None,
+    Lease,
+    /// A lease and a promise, which saves a round if all changed keys have one. The commit then rewrites the key even if it
+    /// has not changed. Use it for at most [`PROMISED_KEYS_MAX`] keys.
+    Promise,
+}
+
+/// What a transaction has read of a key.
+#[derive(Default, Debug)]
+pub struct Observed {
+    /// The newest version. It can belong to a deleted or expired value.
+    pub version: Option<Version>,
+    pub has_value: bool,
+    /// See [`CommandResult::may_be_evicted`](super::CommandResult::may_be_evicted).
+    pub may_be_evicted: bool,
+    /// Whether a write quorum holds the version, so that no later read returns an older one.
+    is_on_quorum: bool,
+    is_leased: bool,
+    /// The record, if the read has returned it with its exact expiry.
+    record: Option<Box<Record>>,
+    promise: Option<Box<Promise>>,
+}
+
+/// The result of a read: the state of the key, and its value if that was read.
+pub type KeyRead = (Observed, Option<Hit>);
+
+/// How the result of a transaction depends on a key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Dependency {
+    /// The key was read in vain.
+    None,
+    /// On whether the key has a value.
+    Presence,
+    Version,
+}
+
+/// The new state of a key.
+#[derive(Clone, Debug)]
+pub struct KeyChange {
+    /// `None` deletes the key.
+    pub content: Option<Content>,
+    /// Whether the stored expiry stays. That of `content` is then only an approximation of it.
+    pub keeps_expiry: bool,
+}
+
+impl KeyChange {
+    /// Replaces the approximate expiry by the stored one.
+    fn adopt_expiry(&mut self, stored: Option<u64>) {
+        if let Some((_, expires_at)) = self.content.as_mut().filter(|_| self.keeps_expiry) {
+            *expires_at = stored.or(*expires_at);
+        }
+    }
+}
+
+/// A key that a transaction has read, with its change.
+#[derive(Debug)]
+pub struct TransactionKey {
+    pub key: Key,
+    pub observed: Observed,
+    pub dependency: Dependency,
+    pub change: Option<KeyChange>,
+}
+
+/// A key that an attempt has given a new version.
+#[derive(Debug)]
+pub struct Rewritten {
+    pub key: Key,
+    /// The version that the key had before.
+    pub before: Option<Version>,
+    pub after: Version,
+}
+
+/// One attempt of a transaction. Dropping it releases its leases. If a commit is dropped, its keys stay blocked until the
+/// leases expire.
+pub struct Transaction<'a> {
+    coordinator: &'a Coordinator,
+    options: TransactionOptions,
+    lease: Lease,
+    /// The keys whose leases may not have ended.
+    leased: Vec<Key>,
+    /// After a commit, the changed keys. After a conflict, the keys that the attempt has restored to their old values.
+    pub rewritten: Vec<Rewritten>,
+}
+
+impl Coordinator {
+    /// Begins an attempt. Unless all members [support transactions](Self::supports_transactions), it may only read without
+    /// leases.
+    #[must_use]
+    pub fn begin_transaction(&self, options: TransactionOptions) -> Transaction<'_> {
+        let holder = Holder {
+            id: self.next_version(),
+            millis: LEASE_MILLIS << options.conflicts.min(LEASE_DOUBLINGS_MAX),
+        };
+        Transaction {
+            coordinator: self,
+            options,
+            lease: Lease {
+                holder,
+                is_released: false,
+            },
+            leased: Vec::new(),
+            rewritten: Vec::new(),
+        }
+    }
+}
+
+impl Transaction<'_> {
+    pub fn release_leases(&mut self) {
+        for key in self.leased.drain(..) {
+            self.coordinator.release(&key, self.lease);
+        }
+    }
+
+    /// The options of a round that begins now.
+    fn round_options(&self) -> RequestOptions {
+        let now = self.coordinator.clock.monotonic();
+        RequestOptions::quorum(now, now + self.options.timeout)
+    }
+}
+
+impl Drop for Transaction<'_> {
+    fn drop(&mut self) {
+        self.release_leases();
+    }
+}
+
+/// Runs `work` for each item, concurrently within the limits of a *wave*, and returns the results in order. `bytes` is what
+/// an item sends. Omits the waves after one with an error.
+async fn in_waves<I, T, F: Future<Output = Result<T, Setback>>>(
+    items: impl IntoIterator<Item = I>,
+    bytes: impl Fn(&I) -> usize,
+    work: impl Fn(I) -> F,
+) -> Vec<Result<T, Setback>> {
+    let (mut items, mut results) = (items.into_iter().peekable(), Vec::new());
+    loop {
+        let (mut wave, mut wave_bytes) = (Vec::new(), 0);
+        while let Some(item) =
+            items.next_if(|_| wave.len() < WAVE_KEYS_MAX && wave_bytes < WAVE_BYTES_MAX)
+        {
+            wave_bytes += bytes(&item);
+            wave.push(work(item));
+        }
+        let first = results.len();
+        results.extend(join_all(wave).await);
+        if items.peek().is_none() || results[first..].iter().any(Result::is_err) {
+            return results;
+        }
+        // A wave on keys that only this node owns completes without waiting.
+        yield_to_ready_tasks().await;
+    }
+}
+
+/// The results, or else the setback that a retry is least likely to overcome.
+fn all_of<T>(results: Vec<Result<T, Setback>>) -> Result<Vec<T>, Setback> {
+    let rank = |setback: &&Setback| match setback {
+        Setback::Leased => 0,
+        Setback::Conflict => 1,
+        Setback::Failed(_) => 2,
+    };
+    match results
+        .iter()
+        .filter_map(|it| it.as_ref().err())
+        .max_by_key(rank)
+    {
+        Some(setback) => Err(setback.clone()),
+        None => Ok(results.into_iter().flatten().collect()),
+    }
+}

@@ -1,0 +1,200 @@
+//! The first round of a transaction: it reads the keys, and usually leases them.
+
+use super::{
+    KeyRead, Locking, Need, Observed, Setback, Transaction, all_of, in_waves,
+    key_rounds::{Answer, Round},
+};
+use crate::{
+    clock::Monotonic,
+    coordinator::{
+        CommandResult, Coordinator, PROMPT_RECORD, RequestError, RequestOptions,
+        read::{ReadPlan, SettlePolicy, UNSETTLED},
+        recorder::Recorder,
+    },
+    key::Key,
+    operation::Projection,
+    value::FLAT_BYTES_MAX,
+    version::Version,
+};
+
+/// What the read of a value counts towards the bytes of a wave.
+const READ_BYTES: usize = FLAT_BYTES_MAX / 16;
+
+impl Coordinator {
+    /// Whether a key still has the newest version and the presence of a value that a quorum read has found.
+    pub async fn is_unchanged(
+        &self,
+        key: &Key,
+        (version, has_value): (Option<Version>, bool),
+        deadline: Monotonic,
+    ) -> bool {
+        let options = RequestOptions::quorum(self.clock.monotonic(), deadline);
+        let plan = ReadPlan {
+            settling: SettlePolicy::Never,
+            ..ReadPlan::of(Projection::Version)
+        };
+        let read = self.read(key, plan, options, &Recorder::off(self)).await;
+        read.is_ok_and(|done| is_same((version, has_value), (done.version, done.found)))
+    }
+}
+
+/// Whether a key has not changed between two reads, each with the newest version and whether there was a value. A value
+/// that has expired or was evicted counts as unchanged.
+fn is_same(first: (Option<Version>, bool), second: (Option<Version>, bool)) -> bool {
+    match (first.1, second.1) {
+        (true, _) => second.0 == first.0,
+        (false, has_value) => !has_value && second.0 <= first.0,
+    }
+}
+
+impl Transaction<'_> {
+    /// Reads keys, and returns the results in the same order.
+    ///
+    /// # Errors
+    /// [`Setback`]
+    pub async fn read(&mut self, keys: &[(Key, Need, Locking)]) -> Result<Vec<KeyRead>, Setback> {
+        let locked = keys.iter().filter(|it| it.2 != Locking::None);
+        self.leased.extend(locked.map(|it| it.0.clone()));
+        let bytes = |index: &usize| READ_BYTES * usize::from(keys[*index].1 != Need::Presence);
+        let this = &*self;
+        all_of(in_waves(0..keys.len(), bytes, |index| this.read_key(&keys[index])).await)
+    }
+
+    async fn read_key(
+        &self,
+        (key, need, locking): &(Key, Need, Locking),
+    ) -> Result<KeyRead, Setback> {
+        let coordinator = self.coordinator;
+        coordinator
+            .hot_keys
+            .note(key, self.round_options().deadline, &*coordinator.clock);
+        let read = match locking {
+            Locking::None => Box::pin(self.read_unleased(key, *need)).await?,
+            // A local commit needs no promise.
+            Locking::Promise if !coordinator.is_only_owner(key) => {
+                self.read_leased(key, *need, Round::Prepare).await?
+            }
+            Locking::Lease | Locking::Promise => self.read_leased(key, *need, Round::Lease).await?,
+        };
+        if *need != Need::Presence {
+            coordinator.count_lookup(&CommandResult {
+                found: read.0.has_value,
+                ..CommandResult::default()
+            });
+        }
+        Ok(read)
+    }
+
+    async fn read_unleased(&self, key: &Key, need: Need) -> Result<KeyRead, Setback> {
+        let plan = ReadPlan::of(match need {
+            Need::Presence => Projection::Version,
+            Need::SmallValue | Need::Value => PROMPT_RECORD,
+        });
+        let done = self.quorum_read(key, plan).await?;
+        let observed = Observed {
+            version: done.version,
+            has_value: done.found,
+            may_be_evicted: done.may_be_evicted,
+            is_on_quorum: true,
+            ..Observed::default()
+        };
+        Ok((observed, done.hit))
+    }
+
+    async fn quorum_read(&self, key: &Key, plan: ReadPlan<'_>) -> Result<CommandResult, Setback> {
+        let options = RequestOptions {
+            degrade: self.options.degrade,
+            ..self.round_options()
+        };
+        let recorder = Recorder::off(self.coordinator);
+        match self.coordinator.read(key, plan, options, &recorder).await {
+            Ok(done) => Ok(done),
+            Err(error) if error == UNSETTLED => Err(Setback::Conflict),
+            // Settling has failed, which changes no value.
+            Err(
+                RequestError::Unknown { stored, needed }
+                | RequestError::WriteTimeout { stored, needed },
+            ) => Err(Setback::Failed(RequestError::ReadTimeout {
+                answered: stored,
+                needed,
+            })),
+            Err(error) => Err(Setback::Failed(error)),
+        }
+    }
+
+    async fn read_leased(&self, key: &Key, need: Need, round: Round) -> Result<KeyRead, Setback> {
+        let wanted = match (need, round) {
+            (Need::Presence, Round::Lease) => Projection::Version,
+            _ => PROMPT_RECORD,
+        };
+        let mut answer = self.ask(key, round, wanted).await?;
+        self.fetch_for(key, need, &mut answer).await?;
+        if answer.is_intent() {
+            // The lease of its transaction has expired.
+            self.settle(key).await?;
+            answer = Box::pin(self.ask(key, round, wanted)).await?;
+            self.fetch_for(key, need, &mut answer).await?;
+            if answer.is_intent() {
+                return Err(Setback::Conflict);
+            }
+        }
+        let record = answer.record().filter(|_| need != Need::Presence);
+        let hit = record.and_then(|it| {
+            self.coordinator
+                .hit(it.clone(), self.coordinator.clock.wall_millis())
+        });
+        let observed = Observed {
+            version: answer.newest.version(),
+            has_value: answer.has_value() && (hit.is_some() || record.is_none()),
+            may_be_evicted: answer.may_be_evicted,
+            is_on_quorum: answer.is_on_quorum,
+            is_leased: true,
+            record: record
+                .filter(|_| round == Round::Lease)
+                .cloned()
+                .map(Box::new),
+            promise: (round == Round::Prepare).then(|| Box::new(answer)),
+        };
+        Ok((observed, hit))
+    }
+
+    async fn fetch_for(&self, key: &Key, need: Need, answer: &mut Answer) -> Result<(), Setback> {
+        match need {
+            Need::Presence => Ok(()),
+            _ if answer.is_intent() => Ok(()),
+            Need::SmallValue if answer.outline().is_some() => Ok(()),
+            Need::SmallValue | Need::Value => self.fetch(key, answer).await,
+        }
+    }
+
+    /// Checks that a key which the transaction does not change is still as it was read, and ends its lease. This never
+    /// waits for an intent, because the transaction of that intent may be waiting for this one.
+    pub(super) async fn validate_read(&self, key: &Key, read: &Observed) -> Result<(), Setback> {
+        let check = |version, has_value| match is_same(
+            (read.version, read.has_value),
+            (version, has_value),
+        ) {
+            true => Ok(()),
+            false => Err(Setback::Conflict),
+        };
+        if read.is_leased {
+            let answer = self.ask(key, Round::Release, Projection::Version).await?;
+            check(answer.newest.version(), answer.has_value())?;
+            if read.is_on_quorum || answer.is_on_quorum && answer.newest.version() == read.version {
+                return Ok(());
+            }
+        }
+        let plan = ReadPlan {
+            settling: SettlePolicy::Never,
+            ..ReadPlan::of(Projection::Version)
+        };
+        match Box::pin(self.quorum_read(key, plan)).await {
+            Ok(done) => check(done.version, done.found),
+            // Owners refuse the write-back because of an abandoned promise. The next attempt would find the same.
+            Err(Setback::Conflict) if read.is_leased => {
+                self.settle(key).await.and(Err(Setback::Conflict))
+            }
+            Err(setback) => Err(setback),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Commits a script that only deletes, and that deletes more keys than one transaction should block. Each key is deleted by
+//! itself, so the script completes however often other clients write these keys.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::{
+    coordinator::{
+        Command, Request, RequestError, RequestOptions, Ttl,
+        transaction::{Dependency, Rewritten, TransactionKey},
+    },
+    frontend::ApiError,
+    resp::execute::requests::Requests,
+    telemetry::Op,
+    update::{Change, Condition},
+    workers::yield_to_ready_tasks,
+};
+
+/// Maximum number of keys in an atomic part of MSET or DEL, and that a script deletes atomically.
+pub(in crate::resp) const ATOMIC_KEYS_MAX: usize = 10_000;
+const CONCURRENT_DELETES: usize = 256;
+/// How often a failed delete is repeated, and the pause before that.
+const REPEATS_MAX: usize = 5;
+const REPEAT_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) fn needs_parts(keys: &[TransactionKey]) -> bool {
+    let mut changes = keys.iter().filter_map(|it| it.change.as_ref());
+    changes.clone().count() > ATOMIC_KEYS_MAX && changes.all(|change| change.content.is_none())
+}
+
+impl Requests {
+    /// Returns the deleted keys.
+    pub(super) async fn delete_in_parts(
+        &self,
+        mut keys: Vec<TransactionKey>,
+    ) -> Result<Vec<Rewritten>, ApiError> {
+        keys.retain(|it| it.change.is_some());
+        let mut deleted = Vec::new();
+        for some in keys.chunks(CONCURRENT_DELETES) {
+            for result in join_all(some.iter().map(|it| self.delete_as_read(it))).await {
+                let unknown = |_| {
+                    ApiError::from(RequestError::Unknown {
+                        stored: 0,
+                        needed: 1,
+                    })
+                };
+                deleted.extend(result.map_err(unknown)?);
+            }
+            yield_to_ready_tasks().await;
+        }
+        Ok(deleted)
+    }
+
+    /// If the script has read the value of the key, a newer value stays, because the script has not judged it.
+    async fn delete_as_read(&self, read: &TransactionKey) -> Result<Option<Rewritten>, ApiError> {
+        let (guard, before) = (&self.route.guard, read.observed.version);
+        let command = match before
+            .filter(|_| read.dependency == Dependency::Version && read.observed.has_value)
+        {
+            Some(version) => Command::Update {
+                what: Box::new((Condition::Version(version), Change::Remove)),
+                ttl: Ttl::Keep(None),
+            },
+            None => Command::Delete,
+        };
+        let mut repeats = 0;
+        loop {
+            let turn = self.next_turn();
+            let request = Request {
+                key: read.key.clone(),
+                command: command.clone(),
+                options: RequestOptions::quorum(turn.arrived, turn.deadline(Op::Update)?),
+                trace: None,
+            };
+            match guard.coordinator.execute(request).await.result {
+                Ok(done) => {
+                    return Ok(done.version.map(|after| Rewritten {
+                        key: read.key.clone(),
+                        before,
+                        after,
+                    }));
+                }
+                Err(error) if repeats == REPEATS_MAX => return Err(error.into()),
+                Err(_) => guard.clock.sleep(REPEAT_PAUSE).await,
+            }
+            repeats += 1;
+        }
+    }
+}

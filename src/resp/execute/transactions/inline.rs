@@ -1,0 +1,61 @@
+//! Executes a transaction synchronously if this node is the only owner of its keys.
+
+use std::collections::HashMap;
+
+use super::{Item, Transaction, run::run};
+use crate::{
+    coordinator::{SingleOwner, transaction::Need},
+    resp::{execute::requests::Route, wire::reply::Reply},
+};
+
+/// Limits for the runs and the keys. A larger transaction would hold up the other connections of the thread.
+const RUNS_MAX: usize = 3;
+const KEYS_MAX: usize = 1024;
+
+impl Route {
+    /// Returns `None` without changing anything if the transaction needs the general path: it has keys of other owners,
+    /// questions or messages, it is long or fails, or another thread has changed one of its keys.
+    pub(in crate::resp) fn transact_inline(
+        &self,
+        owner: &SingleOwner<'_>,
+        transaction: &Transaction,
+    ) -> Option<Reply> {
+        let is_question = |item: &Item| matches!(item, Item::Ask(..));
+        if transaction.items.len() > KEYS_MAX
+            || transaction.items.iter().any(is_question)
+            || !transaction.scripts().all(|script| script.is_known())
+        {
+            return None;
+        }
+        let mut state = self.begin_state(transaction, [transaction].into_iter());
+        for _ in 0..RUNS_MAX {
+            let workspace = &mut state.workspace;
+            if workspace.len() > KEYS_MAX {
+                return None;
+            }
+            for (place, need) in workspace.take_missing() {
+                // As in a cluster, where a transaction on one key is an update.
+                let is_lookup = need != Need::Presence && workspace.len() > 1;
+                let read = owner.read(workspace.key(place), is_lookup)?;
+                workspace.store(place, need, read, workspace.now_millis());
+            }
+            let results;
+            (results, state) = run([transaction].into_iter(), &HashMap::new(), state);
+            if state.work.is_run_long() || state.answers.has_missing() {
+                return None;
+            }
+            let (reply, _) = results
+                .ok()?
+                .pop()
+                .filter(|(_, messages)| messages.is_empty())?;
+            if !state.workspace.has_missing() {
+                let keys = state
+                    .workspace
+                    .take_keys(false, transaction.caller.system_offset);
+                return owner.commit(&keys, None).ok().map(|_version| reply);
+            }
+            state.workspace.reset();
+        }
+        None
+    }
+}
