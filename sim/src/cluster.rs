@@ -162,6 +162,7 @@ impl Cluster {
                 node::NO_SECRET
             },
             plant: options.plant,
+            lease_percent: options.topology.lease_percent,
             repeats: self.shared.repeats.clone(),
             disk: self.disk(index),
             staging: options.topology.staging_limits(),

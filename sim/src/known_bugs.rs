@@ -116,6 +116,7 @@ const CASES: &[Case] = &[
 ];
 
 const LARGE_VALUES: &str = "large-values.yaml";
+const SHORT_LEASES: &str = "transactions-with-short-leases.yaml";
 const OUTDATED_OWNER: &str = "copy-from-an-outdated-owner.yaml";
 
 /// The bugs that random faults rarely reveal, each with the file in `sim/scenarios` that does.
@@ -130,6 +131,15 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::MarksNotCopied, OUTDATED_OWNER),
     (PlantedBug::OutdatedKept, OUTDATED_OWNER),
     (PlantedBug::MissTrusted, "updates-in-a-full-cache.yaml"),
+    (PlantedBug::IntentsNotValidated, SHORT_LEASES),
+    (PlantedBug::ReadsValidatedEarly, SHORT_LEASES),
+    (PlantedBug::PendingIntentRead, SHORT_LEASES),
+    (PlantedBug::RollbackUndecided, SHORT_LEASES),
+    (PlantedBug::NoRestart, SHORT_LEASES),
+    (PlantedBug::NoSecondRead, SHORT_LEASES),
+    (PlantedBug::CommitUnconditional, SHORT_LEASES),
+    (PlantedBug::ResolveUnconditional, SHORT_LEASES),
+    (PlantedBug::DecisionReusedEarly, SHORT_LEASES),
     (
         PlantedBug::PowerLossIgnored,
         "power-loss-in-a-partition.yaml",
@@ -154,6 +164,7 @@ pub fn options(plant: PlantedBug) -> Option<Options> {
         true => Options::with_blackouts(case.seed, duration),
         false => Options::of_seed(case.seed, duration),
     };
+    (options.load.transactions, options.topology.lease_percent) = (0, None);
     if !plant.needs_references() {
         (options.topology.inline_bytes, options.load.appends) = (None, 0);
     }

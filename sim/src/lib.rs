@@ -9,8 +9,8 @@
 //! - [`world`]: time, tasks, hosts and the network between them
 //! - [`node`]: a node of production code on a host; `port`: its client port; [`peers`]: its peer port
 //! - [`cluster`]: the nodes of a run; [`recorder`]: records their history
-//! - [`workload`], `updates`, `redis`, `keyspace`, `notifications`: clients; [`client_request`]: their requests;
-//!   [`faults`]: fault injection
+//! - [`workload`], `updates`, `redis`, `keyspace`, `notifications`, `transactions`: clients; [`client_request`]: their
+//!   requests; [`faults`]: fault injection
 //! - [`plant`], `client_bugs`: known bugs that test the checker; [`known_bugs`]: a run that reveals each
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
 //! - [`repeats`]: messages that nodes send repeatedly
@@ -61,6 +61,7 @@ mod seed_options;
 pub mod shrink;
 pub mod span;
 mod task;
+mod transactions;
 mod turnover;
 mod updates;
 pub mod workload;

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 
 use crate::{
     disk::SimDisk,
-    peers::{self, SimDialer},
+    peers::{self, SimDialer, Tampering},
     plant::PlantedBug,
     repeats::Repeats,
     world::{HostId, World},
@@ -73,6 +73,7 @@ pub struct NodeOptions {
     /// A number below 16 that stands for the cluster secret: [`SECRET`], [`NO_SECRET`] or another one.
     pub secret: u8,
     pub plant: Option<PlantedBug>,
+    pub lease_percent: Option<u32>,
     /// Counts how often the node sends the same hint or page request again.
     pub repeats: Repeats,
     pub disk: Option<SimDisk>,
@@ -94,6 +95,7 @@ pub fn start(
     let NodeOptions {
         secret,
         plant,
+        lease_percent,
         repeats,
         disk,
         staging,
@@ -151,7 +153,11 @@ pub fn start(
         Ok::<_, AgentError>((handle, targets))
     };
     let (node, loops) = Node::build(config, addresses, &advertised, dependencies, membership)?;
-    world.listen(host, peers::listener(node.peer_parts(), secret, plant));
+    let tampering = Tampering {
+        plant,
+        lease_percent,
+    };
+    world.listen(host, peers::listener(node.peer_parts(), secret, tampering));
     node.run(loops);
     Ok(Arc::new(node))
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fmt, ops::Range, time::Duration};
 use rand::{SeedableRng as _, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
 use shard_cache::{
-    config::{Config, GossipProfile, SyncPolicy},
+    config::{Config, GossipProfile, Isolation, SyncPolicy},
     staging::StagingLimits,
 };
 
@@ -143,6 +143,13 @@ pub struct Topology {
     /// `persistence.sync` of nodes with data directories: `second` or `batch`. `second` if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sync: Option<SyncPolicy>,
+    /// `server.resp.isolation`. `atomic` if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub isolation: Option<Isolation>,
+    /// If present, owners grant leases to other nodes only for this percentage of the requested time. No guarantee depends
+    /// on leases, and short ones cause many more conflicts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lease_percent: Option<u32>,
 }
 
 impl Topology {
@@ -189,6 +196,8 @@ impl Default for Topology {
             inline_bytes: None,
             log_bytes: None,
             sync: None,
+            isolation: None,
+            lease_percent: None,
         }
     }
 }
@@ -319,6 +328,8 @@ pub struct Load {
     /// the default mode and BCAST, each with and without NOLOOP. With 0, there are also no subscribers and no blocking
     /// pops.
     pub tracking_clients: u16,
+    /// Requests per second on groups of three keys in separate databases. Most of them are transactions.
+    pub transactions: u32,
 }
 
 impl Default for Load {
@@ -343,6 +354,7 @@ impl Default for Load {
             updated_keys: UPDATED_AT_ONCE,
             flushed: 0,
             tracking_clients: 0,
+            transactions: 0,
         }
     }
 }
@@ -445,6 +457,7 @@ impl Options {
         config.client.hedging.timeout = topology.hedge_after.0;
         config.client.hedging.ratio = topology.hedge_share;
         config.server.gossip.profile = topology.profile;
+        config.server.resp.isolation = topology.isolation.unwrap_or(Isolation::Atomic);
         let cache = &mut config.server.cache;
         cache.max_memory = Some(topology.memory_bytes);
         cache.capacity = topology.capacity_entries;

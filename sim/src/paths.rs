@@ -21,6 +21,9 @@ pub const GATED: [&str; 6] = [
 /// Minimum number of times that nodes must take each of the [`GATED`] paths in a sweep.
 pub const FLOOR: u64 = 100;
 
+/// The path on which a node finds an intent without a decision record.
+pub(crate) const OUTCOME_LOST: &str = "outcome lost";
+
 /// The gated paths that were taken too rarely, with their counts.
 pub fn too_rare(taken: &BTreeMap<&'static str, u64>) -> Vec<(&'static str, u64)> {
     let counted = GATED.map(|name| (name, taken.get(name).copied().unwrap_or_default()));
@@ -38,7 +41,9 @@ pub fn of(metrics: &Metrics) -> Vec<(&'static str, u64)> {
     };
     let start = |outcome| metrics.persistence_start.get(outcome).get().unsigned_abs();
     let written = &metrics.persistence_written_bytes;
-    let persistence = [
+    let optional = [
+        ("intent resolved", metrics.intents_resolved.get()),
+        (OUTCOME_LOST, metrics.transaction_outcomes_lost.get()),
         ("start after a stop", start(StartOutcome::Stopped)),
         ("start after a crash", start(StartOutcome::Crashed)),
         ("start as a successor", start(StartOutcome::Successor)),
@@ -83,7 +88,7 @@ pub fn of(metrics: &Metrics) -> Vec<(&'static str, u64)> {
         ("fetch", metrics.fetches.get()),
         ("fetch failed", metrics.fetches_failed.get()),
     ];
-    paths.extend(persistence.into_iter().filter(|(_, count)| *count > 0));
+    paths.extend(optional.into_iter().filter(|(_, count)| *count > 0));
     paths
 }
 

@@ -32,7 +32,7 @@ use shard_cache_proto::peer::{self, peer_server::Peer as _};
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
-    plant::{self, PlantedBug, wire::Tamper},
+    plant::{self, PlantedBug, transactions::LinkMemory, wire::Tamper},
     repeats::Repeats,
     world::{
         HostId, World,
@@ -204,12 +204,21 @@ impl Stream for LinkReplies {
     }
 }
 
-/// Serves the peer port of a node. Accepts only connections with `secret`. `plant` is the node's planted bug, if any.
-pub fn listener(parts: Arc<PeerParts>, secret: u8, plant: Option<PlantedBug>) -> Listener {
-    Arc::new(move |duplex| Box::pin(serve(duplex, Arc::clone(&parts), secret, plant)))
+/// How a node's peer port differs from production.
+#[derive(Clone, Copy)]
+pub struct Tampering {
+    pub plant: Option<PlantedBug>,
+    /// See [`Topology::lease_percent`](crate::options::Topology::lease_percent).
+    pub lease_percent: Option<u32>,
 }
 
-async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, plant: Option<PlantedBug>) {
+/// Serves the peer port of a node. Accepts only connections with `secret`.
+pub fn listener(parts: Arc<PeerParts>, secret: u8, tampering: Tampering) -> Listener {
+    Arc::new(move |duplex| Box::pin(serve(duplex, Arc::clone(&parts), secret, tampering)))
+}
+
+async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, tampering: Tampering) {
+    let plant = tampering.plant;
     let Some(first) = duplex.receive().await else {
         return;
     };
@@ -225,7 +234,7 @@ async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, plant: Option<
         parts: Arc::clone(&parts),
     };
     match purpose {
-        LINK => serve_link(&duplex, &parts, plant).await,
+        LINK => serve_link(&duplex, &parts, tampering).await,
         PUSH_PULL => respond(&duplex, body, plant, |it| api.push_pull(it)).await,
         PULL_SLOTS => respond(&duplex, body, plant, |it| api.pull_slots(it)).await,
         DELIVER => respond(&duplex, body, plant, |it| api.deliver(it)).await,
@@ -259,23 +268,39 @@ async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, plant: Option<
     }
 }
 
-async fn serve_link(duplex: &Duplex, parts: &PeerParts, plant: Option<PlantedBug>) {
+async fn serve_link(duplex: &Duplex, parts: &PeerParts, tampering: Tampering) {
     if parts.check_recovered().is_err() {
         return;
     }
     duplex.send(Bytes::from_static(&[LINK]));
-    let mut ready = VecDeque::new();
+    let (mut ready, mut memory) = (VecDeque::new(), LinkMemory::default());
     while let Some(bytes) = duplex.receive().await {
-        let Ok(batch) = peer::Batch::decode(bytes) else {
+        let Ok(mut batch) = peer::Batch::decode(bytes) else {
             return;
         };
-        plant::wire::handle_batch(plant, parts, batch, &mut ready);
+        if let Some(percent) = tampering.lease_percent {
+            shorten_leases(&mut batch, percent);
+        }
+        match tampering.plant {
+            Some(plant) if plant.needs_transactions() => {
+                memory.handle_batch(plant, parts, batch, &mut ready)
+            }
+            plant => plant::wire::handle_batch(plant, parts, batch, &mut ready),
+        }
         ready = parts.commit(ready).await.into_inner();
         for replies in ready.drain(..) {
             if !duplex.writable().await {
                 return;
             }
             duplex.send(replies.encode_to_vec().into());
+        }
+    }
+}
+
+fn shorten_leases(batch: &mut peer::Batch, percent: u32) {
+    for operation in &mut batch.operations {
+        if let Some(peer::operation::Kind::Read(read)) = &mut operation.kind {
+            read.lease_millis = (read.lease_millis * percent).div_ceil(100);
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::{
 
 const LINE_END: &[u8] = b"\r\n";
 /// If an error contains this text, the command may still take effect.
-const MAY_BE_APPLIED: &str = "may be applied";
+pub(crate) const MAY_BE_APPLIED: &str = "may be applied";
 
 /// A command or a transaction.
 pub(crate) struct RedisRequest {

@@ -18,7 +18,7 @@ use crate::{
     options::Options,
     recorder::Recorder,
     task::begin,
-    turnover, updates,
+    transactions, turnover, updates,
     workload::Client,
     world::{HostId, HostState, Nanos, World, clock::EPOCH_MILLIS, nanos},
 };
@@ -119,11 +119,12 @@ async fn phases(cluster: &Cluster) {
     let (healed, on_healed) = oneshot::channel();
     let notified = (cluster.options().load.tracking_clients > 0)
         .then(|| begin(cluster, notifications::run(cluster.clone(), on_healed)));
-    disturb(cluster).await;
+    let transactions = transactions::Workload::new(cluster);
+    disturb(cluster, transactions.clone()).await;
     drop(healed);
     let nodes = cluster.running().into_iter().map(u32::from).collect();
     cluster.recorder().mark(Event::Healed { nodes });
-    converge(cluster).await;
+    converge(cluster, transactions).await;
     if let Some(notified) = notified {
         drop(notified.await);
     }
@@ -146,7 +147,7 @@ async fn form(cluster: &Cluster) -> Result<(), String> {
 }
 
 /// Safety phase: clients send requests while faults happen.
-async fn disturb(cluster: &Cluster) {
+async fn disturb(cluster: &Cluster, transactions: Option<transactions::Workload>) {
     let world = cluster.world();
     let until = world.now() + nanos(cluster.options().duration);
     let clients = (0..cluster.options().load.clients).map(u32::from);
@@ -161,6 +162,7 @@ async fn disturb(cluster: &Cluster) {
     if cluster.options().load.flushed > 0 {
         working.push(begin(cluster, keyspace::run(cluster.clone(), until)));
     }
+    working.extend(transactions.map(|it| begin(cluster, it.run(until))));
     let fault_injectors = faults::fault_injectors(cluster).into_iter();
     let fault_injectors: Vec<_> = fault_injectors
         .map(|it| begin(cluster, it.run(until)))
@@ -187,7 +189,7 @@ async fn disturb(cluster: &Cluster) {
 }
 
 /// Liveness phase: all faults have ended, so the cluster must recover.
-async fn converge(cluster: &Cluster) {
+async fn converge(cluster: &Cluster, transactions: Option<transactions::Workload>) {
     let world = cluster.world();
     let healed = world.now();
     let well = cluster
@@ -209,6 +211,9 @@ async fn converge(cluster: &Cluster) {
     for time in AGREE_TIMES {
         world.sleep_until(healed + nanos(time)).await;
         cluster.note_membership();
+    }
+    if let Some(transactions) = transactions {
+        transactions.finish().await;
     }
     cluster.note_usage();
     for index in cluster.running() {

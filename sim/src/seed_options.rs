@@ -90,6 +90,7 @@ impl Options {
         } else {
             // These clients judge their own replies, and do not know what was synced.
             (options.load.flushed, options.load.tracking_clients) = (0, 0);
+            options.load.transactions = 0;
         }
         options
     }
@@ -139,6 +140,7 @@ impl Options {
         load.flushed = flushed(seed);
         load.redis = redis(seed);
         load.tracking_clients = tracking_clients(seed);
+        (load.transactions, topology.lease_percent) = transactions(seed);
         load.updated_keys = updates::keys_for(duration);
         let succession = succession(seed, &topology, &faults);
         if succession.is_some() {
@@ -323,6 +325,15 @@ fn redis(seed: u64) -> u32 {
 fn tracking_clients(seed: u64) -> u16 {
     let mut rng = option_rng(seed, *b"tracking");
     if rng.random_bool(0.4) { 4 } else { 0 }
+}
+
+/// Draws the requests per second on groups of keys, which is 0 in most runs, and `lease_percent`.
+fn transactions(seed: u64) -> (u32, Option<u32>) {
+    let mut rng = option_rng(seed, *b"transact");
+    match rng.random_bool(0.4) {
+        true => (20, rng.random_bool(0.5).then(|| rng.random_range(1..10))),
+        false => (0, None),
+    }
 }
 
 /// Interval at which new nodes replace old ones. `None` in most runs. Always `None` unless `faults` includes joins and

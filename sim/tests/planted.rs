@@ -4,8 +4,13 @@
 //! covers all.
 
 use clap::ValueEnum as _;
+use shard_cache::config::Isolation;
 use shard_cache_sim::{
-    cli::mutants::{MutantResult, try_bug},
+    check::Invariant,
+    cli::{
+        judged::JudgedRun,
+        mutants::{MutantResult, try_bug},
+    },
     known_bugs,
     plant::PlantedBug,
 };
@@ -26,4 +31,17 @@ fn each_planted_bug_has_a_known_run() {
     for plant in PlantedBug::value_variants() {
         assert!(known_bugs::options(*plant).is_some(), "{plant}");
     }
+}
+
+#[test]
+fn commands_that_change_keys_one_by_one_are_not_serializable() {
+    let mut options = known_bugs::options(PlantedBug::NoSecondRead).expect("a known run");
+    options.topology.isolation = Some(Isolation::PerKey);
+    options.duration /= 6;
+    options.given.iter_mut().for_each(|it| it.plan.clear());
+    let violated = JudgedRun::run(options, false).report.violated;
+    assert_eq!(
+        Vec::from_iter(violated.into_keys()),
+        [Invariant::Serializable]
+    );
 }

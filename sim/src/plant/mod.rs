@@ -6,6 +6,7 @@
 //! `crate::known_bugs` has a run that reveals the bug.
 //!
 //! - `wire`: messages from peers and the replies to them, including those of atomic updates
+//! - `transactions`: the same for transactions
 //! - `slots`: replies about slots
 //! - `marks`: what an owner does when it is sealed
 //! - this file: the node's settings and boot id. `crate::disk` has the bug that concerns the disk, and
@@ -14,6 +15,7 @@
 pub(crate) mod log;
 pub(crate) mod marks;
 pub(crate) mod slots;
+pub(crate) mod transactions;
 pub(crate) mod wire;
 
 use std::{fmt, time::Duration};
@@ -132,6 +134,24 @@ pub enum PlantedBug {
     OutdatedKept,
     /// If a read finds no value, the node reports a conditional update as not applied, and stores no tombstone.
     MissTrusted,
+    /// A transaction does not check that its keys still have its intents before it commits.
+    IntentsNotValidated,
+    /// A transaction checks the keys that it only reads before it has stored its intents.
+    ReadsValidatedEarly,
+    /// A read returns the old value of an intent.
+    PendingIntentRead,
+    /// A node rolls an intent back without storing the decision to abort.
+    RollbackUndecided,
+    /// A request that fails to resolve an intent uses the value from the intent, instead of starting again.
+    NoRestart,
+    /// A transaction that only reads does not check the versions of its keys.
+    NoSecondRead,
+    /// A transaction commits although another node has aborted it.
+    CommitUnconditional,
+    /// Resolving an intent overwrites a write that has replaced the intent.
+    ResolveUnconditional,
+    /// A decision record serves the next transaction while intents of a committed one remain.
+    DecisionReusedEarly,
     /// A node does not notice that its machine has lost power, and keeps its boot id.
     PowerLossIgnored,
     /// A node does not tell its peers that it is a successor.
@@ -196,6 +216,15 @@ impl PlantedBug {
             | Self::MissTrusted
             | Self::WatchForgotten
             | Self::AbortedExecApplied => Invariant::Linearizable,
+            Self::IntentsNotValidated
+            | Self::ReadsValidatedEarly
+            | Self::PendingIntentRead
+            | Self::RollbackUndecided
+            | Self::NoRestart
+            | Self::NoSecondRead
+            | Self::CommitUnconditional
+            | Self::ResolveUnconditional
+            | Self::DecisionReusedEarly => Invariant::Serializable,
             Self::FlushForgotten => Invariant::FlushFinal,
             Self::KeysLeftOut => Invariant::ScanComplete,
         }
@@ -214,6 +243,11 @@ impl PlantedBug {
     /// Whether only runs with little room for tombstones, ghosts or values can reveal the bug.
     pub fn needs_scarcity(self) -> bool {
         (Self::FloorRaised..=Self::MissTrusted).contains(&self)
+    }
+
+    /// Whether only runs with transactions can reveal the bug.
+    pub fn needs_transactions(self) -> bool {
+        self.invariant() == Invariant::Serializable
     }
 
     /// The start count from which the simulator derives a node's boot id. `life` is the real number of starts. With the

@@ -149,6 +149,11 @@ fn topology(topology: &Topology, found: &mut Errors) {
         format!("{slots} is not a power of two from 16 to 32768")
     });
     found.within("hedge_share", topology.hedge_share, 0.0..=1.0);
+    found.within(
+        "lease_percent",
+        topology.lease_percent.unwrap_or(100),
+        1..=100,
+    );
     found.within("queue_bytes", topology.queue_bytes, 1024..=1 << 40);
     let (stall, least) = (topology.stall_timeout, Span(Duration::from_millis(1)));
     found.unless(stall >= least, "stall_timeout", || {
@@ -172,6 +177,7 @@ fn load(load: &Load, found: &mut Errors) {
     found.within("updated_keys", load.updated_keys, 1..=1_000);
     found.within("flushed", load.flushed, 0..=1_000);
     found.within("tracking_clients", load.tracking_clients, 0..=100);
+    found.within("transactions", load.transactions, 0..=1_000);
     found.within("value_bytes", load.value_bytes, 8..=1 << 20);
     let deadlines = Span(Duration::from_millis(10))..=Span(Duration::from_secs(60));
     found.within("deadline", load.deadline, deadlines);

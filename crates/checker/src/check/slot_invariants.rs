@@ -1,5 +1,5 @@
-//! The invariants of slot reconfiguration, flushes and scans. The simulator checks them (`sim/src/invariants`,
-//! `sim/src/keyspace.rs`) and records violations as [`Event::Broken`].
+//! The invariants of slot reconfiguration, flushes, scans and transactions. The simulator checks them
+//! (`sim/src/invariants`, `sim/src/keyspace.rs`, `sim/src/transactions`) and records violations as [`Event::Broken`].
 //!
 //! **Violation**: the history contains such an event.
 //!

@@ -29,6 +29,8 @@ pub enum Guarantee {
     G10,
     /// A scan includes every key that existed throughout.
     G11,
+    /// Transactions are strictly serializable, and take effect completely or not at all.
+    G12,
     /// Requirements without a number: reads return only written values, resources are bounded, members agree, and
     /// owners change by the rules of `docs/internals/slots.md`.
     Basic,
@@ -37,9 +39,9 @@ pub enum Guarantee {
 /// An invariant.
 ///
 /// `crates/checker/src/check` checks most invariants in a history, with one module for each. The first comment of a
-/// module says exactly what violates the invariant, and which exceptions apply. Five invariants need data that
+/// module says exactly what violates the invariant, and which exceptions apply. Six invariants need data that
 /// histories lack, so the simulator checks them while it runs. `sim/src/invariants` checks the three about slot
-/// configurations, and `sim/src/keyspace.rs` checks the two about flushes and scans.
+/// configurations, `sim/src/keyspace.rs` the two about flushes and scans, and `sim/src/transactions` the last one.
 ///
 /// An *owner* of a key is a node that stores it. A *configuration* is a numbered list of the owners of a slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -81,11 +83,13 @@ pub enum Invariant {
     FlushFinal,
     /// A scan includes every key that existed throughout the scan.
     ScanComplete,
+    /// The transactions and other requests on a group of keys have a serial order that agrees with real time.
+    Serializable,
 }
 
 impl Invariant {
     /// All invariants, in the order of reports.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::NoInvention,
         Self::Durability,
         Self::Convergence,
@@ -103,6 +107,7 @@ impl Invariant {
         Self::Linearizable,
         Self::FlushFinal,
         Self::ScanComplete,
+        Self::Serializable,
     ];
 
     pub const fn guarantee(self) -> Guarantee {
@@ -118,6 +123,7 @@ impl Invariant {
             Self::Linearizable => Guarantee::G9,
             Self::FlushFinal => Guarantee::G10,
             Self::ScanComplete => Guarantee::G11,
+            Self::Serializable => Guarantee::G12,
             Self::NoInvention
             | Self::BoundedResources
             | Self::MembershipAgreement

@@ -27,7 +27,7 @@ pub(super) struct Unsynced {
     owners: Vec<RingMember>,
 }
 
-/// A violated guarantee. `docs/consistency.md` defines the guarantees G1 to G11.
+/// A violated guarantee. `docs/consistency.md` defines the guarantees G1 to G12.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Violation {
     /// G5: the version of an acknowledged write is not higher than one that was acknowledged or read before the write

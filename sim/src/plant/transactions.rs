@@ -1,0 +1,277 @@
+//! Planted bugs in transactions. Each is a mistake of a coordinator. The owners have the same effect by changing the
+//! operations on one link, and their replies.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use shard_cache::{
+    intent::{Decision, Intent, Outcome as Decided},
+    key::{Database, Slot},
+    peer::PeerParts,
+    store::Record,
+};
+use shard_cache_proto::peer::{self, operation::Kind, reply::Outcome};
+
+use super::{
+    PlantedBug,
+    wire::{answer_read, claim_stored, look_up},
+};
+
+/// What an owner remembers of the operations on one link.
+#[derive(Default)]
+pub(crate) struct LinkMemory {
+    /// The record with which to answer the next read of each key. `None` is a miss.
+    answers: BTreeMap<Bytes, Option<peer::Record>>,
+    /// The keys whose next write resolves an intent.
+    resolving: BTreeSet<Bytes>,
+}
+
+/// An operation on a key as the peer has sent it, and what the owner held before.
+struct Received {
+    sender: u64,
+    slot: Slot,
+    key: Bytes,
+    kind: Kind,
+    held: Option<Record>,
+}
+
+impl Received {
+    /// Whether the sender has created the decision record. `None` for other keys.
+    fn is_from_creator(&self) -> Option<bool> {
+        Database::is_decision(&self.key).then(|| self.key.ends_with(&self.sender.to_le_bytes()))
+    }
+
+    fn intent(&self) -> Option<Intent<'_>> {
+        Intent::of(self.held.as_ref()?.value()?)
+    }
+
+    fn is_own_intent(&self) -> bool {
+        self.intent()
+            .is_some_and(|it| it.id.record.writer == self.sender)
+    }
+
+    /// The stored decision record with a changed decision.
+    fn with_decision(&self, change: impl FnOnce(Decision) -> Option<Decision>) -> Option<Record> {
+        let held = self.held.as_ref()?;
+        let decision = change(Decision::decode(held.value()?)?)?;
+        Some(Record::of_content(
+            held.version,
+            Some((decision.encode(), held.expires_at)),
+        ))
+    }
+}
+
+impl LinkMemory {
+    /// Executes a batch of operations with the bug. Appends the replies to `ready`.
+    pub(crate) fn handle_batch(
+        &mut self,
+        plant: PlantedBug,
+        parts: &PeerParts,
+        mut batch: peer::Batch,
+        ready: &mut VecDeque<peer::ReplyBatch>,
+    ) {
+        let mut all = BTreeMap::new();
+        for operation in &mut batch.operations {
+            let key = match &operation.kind {
+                Some(Kind::Read(read)) => read.key.clone(),
+                Some(Kind::Write(write) | Kind::LargeWrite(write)) => write.key.clone(),
+                _ => continue,
+            };
+            let (Some(kind), Ok(slot)) =
+                (&mut operation.kind, u16::try_from(operation.slot).map(Slot))
+            else {
+                continue;
+            };
+            let received = Received {
+                sender: batch.sender,
+                slot,
+                held: look_up(parts, slot, &key),
+                key,
+                kind: kind.clone(),
+            };
+            self.change_operation(plant, &received, kind);
+            all.insert(operation.token, received);
+        }
+        parts.handle_batch(batch, ready);
+        for reply in ready.iter_mut().flat_map(|batch| &mut batch.replies) {
+            let Some(received) = all.remove(&reply.token) else {
+                continue;
+            };
+            match &received.kind {
+                Kind::Read(read) if received.is_from_creator().is_some() => {
+                    change_decision(plant, &received, read, reply);
+                }
+                Kind::Read(read) => self.change_read(plant, &received, read, reply),
+                Kind::Write(write) | Kind::LargeWrite(write) => {
+                    self.change_write(plant, parts, &received, write, reply);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn change_operation(&mut self, plant: PlantedBug, received: &Received, kind: &mut Kind) {
+        let is_abort =
+            plant == PlantedBug::RollbackUndecided && received.is_from_creator() == Some(false);
+        match kind {
+            Kind::Read(read) if is_abort => read.ballot = None,
+            Kind::Write(write) if is_abort => {
+                let key = write.key.clone();
+                *kind = Kind::Read(peer::Read {
+                    key,
+                    ..peer::Read::default()
+                });
+            }
+            Kind::Write(peer::Write {
+                record: Some(record),
+                update: true,
+                ..
+            }) if plant == PlantedBug::ResolveUnconditional
+                && self.resolving.remove(&received.key) =>
+            {
+                let above = received
+                    .held
+                    .as_ref()
+                    .map_or(0, |it| it.version.stamp.raw() + 1);
+                record.stamp = record.stamp.max(above);
+            }
+            _ => {}
+        }
+    }
+
+    fn change_read(
+        &mut self,
+        plant: PlantedBug,
+        received: &Received,
+        read: &peer::Read,
+        reply: &mut peer::Reply,
+    ) {
+        let (key, is_prepare) = (&received.key, read.ballot.is_some());
+        let is_answer = matches!(reply.outcome(), Outcome::Ok | Outcome::Miss);
+        let is_plain = !is_prepare && read.lease_holder.is_none();
+        let (is_first, is_second) = match plant {
+            PlantedBug::IntentsNotValidated => (false, is_prepare && read.version_only),
+            PlantedBug::ReadsValidatedEarly => {
+                (!is_plain && !read.releases_lease, read.releases_lease)
+            }
+
+            PlantedBug::NoRestart => (false, true),
+            _ => (false, false),
+        };
+        if is_first && is_answer {
+            let record = reply
+                .record
+                .clone()
+                .map(|it| with_outcome(it, reply.outcome()));
+            self.answers.insert(key.clone(), record);
+        } else if is_second && let Some(record) = self.answers.remove(key) {
+            if is_answer || !is_prepare {
+                answer_with(reply, record, read.version_only);
+            }
+            return;
+        }
+        match (plant, received.intent(), &received.held) {
+            (PlantedBug::PendingIntentRead, Some(intent), Some(held)) if is_plain => {
+                let old = Record::of_content(held.version, intent.resolved(Decided::Aborted));
+                answer_read(reply, Some(old), read.version_only);
+            }
+            (PlantedBug::NoRestart, Some(_), _)
+                if is_prepare && is_answer && !received.is_own_intent() =>
+            {
+                self.resolving.insert(key.clone());
+            }
+            (PlantedBug::ResolveUnconditional, ..) if is_prepare && received.is_own_intent() => {
+                self.resolving.insert(key.clone());
+            }
+            (PlantedBug::NoRestart | PlantedBug::ResolveUnconditional, ..) if is_prepare => {
+                self.resolving.remove(key);
+            }
+            _ => {}
+        }
+    }
+
+    fn change_write(
+        &mut self,
+        plant: PlantedBug,
+        parts: &PeerParts,
+        received: &Received,
+        write: &peer::Write,
+        reply: &mut peer::Reply,
+    ) {
+        let key = &received.key;
+        let is_refused = matches!(reply.outcome(), Outcome::Newer | Outcome::Promised);
+        match plant {
+            PlantedBug::RollbackUndecided if received.is_from_creator() == Some(false) => {
+                claim_stored(reply)
+            }
+            PlantedBug::IntentsNotValidated => {
+                let is_intent = look_up(parts, received.slot, key).is_some_and(|it| it.is_intent());
+                match is_intent && reply.outcome() == Outcome::Ok {
+                    true => self.answers.insert(key.clone(), write.record.clone()),
+                    false => self.answers.remove(key),
+                };
+            }
+            PlantedBug::NoRestart if write.update && self.resolving.remove(key) && is_refused => {
+                self.answers.insert(key.clone(), write.record.clone());
+                claim_stored(reply);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Changes the reply to a read of a decision record.
+fn change_decision(
+    plant: PlantedBug,
+    received: &Received,
+    read: &peer::Read,
+    reply: &mut peer::Reply,
+) {
+    let is_plain = read.ballot.is_none() && reply.outcome() == Outcome::Ok;
+    let (record, later) = match (plant, received.is_from_creator()) {
+        (PlantedBug::RollbackUndecided, Some(false)) => (received.held.clone(), 0),
+        (PlantedBug::CommitUnconditional, Some(true)) if is_plain => {
+            let commit = |it: Decision| {
+                (!it.is_committed).then_some(Decision {
+                    is_committed: true,
+                    ..it
+                })
+            };
+            (received.with_decision(commit), 1)
+        }
+        (PlantedBug::DecisionReusedEarly, Some(false)) if is_plain => {
+            let next = |it: Decision| {
+                it.is_committed.then_some(Decision {
+                    number: it.number + 1,
+                    is_committed: false,
+                })
+            };
+            (received.with_decision(next), 0)
+        }
+        _ => (None, 0),
+    };
+    if record.is_some() {
+        answer_read(reply, record, read.version_only);
+        reply.record.iter_mut().for_each(|it| it.stamp += later);
+    }
+}
+
+/// A miss has the version of its tombstone in the same form as a hit without its value. This tells them apart.
+fn with_outcome(mut record: peer::Record, outcome: Outcome) -> peer::Record {
+    if outcome == Outcome::Miss {
+        record.set_kind(peer::record::Kind::Tombstone);
+    }
+    record
+}
+
+fn answer_with(reply: &mut peer::Reply, record: Option<peer::Record>, version_only: bool) {
+    let is_value = record
+        .as_ref()
+        .is_some_and(|it| it.kind() != peer::record::Kind::Tombstone);
+    reply.set_outcome(if is_value { Outcome::Ok } else { Outcome::Miss });
+    (reply.record, reply.function_reply, reply.full) = (record, Bytes::new(), true);
+    if let Some(record) = reply.record.as_mut().filter(|_| version_only || !is_value) {
+        record.set_kind(peer::record::Kind::VersionOnly);
+        record.value.clear();
+    }
+}
