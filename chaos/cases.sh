@@ -16,11 +16,11 @@
 
 ALL=(kill kill-at-once flap kills kill-all pause-short pause-long pause-all disconnect split even-split deaf mute one-link udp-only
     tcp-only loss rate mtu delay reorder duplicate corrupt starve memory descriptors restart rolling-restart scale pods pods-full
-    seed-gone move stranger junk churn idle overload hot-key hints-overflow collector-gone)
+    seed-gone move stranger junk churn idle overload hot-key hints-overflow collector-gone bank)
 
 # Cases that a soak test excludes: they need special settings, take too long, or leave the cluster in a state that other
 # cases do not support. For example, after the case move, `disconnect` would give a running node a new address.
-readonly NOT_FOR_SOAK=(disconnect kills kill-all scale pods pods-full memory descriptors hints-overflow collector-gone)
+readonly NOT_FOR_SOAK=(disconnect kills kill-all scale pods pods-full memory descriptors hints-overflow collector-gone bank)
 
 # Default time limits for recovery after the end of a fault.
 readonly RECOVERY_LIMITS=(--members-within 6s --ring-within 10s)
@@ -411,4 +411,19 @@ case_collector_gone() {
     settings=('OTEL_EXPORTER_OTLP_ENDPOINT: http://192.0.2.1:4317' 'OTEL_TRACES_SAMPLER: always_on')
     faults=("$(fault 'kill node2' kill.sh 2 --for 15)")
     options+=(--known-within 7s --first-try-min 0.999)
+}
+
+case_bank() {
+    title="Bank transfers during kills and partitions"
+    catalogue="2, 8"
+    what="Clients of five nodes transfer amounts between 20 accounts, with scripts and MULTI. One node is killed and restarted
+repeatedly. Then a partition separates two nodes from the others, and at last one node is paused."
+    expect="Every read of all accounts has the same total. No acknowledged transfer is lost, and no refused one is applied."
+    nodes=5
+    faults=(
+        "$(fault 'node2 killed and restarted' flap.sh 2 --down 1 --up 4 --for 20)"
+        "$(fault 'cut 2 from 3' partition.sh 4 --from 1 --from 2 --from 3 --for 15) & $(fault_command partition.sh 5 --from 1 --from 2 --from 3 --for 15); wait"
+        "$(fault 'node1 paused' pause.sh 1 --for 3)"
+    )
+    options+=(--transfers)
 }

@@ -75,6 +75,10 @@ pub(crate) struct Arguments {
     /// outdated fencing token may be accepted. Every node must support atomic updates.
     #[arg(long, conflicts_with_all = ["wipes", "judge"])]
     pub(crate) updates: bool,
+    /// Also transfer amounts between accounts, with Redis scripts and transactions. The total must never change, and no
+    /// acknowledged transfer may be lost.
+    #[arg(long, conflicts_with_all = ["wipes", "judge"])]
+    pub(crate) transfers: bool,
     /// Delete all keys at the end, so that the nodes can be used for any number of further runs.
     #[arg(long)]
     pub(crate) remove: bool,

@@ -7,6 +7,7 @@
 //!               ├──► load, updates ─► session ─► recorder ─► history ─► verdict, timings ─► report
 //!               ├──► cluster (do the nodes agree? are hints pending?), views (members that each node sees)
 //!               └──► audit (every key, at every node)
+//! arguments ─► bank (transfers beside a run) ─► verdict
 //! processes ─► nodes, load, updates, audit, verdict, report
 //! figures ─► nodes, load
 //! soak ─► nodes
@@ -22,6 +23,7 @@
 
 mod arguments;
 mod audit;
+mod bank;
 mod cluster;
 mod fault;
 mod figures;
@@ -49,12 +51,14 @@ use std::{
 
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
+use futures_util::future::OptionFuture;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    arguments::Arguments, figures::FigureArguments, history::History, processes::ProcessArguments,
-    run::StartError, soak::SoakArguments, tries::RetryCounts, verdict::Verdict,
+    arguments::Arguments, bank::Bank, figures::FigureArguments, history::History,
+    processes::ProcessArguments, run::StartError, soak::SoakArguments, tries::RetryCounts,
+    verdict::Verdict,
 };
 
 const PASSED: u8 = 0;
@@ -131,11 +135,26 @@ async fn main() -> ExitCode {
 }
 
 async fn check(arguments: &Arguments, cancelled: &CancellationToken) -> Result<u8, StartError> {
+    let mut books = None;
     let history = match &arguments.judge {
         Some(path) => run::load_history(path)?,
         None => {
             let name = name_of_run()?;
-            interruptible(run::run(arguments, &name, cancelled), cancelled).await?
+            let (bank, ended) = (
+                Bank {
+                    nodes: &arguments.nodes,
+                    run: &name,
+                },
+                CancellationToken::new(),
+            );
+            let run = async {
+                let _ends_transfers = ended.drop_guard_ref();
+                interruptible(run::run(arguments, &name, cancelled), cancelled).await
+            };
+            let transfers = OptionFuture::from(arguments.transfers.then(|| bank.run(&ended)));
+            let history;
+            (history, books) = tokio::join!(run, transfers);
+            history?
         }
     };
     let mut verdict = verdict::judge(&history, arguments.min_acked, arguments.min_during);
@@ -145,6 +164,9 @@ async fn check(arguments: &Arguments, cancelled: &CancellationToken) -> Result<u
     if arguments.retry_elsewhere && left > 0 {
         let broken = format!("{left} requests also failed when retried at another node");
         verdict.broken.push(broken);
+    }
+    if let Some(books) = books {
+        println!("{}", books.judge(&mut verdict));
     }
     print!("{}", report::render(&history, &verdict));
     if let Some(path) = &arguments.report {
