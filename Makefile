@@ -206,7 +206,8 @@ sim-blackouts: ## Like `sim-disks`, and several machines lose power at once
 
 LOAD ?=
 bench-load: build ## Compare clusters with redis, memcached, etcd and a minimal server, and write bench/RESULTS.md (LOAD="--quick")
-	$(CARGO) run --release --locked --package shard-cache-bench-load --bin shard-cache-bench-load -- $(LOAD)
+	$(CARGO) run --release --locked --package shard-cache-bench-load --bin shard-cache-bench-load -- \
+		$$(before=$$(bench/before) && echo "--before $$before") $(LOAD)
 
 NODES ?= 1000
 sim-scale: ## Simulate membership with a thousand nodes (NODES=250), and update the table in sim/scale.md

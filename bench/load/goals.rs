@@ -3,7 +3,10 @@
 
 use serde::Serialize;
 
-use crate::results::{Metric, Results, median};
+use crate::{
+    results::{Metric, Results, median},
+    transactions,
+};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Goal {
@@ -14,7 +17,7 @@ pub(crate) enum Goal {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Source {
+pub(crate) enum Source {
     /// A metric of the first row divided by a metric of the second row. The strings are row ids. Each row is measured
     /// several times, and the result is the median quotient of these repetitions.
     Rows((&'static str, Metric), (&'static str, Metric)),
@@ -26,13 +29,15 @@ enum Source {
     Throughput(&'static str),
     /// The result with this name, from a measurement that is not a row.
     Single(&'static str),
+    /// Like `Single`, with a result for each repetition.
+    Repeated(&'static str),
 }
 
-struct Ratio {
-    name: &'static str,
-    shape: &'static str,
-    goal: Goal,
-    source: Source,
+pub(crate) struct Ratio {
+    pub(crate) name: &'static str,
+    pub(crate) shape: &'static str,
+    pub(crate) goal: Goal,
+    pub(crate) source: Source,
 }
 
 /// The result of a ratio, or the reason why it was not measured.
@@ -393,7 +398,8 @@ const RATIOS: [Ratio; 47] = [
 ];
 
 pub(crate) fn judge(results: &Results) -> Vec<Outcome> {
-    RATIOS.iter().map(|ratio| ratio.judge(results)).collect()
+    let all = RATIOS.into_iter().chain(transactions::ratios());
+    all.map(|ratio| ratio.judge(results)).collect()
 }
 
 impl Ratio {
@@ -425,6 +431,10 @@ impl Ratio {
                 let figures: Option<Vec<f64>> =
                     samples.map(|one| Some(one.as_ref()?.throughput)).collect();
                 figures.unwrap_or_default()
+            }
+            Source::Repeated(name) => {
+                missing = results.missing.get(name).cloned();
+                results.repeated.get(name).cloned().unwrap_or_default()
             }
             Source::Single(name) => {
                 missing = results.missing.get(name).cloned();
@@ -560,7 +570,7 @@ mod tests {
             let rows = match ratio.source {
                 Source::Rows((over, _), (under, _)) => vec![over, under],
                 Source::Targets(row) | Source::Throughput(row) => vec![row],
-                Source::Single(_) => continue,
+                Source::Single(_) | Source::Repeated(_) => continue,
             };
             for row in rows {
                 assert!(ids.iter().any(|id| id == row), "{}: {row}", ratio.name);

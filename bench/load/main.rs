@@ -25,6 +25,7 @@ mod results;
 mod rows;
 mod subscribers;
 mod systems;
+mod transactions;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -75,6 +76,9 @@ struct Measure {
     /// The binary to measure.
     #[arg(long, default_value = "./shard-cache")]
     binary: PathBuf,
+    /// The binary that `transactions` compares with. `bench/before` builds it.
+    #[arg(long)]
+    before: Option<PathBuf>,
     /// Number of measurements of each row.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     repetitions: u16,
@@ -84,7 +88,7 @@ struct Measure {
     /// Measure only rows whose names contain one of these strings, such as `cluster set`. `commands` selects the rows
     /// with Redis commands other than GET and SET, and `publish` those with PUBLISH. The other measurements are
     /// `memory`, `disturbed` (one slow or lost node), `lookup` (finding a key's owners), `observed` (cost of traces and
-    /// scrapes) and `wrk` (HTTP).
+    /// scrapes), `transactions` (or a part of the name of one of its ratios) and `wrk` (HTTP).
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Short test run: two short repetitions with fewer keys.
@@ -216,6 +220,13 @@ async fn measure(arguments: &Measure) -> Result<()> {
     let mut results = Results::default();
     let commands = measure_rows(arguments, &testbed, effort, &mut results).await;
     measure_figures(arguments, &testbed, &mut results).await;
+    let effort_of_transactions = transactions::Effort {
+        before: arguments.before.as_deref(),
+        repetitions: arguments.repetitions(),
+        duration: effort.duration,
+    };
+    let is_wanted = |name: &str| arguments.wants("transactions") || arguments.wants(name);
+    transactions::measure(&testbed, &effort_of_transactions, is_wanted, &mut results).await;
     let ratios = goals::judge(&results);
     render::Document {
         machine,

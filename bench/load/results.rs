@@ -67,6 +67,8 @@ pub(crate) struct Results {
     pub(crate) missing: BTreeMap<String, String>,
     /// Results of measurements that are not rows (such as memory per entry), by name.
     pub(crate) single: BTreeMap<&'static str, f64>,
+    /// The same for measurements with a result for each repetition.
+    pub(crate) repeated: BTreeMap<&'static str, Vec<f64>>,
 }
 
 impl Results {
@@ -86,6 +88,13 @@ impl Results {
                 let reason = format!("{error:#}").replace(['\n', '|'], " ");
                 self.missing.insert(name.to_owned(), reason);
             }
+        }
+    }
+
+    pub(crate) fn note_repeated(&mut self, name: &'static str, measured: Result<Vec<f64>>) {
+        match measured {
+            Ok(values) => _ = self.repeated.insert(name, values),
+            Err(error) => self.note(name, Err(error)),
         }
     }
 

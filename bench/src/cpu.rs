@@ -58,7 +58,7 @@ pub(crate) fn snapshot(servers: &[Server]) -> Snapshot {
         client: own_time(),
         servers: servers
             .iter()
-            .filter_map(|server| Some((server.pid, time_of(server.pid)?)))
+            .filter_map(|server| Some((server.pid, cpu_time_of(server.pid)?)))
             .collect(),
     }
 }
@@ -93,7 +93,8 @@ fn own_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
-fn time_of(pid: u32) -> Option<Duration> {
+/// The CPU time that a process has used so far.
+pub fn cpu_time_of(pid: u32) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let ticks = ticks(&stat)?;
     let per_second = rustix::param::clock_ticks_per_second().max(1);

@@ -43,6 +43,7 @@ mod wire;
 mod worker;
 mod workload;
 
+pub use cpu::cpu_time_of;
 pub use credentials::Credentials;
 pub use error::{BenchError, PlanError};
 pub use plan::{Distribution, Generator, LoadLoop, Mix, Plan, SizeRange, System, VALUE_BYTES_MAX};

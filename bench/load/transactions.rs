@@ -1,0 +1,375 @@
+//! Measures transactions, and what they cost other commands, against the last build without atomic transactions.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use futures_util::future::{join, try_join_all};
+use redis::{AsyncConnectionConfig, Pipeline, Value, aio::MultiplexedConnection};
+use rustix::process::Signal;
+use shard_cache_bench::cpu_time_of;
+use tokio::time::sleep;
+
+use crate::{
+    goals::{Goal, Ratio, Source},
+    results::Results,
+    systems::{System, Testbed},
+};
+
+const ERRORS: &str = "error replies to all loads of `transactions`";
+const READABLE: &str = "seconds until the keys of a killed coordinator are readable";
+
+/// The two sides of a comparison take turns of this length, so that both meet the same load on the machine.
+const TURN: Duration = Duration::from_millis(250);
+/// Number of keys that each client chooses from, unless clients share their keys.
+const KEYS: usize = 5000;
+/// Number of commands in a pipeline.
+const PIPELINE: usize = 16;
+const TIMEOUT: Duration = Duration::from_secs(20);
+const VALUE: &[u8] = &[b'v'; 100];
+const TRANSFER: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])";
+
+/// What a client sends, before it waits for the replies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Load {
+    Set,
+    Get,
+    Incr,
+    Mget,
+    Script,
+    Exec,
+    Mset,
+    MixedWrites,
+    /// The script, with the same two keys for all clients.
+    SameKeys,
+    /// The script, with one key of the client's own and one that all share.
+    HotKey,
+}
+
+impl Load {
+    fn commands(self, client: usize, round: usize) -> Pipeline {
+        let key = |kind: &str, index: usize| key(kind, client, round, index);
+        let mut all = redis::pipe();
+        let mut transfer =
+            |from: String, to: String| _ = all.cmd("EVAL").arg(TRANSFER).arg(2).arg(from).arg(to);
+        match self {
+            Self::Script => transfer(key("number", 0), key("number", 1)),
+            Self::SameKeys => transfer("one".to_owned(), "other".to_owned()),
+            Self::HotKey => transfer(format!("own:{client}"), "hot".to_owned()),
+            Self::Set => (0..PIPELINE).for_each(|index| _ = all.set(key("text", index), VALUE)),
+            Self::Get => (0..PIPELINE).for_each(|index| _ = all.get(key("text", index))),
+            Self::Incr => (0..PIPELINE).for_each(|index| _ = all.incr(key("number", index), 1)),
+            Self::Mget => _ = all.mget(Vec::from_iter((0..10).map(|index| key("text", index)))),
+            Self::Mset => {
+                _ = all.mset(&Vec::from_iter(
+                    (0..10).map(|index| (key("text", index), VALUE)),
+                ))
+            }
+            Self::Exec => {
+                _ = all
+                    .atomic()
+                    .decr(key("number", 0), 1)
+                    .incr(key("number", 1), 1)
+            }
+            Self::MixedWrites => (0..PIPELINE / 4).for_each(|index| {
+                all.set(key("text", index), VALUE)
+                    .hset(key("hash", index), "field", round);
+                all.sadd(key("set", index), round % 8)
+                    .incr(key("number", index), 1);
+            }),
+        }
+        all
+    }
+
+    const fn shape(self) -> &'static str {
+        match self {
+            Self::Set | Self::Get | Self::Incr => "6 connections, pipelines of 16",
+            Self::Mget | Self::Mset => "6 connections, ten keys of 100 B",
+            Self::Script | Self::Exec => "6 connections, two counters of their own",
+            Self::MixedWrites => "6 connections, pipelines of 16: SET, HSET, SADD and INCR in turn",
+            Self::SameKeys => "a script on the same two counters",
+            Self::HotKey => "a script on one shared counter and one of the client's own",
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Quotient {
+    /// CPU time per request, relative to the earlier build.
+    Cpu,
+    /// Throughput, relative to the earlier build.
+    Throughput,
+    /// Throughput of 30 clients, relative to that of one.
+    Crowd,
+}
+
+/// Name, number of nodes, load, what is compared, and the goal.
+type Comparison = (&'static str, usize, Load, Quotient, Goal);
+
+#[rustfmt::skip]
+const COMPARISONS: [Comparison; 16] = [
+    ("CPU per SET / before transactions", 3, Load::Set, Quotient::Cpu, Goal::AtMost(1.03)),
+    ("CPU per GET / before transactions", 3, Load::Get, Quotient::Cpu, Goal::AtMost(1.03)),
+    ("CPU per INCR / before transactions", 3, Load::Incr, Quotient::Cpu, Goal::AtMost(1.03)),
+    ("CPU per MGET / before transactions", 3, Load::Mget, Quotient::Cpu, Goal::AtMost(1.03)),
+    ("CPU per script / before transactions", 3, Load::Script, Quotient::Cpu, Goal::AtMost(1.5)),
+    ("CPU per EXEC / before transactions", 3, Load::Exec, Quotient::Cpu, Goal::AtMost(3.0)),
+    ("CPU per MSET / before transactions", 3, Load::Mset, Quotient::Cpu, Goal::AtMost(6.0)),
+    ("mixed writes per second / before transactions", 3, Load::MixedWrites, Quotient::Throughput, Goal::AtLeast(0.34)),
+    ("30 clients / 1 client, same keys", 3, Load::SameKeys, Quotient::Crowd, Goal::AtLeast(1.0)),
+    ("30 clients / 1 client, hot key", 3, Load::HotKey, Quotient::Crowd, Goal::AtLeast(1.0)),
+    ("30 clients / 1 client, same keys, 5 nodes", 5, Load::SameKeys, Quotient::Crowd, Goal::AtLeast(1.0)),
+    ("30 clients / 1 client, hot key, 5 nodes", 5, Load::HotKey, Quotient::Crowd, Goal::AtLeast(1.0)),
+    ("CPU per script / before transactions, 1 node", 1, Load::Script, Quotient::Cpu, Goal::AtMost(1.03)),
+    ("CPU per EXEC / before transactions, 1 node", 1, Load::Exec, Quotient::Cpu, Goal::AtMost(1.03)),
+    ("CPU per MSET / before transactions, 1 node", 1, Load::Mset, Quotient::Cpu, Goal::AtMost(1.03)),
+    ("mixed writes per second / before transactions, 1 node", 1, Load::MixedWrites, Quotient::Throughput, Goal::AtLeast(0.97)),
+];
+
+pub(crate) fn ratios() -> impl Iterator<Item = Ratio> {
+    let compared = COMPARISONS.map(|(name, _, load, _, goal)| (name, load.shape(), goal));
+    let others = [
+        (
+            ERRORS,
+            "healthy clusters of 1, 3 and 5 nodes",
+            Goal::AtMost(0.0),
+        ),
+        (
+            READABLE,
+            "10 connections run scripts on one of three nodes, which gets SIGKILL",
+            Goal::AtMost(2.0),
+        ),
+    ];
+    let all = compared.into_iter().chain(others);
+    all.map(|(name, shape, goal)| Ratio {
+        name,
+        shape,
+        goal,
+        source: Source::Repeated(name),
+    })
+}
+
+/// The sums of all turns of one side.
+#[derive(Default)]
+struct Totals {
+    requests: u64,
+    errors: u64,
+    elapsed: Duration,
+    cpu: Duration,
+}
+
+impl Totals {
+    fn per_second_of(&self, time: Duration) -> f64 {
+        self.requests as f64 / time.as_secs_f64()
+    }
+}
+
+/// Clients that are connected to the nodes of a system in turn.
+struct Clients<'a> {
+    system: &'a System,
+    /// Each with the number of its requests so far.
+    connections: Vec<(MultiplexedConnection, usize)>,
+}
+
+impl<'a> Clients<'a> {
+    async fn connect(system: &'a System, endpoints: &[String], count: usize) -> Result<Self> {
+        let (mut connections, config) = (
+            Vec::new(),
+            AsyncConnectionConfig::new().set_response_timeout(Some(TIMEOUT)),
+        );
+        for endpoint in endpoints.iter().cycle().take(count) {
+            let client = redis::Client::open(format!("redis://{endpoint}"))?;
+            connections.push((
+                client
+                    .get_multiplexed_async_connection_with_config(&config)
+                    .await?,
+                0,
+            ));
+        }
+        Ok(Self {
+            system,
+            connections,
+        })
+    }
+
+    fn cpu_time(&self) -> Duration {
+        self.system.pids().into_iter().filter_map(cpu_time_of).sum()
+    }
+
+    /// Sends requests for `time`. Fails if a connection fails.
+    async fn run(&mut self, load: Load, time: Duration, totals: &mut Totals) -> Result<()> {
+        let (began, cpu) = (Instant::now(), self.cpu_time());
+        let clients =
+            self.connections
+                .iter_mut()
+                .enumerate()
+                .map(async |(client, (connection, round))| {
+                    let (mut requests, mut errors) = (0, 0);
+                    while began.elapsed() < time {
+                        *round += 1;
+                        match load
+                            .commands(client, *round)
+                            .query_async::<Value>(connection)
+                            .await
+                        {
+                            Ok(_) => requests += 1,
+                            Err(error) if error.is_io_error() => return Err(error),
+                            Err(_) => errors += 1,
+                        }
+                    }
+                    Ok((requests, errors))
+                });
+        for (requests, errors) in try_join_all(clients).await? {
+            totals.requests += requests;
+            totals.errors += errors;
+        }
+        totals.elapsed += began.elapsed();
+        totals.cpu += self.cpu_time().saturating_sub(cpu);
+        Ok(())
+    }
+}
+
+/// How much to measure, and against what.
+pub(crate) struct Effort<'a> {
+    /// The earlier build.
+    pub(crate) before: Option<&'a Path>,
+    pub(crate) repetitions: usize,
+    /// The time for each side of a comparison in one repetition.
+    pub(crate) duration: Duration,
+}
+
+/// Measures the ratios whose names `is_wanted` accepts.
+pub(crate) async fn measure(
+    testbed: &Testbed<'_>,
+    effort: &Effort<'_>,
+    is_wanted: impl Fn(&str) -> bool,
+    results: &mut Results,
+) {
+    let (mut systems, mut errors) = (BTreeMap::new(), None);
+    for comparison in COMPARISONS.iter().filter(|it| is_wanted(it.0)) {
+        systems.retain(|(nodes, _), _| *nodes == comparison.1);
+        let quotients = compare(
+            testbed,
+            effort,
+            comparison,
+            &mut systems,
+            errors.get_or_insert(0),
+        )
+        .await;
+        results.note_repeated(comparison.0, quotients);
+    }
+    systems.clear();
+    if let Some(errors) = errors {
+        results.note_repeated(ERRORS, Ok(vec![errors as f64]));
+    }
+    if is_wanted(READABLE) {
+        let all = async {
+            let mut seconds = Vec::new();
+            for _ in 0..effort.repetitions {
+                seconds.push(seconds_until_readable(testbed).await?);
+            }
+            Ok(seconds)
+        };
+        results.note_repeated(READABLE, all.await);
+    }
+}
+
+/// Returns one quotient for each repetition. `systems` are those that run, by number of nodes and whether they are of the
+/// earlier build.
+async fn compare(
+    testbed: &Testbed<'_>,
+    effort: &Effort<'_>,
+    &(name, nodes, load, quotient, _): &Comparison,
+    systems: &mut BTreeMap<(usize, bool), System>,
+    errors: &mut u64,
+) -> Result<Vec<f64>> {
+    let sides = match quotient {
+        Quotient::Crowd => [(false, 30), (false, 1)],
+        Quotient::Cpu | Quotient::Throughput => [(false, 6), (true, 6)],
+    };
+    for (is_before, _) in sides {
+        if let Entry::Vacant(entry) = systems.entry((nodes, is_before)) {
+            let binary = match is_before {
+                true => effort.before.context("--before is not given")?.to_owned(),
+                false => testbed.binary.clone(),
+            };
+            let label = format!(
+                "transactions-{nodes}-{}",
+                if is_before { "before" } else { "now" }
+            );
+            entry.insert(
+                Testbed { binary, ..*testbed }
+                    .nodes(&label, nodes, &[])
+                    .await?,
+            );
+        }
+    }
+    let mut clients = Vec::new();
+    for (is_before, count) in sides {
+        let system = &systems[&(nodes, is_before)];
+        let mut side = Clients::connect(system, &system.endpoints, count).await?;
+        side.run(load, effort.duration / 3, &mut Totals::default())
+            .await?;
+        clients.push(side);
+    }
+    let mut quotients = Vec::new();
+    for repetition in 1..=effort.repetitions {
+        let mut totals = [Totals::default(), Totals::default()];
+        while totals[0].elapsed < effort.duration {
+            for (side, totals) in clients.iter_mut().zip(&mut totals) {
+                side.run(load, TURN, totals).await?;
+            }
+        }
+        *errors += totals[0].errors
+            + if quotient == Quotient::Crowd {
+                totals[1].errors
+            } else {
+                0
+            };
+        let [over, under] =
+            totals.map(|it| (it.per_second_of(it.elapsed), 1e6 / it.per_second_of(it.cpu)));
+        eprintln!(
+            "{repetition} {name}: {:.0}/s and {:.0}/s, CPU {:.1} µs and {:.1} µs",
+            over.0, under.0, over.1, under.1
+        );
+        quotients.push(if quotient == Quotient::Cpu {
+            over.1 / under.1
+        } else {
+            over.0 / under.0
+        });
+    }
+    Ok(quotients)
+}
+
+/// Kills a node in the middle of its transactions, and reads their keys through another node.
+async fn seconds_until_readable(testbed: &Testbed<'_>) -> Result<f64> {
+    const CLIENTS: usize = 10;
+    let system = testbed.nodes("coordinator-killed", 3, &[]).await?;
+    let mut writers = Clients::connect(&system, &system.endpoints[2..], CLIENTS).await?;
+    let mut reader = Clients::connect(&system, &system.endpoints, 1).await?;
+    let kill = async {
+        sleep(2 * TURN).await;
+        system.processes[2]
+            .signal(Signal::KILL)
+            .map(|()| Instant::now())
+    };
+    let (written, killed) = join(
+        writers.run(Load::Script, TIMEOUT, &mut Totals::default()),
+        kill,
+    )
+    .await;
+    ensure!(written.is_err(), "the node has survived SIGKILL");
+    let mut last = redis::cmd("MGET");
+    for (client, (_, round)) in writers.connections.iter().enumerate() {
+        last.arg(&[0, 1].map(|index| key("number", client, *round, index)));
+    }
+    last.exec_async(&mut reader.connections[0].0).await?;
+    Ok(killed?.elapsed().as_secs_f64())
+}
+
+fn key(kind: &str, client: usize, round: usize, index: usize) -> String {
+    format!("{kind}:{client}:{}", (round * PIPELINE + index) % KEYS)
+}
