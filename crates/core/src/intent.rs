@@ -18,6 +18,7 @@ use crate::{
 };
 
 const HEADER_BYTES: usize = 42;
+const OUTLINE_BYTES: usize = 19;
 
 /// The flags of a header.
 const HAS_OLD: u8 = 1;
@@ -119,7 +120,8 @@ impl Outline {
     }
 
     pub fn encode(self) -> Bytes {
-        let mut out = vec![self.is_intent.into(), self.is_flat.into(), self.kind as u8];
+        let mut out = Vec::with_capacity(OUTLINE_BYTES);
+        out.extend([self.is_intent.into(), self.is_flat.into(), self.kind as u8]);
         out.put_u64_le(self.expires_at.unwrap_or(0));
         out.put_u64_le(self.memory_bytes);
         out.into()

@@ -146,6 +146,13 @@ impl Workspace {
         self.find(key).unwrap_or_else(|| self.add(key.clone()))
     }
 
+    /// Makes room for this many keys.
+    pub(in crate::resp) fn reserve(&mut self, keys: usize) {
+        self.keys.reserve(keys);
+        self.entries.reserve(keys);
+        self.missing.reserve(keys);
+    }
+
     /// Like [`Self::declare`], for a key that a script has named.
     fn discover(&mut self, key: &Key) -> usize {
         self.find(key).unwrap_or_else(|| {

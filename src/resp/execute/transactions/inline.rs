@@ -33,7 +33,10 @@ impl Route {
             if workspace.len() > KEYS_MAX {
                 return None;
             }
-            for (place, need) in workspace.take_missing() {
+            let missing = workspace.take_missing();
+            let keys = missing.iter().map(|(place, _)| workspace.key(*place));
+            self.guard.coordinator.prefetch(keys);
+            for (place, need) in missing {
                 // As in a cluster, where a transaction on one key is an update.
                 let is_lookup = need != Need::Presence && workspace.len() > 1;
                 let read = owner.read(workspace.key(place), is_lookup)?;

@@ -51,6 +51,9 @@ impl Route {
             limits: self.guard.coordinator.value_limits(),
             caller: first.caller,
         });
+        state
+            .workspace
+            .reserve(first.declared_keys().take(PRELOADED_KEYS_MAX).count());
         let mut request = |key: &Key, need: Option<Need>| {
             let place = state.workspace.declare(key);
             need.into_iter()

@@ -227,10 +227,11 @@ async fn in_waves<I, T, F: Future<Output = Result<T, Setback>>>(
             items.next_if(|_| wave.len() < WAVE_KEYS_MAX && wave_bytes < WAVE_BYTES_MAX)
         {
             wave_bytes += bytes(&item);
-            wave.push(work(item));
+            wave.push(item);
         }
         let first = results.len();
-        results.extend(join_all(wave).await);
+        // The futures are large, so they are created in their final place.
+        results.extend(join_all(wave.into_iter().map(&work)).await);
         if items.peek().is_none() || results[first..].iter().any(Result::is_err) {
             return results;
         }

@@ -1,7 +1,7 @@
 //! The first round of a transaction: it reads the keys, and usually leases them.
 
 use super::{
-    KeyRead, Locking, Need, Observed, Setback, Transaction, all_of, in_waves,
+    KeyRead, Locking, Need, Observed, Setback, Transaction, WAVE_KEYS_MAX, all_of, in_waves,
     key_rounds::{Answer, Round},
 };
 use crate::{
@@ -56,6 +56,8 @@ impl Transaction<'_> {
         let locked = keys.iter().filter(|it| it.2 != Locking::None);
         self.leased.extend(locked.map(|it| it.0.clone()));
         let bytes = |index: &usize| READ_BYTES * usize::from(keys[*index].1 != Need::Presence);
+        self.coordinator
+            .prefetch(keys.iter().take(WAVE_KEYS_MAX).map(|it| &it.0));
         let this = &*self;
         all_of(in_waves(0..keys.len(), bytes, |index| this.read_key(&keys[index])).await)
     }
