@@ -3,6 +3,8 @@
 //! `make test` covers two of the bugs, so it fails at once if the checker no longer finds anything. `make sim-mutants`
 //! covers all.
 
+use std::time::Duration;
+
 use clap::ValueEnum as _;
 use shard_cache::config::Isolation;
 use shard_cache_sim::{
@@ -37,7 +39,7 @@ fn each_planted_bug_has_a_known_run() {
 fn commands_that_change_keys_one_by_one_are_not_serializable() {
     let mut options = known_bugs::options(PlantedBug::NoSecondRead).expect("a known run");
     options.topology.isolation = Some(Isolation::PerKey);
-    options.duration /= 6;
+    options.duration = Duration::from_secs(5);
     options.given.iter_mut().for_each(|it| it.plan.clear());
     let violated = JudgedRun::run(options, false).report.violated;
     assert_eq!(
