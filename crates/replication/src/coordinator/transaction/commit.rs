@@ -153,6 +153,7 @@ impl Transaction<'_> {
             (Ok(()), Some(promise)) => self.store_decision(id, promise).await?,
             _ => Outcome::Aborted,
         };
+        self.is_out_of_memory = validated == Err(Setback::Failed(Unavailable::OutOfMemory.into()));
         let is_resolved = self.resolve_all(changed, id, outcome).await;
         if is_resolved && decision.is_some() {
             claim.reuse();

@@ -307,13 +307,13 @@ impl Transaction<'_> {
             (Some(intent), Some((id, outcome))) if intent.id == id => intent.resolved(outcome),
             (Some(_), _) => return self.settle(key).await.map(|()| (version, None)),
         };
-        self.accept(
-            key,
-            &promise,
-            &Record::of_content(promise.ballot, content),
-            found,
-        )
-        .await?;
+        let base = found.filter(|_| content.is_some());
+        let record = match content {
+            // A tombstone for each rejected key would only fill `tombstones.bytes_max`.
+            None if self.is_out_of_memory => Record::ghost(promise.ballot),
+            content => Record::of_content(promise.ballot, content),
+        };
+        self.accept(key, &promise, &record, base).await?;
         Ok((version, Some(promise.ballot)))
     }
 }

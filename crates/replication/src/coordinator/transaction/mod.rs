@@ -167,6 +167,8 @@ pub struct Transaction<'a> {
     lease: Lease,
     /// The keys whose leases may not have ended.
     leased: Vec<Key>,
+    /// Whether owners have rejected an intent for lack of memory.
+    is_out_of_memory: bool,
     /// After a commit, the changed keys. After a conflict, the keys that the attempt has restored to their old values.
     pub rewritten: Vec<Rewritten>,
 }
@@ -188,6 +190,7 @@ impl Coordinator {
                 is_released: false,
             },
             leased: Vec::new(),
+            is_out_of_memory: false,
             rewritten: Vec::new(),
         }
     }
