@@ -26,6 +26,10 @@ server:
     # Additional TCP port for the Redis protocol only, 0 to 65535, such as 6379.
     # 0 selects a free port, and null disables the port.
     port: null
+    # Keyspace notifications to publish, in the letters of Redis's
+    # notify-keyspace-events, such as Ex. Set the same value on all nodes.
+    # CONFIG SET overrides it for the cluster.
+    keyspace_events: ""
     # TCP port on which the node answers as a Redis Sentinel, 0 to 65535, such
     # as 26379. It needs no password and serves no keys. 0 selects a free port,
     # and null disables the port.

@@ -30,6 +30,7 @@ use crate::{
     transport::{Frames, records, slots, surveys, wire},
 };
 pub use crate::{
+    rdb::payloads,
     resp::{lua_arguments, redis_commands},
     wal::fuzzing::log,
 };
@@ -38,7 +39,7 @@ pub use crate::{
 pub type Check = fn(&[u8]);
 
 /// All fuzz targets with their names. The seeds of each are in the folder `tests/fuzz/seeds/NAME`.
-pub const CHECKS: [(&str, Check); 10] = [
+pub const CHECKS: [(&str, Check); 11] = [
     ("gossip", gossip),
     ("frames", frames),
     ("calls", calls),
@@ -49,6 +50,7 @@ pub const CHECKS: [(&str, Check); 10] = [
     ("units", units),
     ("log", log),
     ("lua", lua_arguments),
+    ("rdb", payloads),
 ];
 
 const NOW: Now = Now {

@@ -23,13 +23,14 @@ pub mod history;
 pub mod http;
 pub mod node;
 pub mod peer;
+pub mod rdb;
 pub mod resp;
 
 #[cfg(feature = "planted-bugs")]
 pub use shard_cache_core::planted;
 pub use shard_cache_core::{
-    collections, intent, key, operation, patch, protocol, quorum, ring, slot_set, store, survey,
-    trace, tree, update, value, version,
+    collections, event, intent, key, operation, patch, protocol, quorum, ring, slot_set, store,
+    survey, trace, tree, update, value, version,
 };
 use shard_cache_core::{pattern, sync};
 pub use shard_cache_replication::{

@@ -174,6 +174,9 @@ pub struct Node {
     transit: Transit,
     connections: OpenConnections,
     stop_clients: CancellationToken,
+    /// Closes the cluster port, which redirects its clients during a graceful shutdown.
+    stop_redirections: CancellationToken,
+    redis_port: std::sync::OnceLock<Arc<resp::Port>>,
     stop_peers: CancellationToken,
     traces: Traces,
     duplicate: watch::Receiver<Option<DuplicateNode>>,

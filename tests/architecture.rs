@@ -29,6 +29,7 @@ const ARROWS: &str = "
 tree:
 value: tree
 collections: tree value
+event:
 key:
 named:
 pattern:
@@ -78,15 +79,16 @@ notifications: context transport
 # src
 history:
 documents:
+rdb:
 frontend: coordinator keyspace notifications transport wal
 peer: coordinator fetch frontend notifications replica slot_copy transport wal
 grpc: coordinator frontend keyspace
 http: coordinator documents frontend keyspace
-resp: coordinator frontend keyspace notifications wal
+resp: coordinator frontend keyspace notifications rdb wal
 node: cluster_map context coordinator fetch frontend grpc hints history http keyspace notifications peer repair replica
     resp slot_copy staging transport wal
-cli: documents frontend node wal
-fuzzing: coordinator frontend grpc resp transport wal
+cli: documents frontend node rdb wal
+fuzzing: coordinator frontend grpc rdb resp transport wal
 ";
 
 fn arrows() -> BTreeMap<&'static str, BTreeSet<&'static str>> {

@@ -17,7 +17,7 @@ use crate::{
     clock::{Clock, Monotonic},
     collections,
     coordinator::{
-        Command, Consistency, Degrade, Detail, Explanation, Request, RequestOptions, Ttl,
+        Command, Consistency, Degrade, Detail, Explanation, Hit, Request, RequestOptions, Ttl,
         explanation::{ExplainedOwner, ReplicaRequest, micros},
     },
     key::Key,
@@ -29,11 +29,17 @@ use crate::{
 /// Longest time to live: ten years of 365 days.
 pub const TTL_SECONDS_MAX: u64 = 10 * 365 * 24 * 3600;
 
-/// A value as gRPC and HTTP return it: a Redis collection (hash, list, set or sorted set) as JSON, and a string in one
+/// A value as gRPC and HTTP return it: a Redis collection as JSON, and a string in one
 /// piece.
 #[must_use]
-pub fn readable(value: Value) -> (Bytes, Form) {
-    match (collections::to_json(&value), value.form()) {
+pub fn readable(
+    Hit {
+        value,
+        as_of_millis,
+        ..
+    }: Hit,
+) -> (Bytes, Form) {
+    match (collections::to_json(&value, as_of_millis), value.form()) {
         (None, form) => (collections::flatten(value), form),
         (Some(json), _) => (json.into(), Form::Text),
     }

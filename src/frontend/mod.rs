@@ -16,12 +16,14 @@ pub(crate) mod connections;
 pub mod convert;
 pub mod deadline;
 pub mod idle;
+pub(crate) mod key_events;
 pub(crate) mod keyspace;
 pub(crate) mod limits;
 pub(crate) mod rejections;
 pub mod request_guard;
 pub(crate) mod socket;
 pub mod status;
+pub(crate) mod summary;
 pub mod transit;
 
 pub use admin::{AdminActions, AdminError, HintTarget, is_local};

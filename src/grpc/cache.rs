@@ -103,7 +103,7 @@ impl CacheApi {
         let explanation_out = &mut explanation;
         let result = {
             let work = pin!(async move {
-                let execution = guard.coordinator.execute({
+                let execution = guard.coordinate({
                     let window = Window {
                         arrived,
                         deadline: deadline?,
@@ -220,10 +220,8 @@ impl KeyMessage for pb::GetRequest {
     }
 
     fn response(done: CommandResult, explain: Option<Box<pb::Explain>>) -> EncodedGetResponse {
-        let (value, left) = match done.hit {
-            Some(hit) => (Some(convert::readable(hit.value)), hit.expires_in),
-            None => (None, None),
-        };
+        let left = done.hit.as_ref().and_then(|hit| hit.expires_in);
+        let value = done.hit.map(convert::readable);
         let rest = pb::GetResponse {
             found: Some(done.found),
             data: None,

@@ -23,7 +23,7 @@ use super::{
 use crate::{
     clock::Monotonic,
     collections::{JsonPage, kind_of, page_to_json},
-    coordinator::{Command, CommandResult, Request, Ttl},
+    coordinator::{Command, CommandResult, Hit, Request, Ttl},
     frontend::{ApiError, Invalid, Limits, RequestGuard, Reservation, convert},
     key::Key,
     security::Access,
@@ -105,7 +105,7 @@ pub(super) async fn store(
             options,
             trace,
         };
-        Ok(guard.coordinator.execute(request).await.result?)
+        Ok(guard.coordinate(request).await.result?)
     });
     respond(
         guard,
@@ -135,7 +135,7 @@ pub(super) async fn remove(
     let work = pin!(async {
         let request = checked(&guard, arrived, &caller.access, &parts, command)?;
         let request = Request { trace, ..request };
-        Ok(guard.coordinator.execute(request).await.result?)
+        Ok(guard.coordinate(request).await.result?)
     });
     respond(
         &guard,
@@ -161,7 +161,7 @@ async fn read_reserved(
             return Ok(read);
         };
         let (body, form);
-        (body, form, *shape) = body_of(&hit.value, page, &guard.limits)?;
+        (body, form, *shape) = body_of(hit, page, &guard.limits)?;
         let bytes = body.len();
         // If the value has outgrown the reservation since the previous read, that reservation is released before a new
         // one is made.
@@ -184,16 +184,24 @@ async fn read_reserved(
 
 /// The body of the response to a read. A string is returned whole, even if the client asks for a page.
 fn body_of(
-    value: &Value,
+    hit: &Hit,
     page: Option<PageWanted>,
     limits: &Limits,
 ) -> Result<(Bytes, Form, Shape), Invalid> {
-    let page = page.and_then(|it| page_to_json(value, it.cursor, it.count, limits.max_value_size));
+    let value = &hit.value;
+    let page = page.and_then(|it| {
+        page_to_json(
+            (value, hit.as_of_millis),
+            it.cursor,
+            it.count,
+            limits.max_value_size,
+        )
+    });
     if let Some(JsonPage { json, len, cursor }) = page {
         return Ok((json.into(), Form::Text, Shape::Page { len, cursor }));
     }
     convert::check_readable(value, limits)?;
-    let (bytes, form) = convert::readable(value.clone());
+    let (bytes, form) = convert::readable(hit.clone());
     Ok((
         bytes,
         form,

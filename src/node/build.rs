@@ -183,7 +183,12 @@ impl Node {
             Arc::clone(&metrics),
         ));
         let replica = Replica::new(Arc::clone(&store), Arc::clone(&hybrid), snapshot());
-        let replica = replica.with_functions(resp::decode_function, value_limits(config));
+        let replica = replica.with_functions(
+            |it| {
+                crate::frontend::summary::decode_function(it).or_else(|| resp::decode_function(it))
+            },
+            value_limits(config),
+        );
         let replica = replica.with_staging_limits(dependencies.staging);
         let replica = Arc::new(replica.traced(traces.tracer.clone()));
         let (restarted_tx, restarted_peers) = mpsc::channel(RESTARTED_QUEUE_MAX);
@@ -296,6 +301,12 @@ impl Node {
             quorums,
             watched_keys_max: config.server.resp.watched_keys_max,
             peer_wait: limits.request_timeout,
+            event_flags: config
+                .server
+                .resp
+                .keyspace_events
+                .parse()
+                .unwrap_or_default(),
         };
         let node = Self {
             addresses,
@@ -314,6 +325,8 @@ impl Node {
             status: Arc::new(status),
             in_flight,
             stop_clients: CancellationToken::new(),
+            stop_redirections: CancellationToken::new(),
+            redis_port: std::sync::OnceLock::new(),
             stop_peers: CancellationToken::new(),
             traces,
             duplicate,
@@ -359,6 +372,12 @@ impl Node {
             "notifications",
             Box::pin(Arc::clone(&self.notifications).run()),
         );
+        let ended = crate::frontend::key_events::publish_ended_values(
+            Arc::clone(&self.notifications),
+            Arc::clone(&status.coordinator),
+            Arc::clone(&self.context.clock),
+        );
+        spawn("keyspace events", Box::pin(ended));
         spawn("fetches", Box::pin(fetch::run(context())));
         spawn("staged values", Box::pin(fetch::tend_staging(context())));
         spawn("expiry", Box::pin(expire(context())));

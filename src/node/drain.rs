@@ -147,6 +147,7 @@ impl Node {
     pub(super) async fn close_connections(&self) {
         self.stop_peers.cancel();
         self.context.transport.close();
+        self.end_redirections().await;
         tokio::select! {
             biased;
             () = self.context.workers.stop() => {}

@@ -27,6 +27,7 @@ pub(super) fn own_node(
         id: id.0,
         address: endpoint(port.unwrap_or(addresses.grpc.port())),
         cluster_address: addresses.resp_cluster.map(|it| endpoint(it.port())),
+        sentinel_address: addresses.sentinel.map(|it| endpoint(it.port())),
     }
 }
 
@@ -49,6 +50,7 @@ pub(super) fn reported_node(id: NodeId, report: &NodeReport) -> Option<RedisNode
         id: id.0,
         address: endpoint(&report.redis_address)?,
         cluster_address: endpoint(&report.redis_cluster_address),
+        sentinel_address: endpoint(&report.redis_sentinel_address),
     })
 }
 
@@ -84,6 +86,7 @@ mod tests {
             let report = NodeReport {
                 redis_address: address_text(Some(&own.address)),
                 redis_cluster_address: address_text(own.cluster_address.as_ref()),
+                redis_sentinel_address: address_text(own.sentinel_address.as_ref()),
                 ..NodeReport::default()
             };
             let reported = [&report.redis_address, &report.redis_cluster_address];

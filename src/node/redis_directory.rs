@@ -170,10 +170,13 @@ impl RedisDirectory {
 }
 
 impl Directory for RedisDirectory {
+    fn is_stopping(&self) -> bool {
+        self.status.departure.stopping.is_cancelled()
+    }
+
     fn nodes(&self) -> Nodes {
         let (status, view) = (&self.status, self.status.view());
-        let is_serving =
-            !status.departure.leaving.is_cancelled() && status.coordinator.check_serving().is_ok();
+        let is_serving = !self.is_stopping() && status.coordinator.check_serving().is_ok();
         // A node without a quorum names no node, so that clients ask a node on the other side of the partition.
         let is_cut_off = is_serving && !self.has_quorum(&view);
         let peers = if is_cut_off {

@@ -1,6 +1,6 @@
 //! Serves the optional ports for Redis clients, and starts the tasks by which these clients find the nodes.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::{Advertised, Node, addresses::RedisListeners, redis_directory::RedisDirectory};
 use crate::{
@@ -9,7 +9,23 @@ use crate::{
     workers::IoThreads,
 };
 
+/// How long the cluster port redirects clients after the links to the peers have closed. Until then, a peer can still name this
+/// node as the primary.
+const REDIRECTION_TIME: Duration = Duration::from_millis(500);
+
 impl Node {
+    /// Closes the cluster port. Call this after the links to the peers have closed.
+    pub(super) async fn end_redirections(&self) {
+        if self
+            .redis_port
+            .get()
+            .is_some_and(|port| port.has_cluster_clients())
+        {
+            self.context.clock.sleep(REDIRECTION_TIME).await;
+        }
+        self.stop_redirections.cancel();
+    }
+
     /// Call this before the client port accepts connections.
     pub(super) fn serve_redis(
         &self,
@@ -21,6 +37,7 @@ impl Node {
         let workers = &self.context.workers;
         let directory = RedisDirectory::new(Arc::clone(&self.status), self.addresses, advertised);
         commands.discovery.start(Arc::clone(&directory) as _);
+        self.redis_port.get_or_init(|| Arc::clone(commands));
         let following = Arc::clone(&directory).follow_peers();
         workers.spawn("Redis addresses", Box::pin(following));
         for (kind, listeners) in [
@@ -28,7 +45,11 @@ impl Node {
             (PortKind::Cluster, listeners.cluster),
         ] {
             for listener in listeners {
-                let stop = self.stop_clients.clone().cancelled_owned();
+                let stop = match kind {
+                    PortKind::Standalone => self.stop_clients.clone(),
+                    PortKind::Cluster => self.stop_redirections.clone(),
+                };
+                let stop = stop.cancelled_owned();
                 let port = Arc::clone(commands);
                 let served = resp::serve(listener, port, kind, io_threads.clone(), stop);
                 workers.spawn("Redis port", Box::pin(served));

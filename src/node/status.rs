@@ -221,6 +221,7 @@ impl ClusterQueries for NodeStatus {
         pb::NodeReport {
             redis_address: address_text(Some(&self.redis_node.address)),
             redis_cluster_address: address_text(self.redis_node.cluster_address.as_ref()),
+            redis_sentinel_address: address_text(self.redis_node.sentinel_address.as_ref()),
             status: health.condition.as_str().to_owned(),
             reason: health.reason.clone(),
             version: health.version.to_owned(),

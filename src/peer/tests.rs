@@ -68,6 +68,7 @@ fn api(queries: SingleNode) -> (PeerApi, Arc<Store>) {
     let settings = crate::notifications::Settings {
         quorums: QUORUMS,
         watched_keys_max: 1,
+        event_flags: crate::event::EventFlags::default(),
         peer_wait: Duration::ZERO,
     };
     let notifications = Notifications::new(context.clone(), settings);

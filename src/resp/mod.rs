@@ -98,6 +98,14 @@ impl Port {
         })
     }
 
+    /// Whether a client is connected to the cluster port.
+    pub(crate) fn has_cluster_clients(&self) -> bool {
+        self.clients
+            .list()
+            .iter()
+            .any(|it| it.port_kind() == PortKind::Cluster)
+    }
+
     /// The first of [`SEEDS`] seeds that no other batch gets.
     fn next_seeds(&self) -> u64 {
         self.seed.fetch_add(SEEDS, Ordering::Relaxed)

@@ -2,12 +2,14 @@
 
 mod blocking;
 mod discovery;
+mod events;
 mod large_values;
 mod monitoring;
 mod pipelines;
 mod pubsub;
 mod scripts;
 mod several_keys;
+mod streams;
 mod tracking;
 mod transactions;
 

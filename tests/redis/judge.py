@@ -53,6 +53,30 @@ def near(units: int) -> Condition:
     return holds
 
 
+def each(holds: Condition) -> Condition:
+    """Accepts arrays whose elements are equal or meet a condition."""
+    def all_hold(theirs: Reply, ours: Reply, sent: Sent) -> bool:
+        return len(theirs.items) == len(ours.items) > 0 and all(
+            one == other or holds(one, other, sent) for one, other in zip(theirs.items, ours.items, strict=True))
+    return all_hold
+
+
+def moments(theirs: Reply, ours: Reply, sent: Sent) -> bool:
+    """Accepts other times and idle times in a description of pending entries or consumers, and another radix tree."""
+    if theirs.kind != ours.kind or len(theirs.items) != len(ours.items) or not ours.items:
+        return False
+    # In a pending entry, the time precedes the number of deliveries.
+    is_entry = len(ours.items) in (3, 4) and [item.kind for item in ours.items[-2:]] == [b":", b":"]
+    for at, (one, other) in enumerate(zip(theirs.items, ours.items, strict=True)):
+        name = ours.items[at - 1].data if at and ours.items[at - 1].kind == b"$" else b""
+        is_time = name in (b"idle", b"inactive", b"seen-time", b"active-time") or (is_entry and at == len(ours.items) - 2)
+        is_near = is_time and min(one.number or 0, other.number or 0) >= 0 and (
+            abs((one.number or 0) - (other.number or 0)) <= (sent.seconds + 1) * 1000)
+        if not (one == other or is_near or name.startswith(b"radix-tree") or moments(one, other, sent)):
+            return False
+    return True
+
+
 def clocks(theirs: Reply, ours: Reply, sent: Sent) -> bool:
     told = [[item.data for item in reply.items if item.kind == b"$" and item.data.isdigit()] for reply in (theirs, ours)]
     return len(told[0]) == len(told[1]) == 2 and abs(int(told[0][0]) - int(told[1][0])) <= sent.seconds + 1
@@ -160,6 +184,9 @@ def as_text(theirs: Reply, ours: Reply, _sent: Sent) -> bool:
 ALLOWED = [
     Allowed("TTL|EXPIRETIME", "time passes", near(1)),
     Allowed("PTTL|PEXPIRETIME", "time passes", near(1000)),
+    Allowed("HTTL|HEXPIRETIME", "time passes", each(near(1))),
+    Allowed("HPTTL|HPEXPIRETIME", "time passes", each(near(1000))),
+    Allowed("XPENDING|XINFO", "time passes", moments),
     Allowed("TIME", "time passes", clocks),
     Allowed("KEYS", "the order is not defined", same_members),
     Allowed("SMEMBERS|SINTER|SUNION|SDIFF", "the order is not defined", same_members),
@@ -176,7 +203,7 @@ ALLOWED = [
     Allowed("MEMORY USAGE", "the memory layout differs", positive),
     Allowed("INCRBYFLOAT", "floats have 64 bits, not 80", nearly),
     Allowed("B?Z(POPMIN|POPMAX|MPOP)|Z(ADD|INCRBY|M?SCORE|SCAN|(REV)?RANGE(BYSCORE)?|UNION|INTER|DIFF)",
-            "Redis 7.0 writes scores with 17 digits, a node with as many as needed", nearly),
+            "the same score can have different texts", nearly),
     Allowed("SETRANGE|SETBIT|BITFIELD", "the maximum size differs", too_large),
     Allowed("NOSUCH", "errors are text, so invalid UTF-8 is replaced", as_text),
     Allowed("SCRIPT EXISTS", "a node may not know the scripts that another one has executed", flags, in_cluster=True),

@@ -215,7 +215,7 @@ def with_huey(is_priority: bool) -> None:
 
 
 def with_rq() -> None:
-    """A worker waits for a job on one queue, and on several. RQ's workers store results in streams, so none runs."""
+    """A worker waits for a job on one queue, and on several. jobs.py runs real workers."""
     from rq import Queue
     for names in (["default"], ["high", "default"]):
         own = client(1)
@@ -232,9 +232,6 @@ def with_rq() -> None:
 
 def with_local_cache() -> None:
     from redis.cache import CacheConfig
-    # redis-py requires version 7.4, although the Redis 7.0 of `--itself` has all commands that the cache uses.
-    if client(0).info("server")["redis_version"].startswith("7.0."):
-        redis.connection.CacheProxyConnection.MIN_ALLOWED_VERSION = "7.0.0"
     reader, writer = client(0, protocol=3, cache_config=CacheConfig()), client(1)
     writer.set("city", "Berlin")
     writer.hset("person", "name", "Ada")

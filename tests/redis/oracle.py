@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
-"""Differential test: sends the same commands to Redis 7.0 and to shard-cache, in RESP2 and RESP3, and compares the replies.
+"""Differential test: sends the same commands to Redis 7.4 and to shard-cache, in RESP2 and RESP3, and compares the replies.
 
     oracle.py                        the cases in tests/redis/cases, then random pipelines
     oracle.py --only 'SET with'      only the cases whose names match, and no pipelines
     oracle.py --seed 7 --steps 12    only the first 12 steps of the pipeline with seed 7
     oracle.py --nodes 3              test a cluster, with each command at a random node
 
-judge.py lists the accepted differences. Uses Redis from the PATH, or unpacks the Debian package into the target directory.
+judge.py lists the accepted differences. The cases in cases/redis-8 and cases/valkey have commands that Redis 7.4 lacks, and
+use those servers. Takes the servers from the PATH, or installs them from conda-forge into the target directory.
 Exits with code 77 if neither is possible. The last line is "N passed, M failed".
 
 The lines of a case are commands, quoted as in redis-cli. "x"*5 stands for xxxxx. These prefixes are possible:
@@ -170,6 +171,8 @@ class Case:
     """A sequence of commands that runs on empty servers."""
 
     name: str
+    # A key of servers.PEERS.
+    peer: str = "redis"
     lines: list[str] = dataclasses.field(default_factory=list)
 
 
@@ -388,20 +391,21 @@ VERBS: dict[str, Callable[[Session, list[bytes]], Reply]] = {
 
 
 def plain(case: Case) -> list[list[bytes]]:
-    """The commands of a case. Empty if a line has a prefix."""
-    if any(line.startswith("@") or line.split(" ")[0] in VERBS for line in case.lines):
+    """The commands of a case. Empty if a line has a prefix, or a wrong user, which Redis 7.4 does not answer in a
+    pipeline."""
+    if any(line.startswith("@") or "AUTH nobody" in line or line.split(" ")[0] in VERBS for line in case.lines):
         return []
     return [wire.words(line) for line in case.lines]
 
 
 def cases(folder: pathlib.Path = CASES) -> Iterator[Case]:
-    for path in sorted(folder.glob("*.txt")):
+    for path in sorted(folder.rglob("*.txt")):
         case = None
         for line in path.read_text().splitlines():
             if line.startswith("== "):
                 if case:
                     yield case
-                case = Case(f"{path.stem}: {line[3:]}")
+                case = Case(f"{path.stem}: {line[3:]}", "redis" if path.parent == folder else path.parent.name)
             elif line.strip() and not line.startswith("#"):
                 if case is None:
                     raise ValueError(f"{path.name}: {line} is before the first case")
@@ -450,18 +454,23 @@ def main() -> int:
         print(f"syntax.py and the commands of the node differ: {', '.join(missing)}")
         return 1
     try:
-        redis = servers.Redis()
+        peers = {peer: servers.Redis(peer) for peer in servers.PEERS
+                 if any(case.peer == peer for case in chosen) or (peer == "redis" and seeds)}
     except servers.AbsentError as error:
         print(f"skipped: {error}", file=sys.stderr)
         return servers.SKIPPED
-    with redis.running() as address, our_side(arguments, redis) as ours:
-        oracle = Oracle(Side("redis", [address]), ours, fresh, arguments.itself)
-        for case in chosen:
-            oracle.case(case)
-        for seed in seeds:
-            oracle.seeded(seed, arguments.steps)
-    print(f"{oracle.passed} passed, {oracle.failed} failed")
-    return 1 if oracle.failed or not oracle.passed else 0
+    passed = failed = 0
+    for peer, redis in peers.items():
+        with redis.running() as address, our_side(arguments, redis) as ours:
+            oracle = Oracle(Side(peer, [address]), ours, fresh, arguments.itself)
+            for case in chosen:
+                if case.peer == peer:
+                    oracle.case(case)
+            for seed in seeds if peer == "redis" else []:
+                oracle.seeded(seed, arguments.steps)
+        passed, failed = passed + oracle.passed, failed + oracle.failed
+    print(f"{passed} passed, {failed} failed")
+    return 1 if failed or not passed else 0
 
 
 if __name__ == "__main__":

@@ -174,6 +174,11 @@ class Arguments:
     def sources(self) -> Words:
         return self.numbered("sorted", "sorted", "set")
 
+    def fields(self) -> Words:
+        """Several fields after their number."""
+        count = self.random.randint(1, 3)
+        return [b"%d" % count, *self.random.choices(WORDS["field"], k=count)]
+
     def weights(self) -> Words:
         return self.random.choices(WEIGHTS[:-1] if self.random.random() < 0.9 else WEIGHTS, k=self.key_count)
 
@@ -251,7 +256,7 @@ class Pipeline:
 
     def first_values(self) -> list[list[Words]]:
         """Steps that store a value for most keys."""
-        found = {command.parts[0].word: command for command in syntax.commands() if command.name in FIRST}
+        found = {command.parts[0].word: command for command in syntax.commands() if command.name in FIRST and command.weight}
         steps = [[found[kind].draw(self.random, self.arguments)] for kind, keys in KEYS.items() for _ in keys]
         if self.random.random() < LARGE_CHANCE:
             kind = self.random.choice(list(LARGE))

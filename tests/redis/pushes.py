@@ -3,7 +3,7 @@
 
     pushes.py [--binary PATH] [--nodes 3] [--only PATTERN] [--itself]
 
-Runs each scenario in tests/redis/scenarios on Redis 7.0, and records what arrives on each connection after each line.
+Runs each scenario in tests/redis/scenarios on Redis 7.4, and records what arrives on each connection after each line.
 Then it runs the scenario on shard-cache, and waits for the same replies and pushes. A cluster may send additional
 invalidations. Exits with code 77 if Redis is not available. The last line is "N passed, M failed".
 

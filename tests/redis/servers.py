@@ -20,10 +20,9 @@ import wire
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 TOOLS = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "tools"
-PROGRAMS = ("redis-server", "redis-cli", "redis-benchmark")
-# The Debian packages of Redis, with its dependencies.
-PACKAGES = ("redis-server", "redis-tools", "libjemalloc2", "liblzf1", "libatomic1")
-VERSION = "7.0."
+PROGRAMS = ("server", "cli", "benchmark")
+# The servers to compare with: the prefix of their programs, and their version. Nodes announce the first one.
+PEERS = {"redis": ("redis", "7.4"), "redis-8": ("redis", "8.8"), "valkey": ("valkey", "9.1")}
 START_SECONDS = 300
 PROBE_SECONDS = 2
 COMMAND_SECONDS = 600
@@ -40,20 +39,17 @@ class AbsentError(Exception):
 
 
 class Redis:
-    """The programs of Redis, from the PATH or from a Debian package. The package is only unpacked, so no service starts."""
+    """The programs of one of the PEERS, from the PATH or from conda-forge."""
 
-    def __init__(self) -> None:
+    def __init__(self, peer: str = "redis") -> None:
         self.environment = dict(os.environ)
-        on_path = {name: shutil.which(name) for name in PROGRAMS}
-        if all(on_path.values()) and VERSION in self.output(on_path["redis-server"] or "", "--version"):
-            self.programs = {name: str(path) for name, path in on_path.items()}
-            return
-        kept = TOOLS / "redis"
-        self.programs = {name: str(kept / "usr" / "bin" / name) for name in PROGRAMS}
-        if not all(pathlib.Path(path).exists() for path in self.programs.values()):
-            fetch(kept, PACKAGES, f"redis-server_5%3a{VERSION}*")
-        libraries = [str(folder) for folder in kept.glob("usr/lib/*-linux-gnu*")]
-        self.environment["LD_LIBRARY_PATH"] = ":".join([*libraries, os.environ.get("LD_LIBRARY_PATH", "")]).rstrip(":")
+        prefix, version = PEERS[peer]
+        server = shutil.which(f"{prefix}-server")
+        if server and f"v={version}." in self.output(server, "--version"):
+            folder = pathlib.Path(server).parent
+        else:
+            folder = from_conda_forge(f"{prefix}-server={version}")
+        self.programs = {f"redis-{name}": str(folder / f"{prefix}-{name}") for name in PROGRAMS}
 
     def output(self, program: str, *arguments: str) -> str:
         """Runs a program of Redis. Returns its output, even if it fails."""
@@ -62,7 +58,7 @@ class Redis:
         return done.stdout
 
     @contextlib.contextmanager
-    def running(self) -> Iterator[Address]:
+    def running(self, *settings: str) -> Iterator[Address]:
         """Runs a Redis server without persistence."""
         with tempfile.TemporaryDirectory(prefix="shard-cache-redis-") as folder:
             log = pathlib.Path(folder) / "log"
@@ -72,7 +68,7 @@ class Redis:
                 with log.open("w") as written:
                     process = subprocess.Popen(
                         [self.programs["redis-server"], "--port", str(address[1]), "--bind", address[0], "--dir", folder,
-                         "--save", "", "--appendonly", "no", "--timeout", "900"],
+                         "--save", "", "--appendonly", "no", "--timeout", "900", *settings],
                         env=self.environment, cwd=folder, stdout=written, stderr=subprocess.STDOUT)
                 try:
                     if answers(process, address, deadline):
@@ -83,6 +79,20 @@ class Redis:
                 # Retry with another port if the port has been taken in the meantime.
                 if "Address already in use" not in log.read_text():
                     raise RuntimeError(f"redis-server exited:\n{log.read_text()}")
+
+
+def from_conda_forge(package: str) -> pathlib.Path:
+    """Installs a package into the target directory, and returns the folder with its programs."""
+    folder = TOOLS / package.replace("=", "-")
+    if not (folder / "installed").exists():
+        if shutil.which("micromamba") is None:
+            raise AbsentError(f"{package} is not on the PATH, and micromamba is not there to install it")
+        done = subprocess.run(["micromamba", "create", "--quiet", "--yes", "--prefix", folder, "-c", "conda-forge", package],
+                              check=False, capture_output=True, text=True, timeout=COMMAND_SECONDS)
+        if done.returncode != 0:
+            raise AbsentError(f"{package} cannot be installed: {done.stderr.strip()}")
+        (folder / "installed").touch()
+    return folder / "bin"
 
 
 def fetch(folder: pathlib.Path, names: Sequence[str], wanted: str) -> None:

@@ -86,7 +86,16 @@ SYNTAX = """
 2 HINCRBY hash number_field integer
 2 HINCRBYFLOAT hash real_field decimal
 2 HRANDFIELD hash [count [WITHVALUES]]
-1 HSCAN hash 0 COUNT all [MATCH members]
+1 HSCAN hash 0 COUNT all [MATCH members] [NOVALUES]
+1 HEXPIRE hash seconds_or_past [NX|XX|GT|LT] FIELDS fields
+1 HPEXPIRE hash millis_or_past [NX|XX|GT|LT] FIELDS fields
+1 HEXPIREAT hash moment [NX|XX|GT|LT] FIELDS fields
+1 HPEXPIREAT hash moment_millis [NX|XX|GT|LT] FIELDS fields
+1 HTTL hash FIELDS fields
+1 HPTTL hash FIELDS fields
+1 HEXPIRETIME hash FIELDS fields
+1 HPEXPIRETIME hash FIELDS fields
+1 HPERSIST hash FIELDS fields
 
 6 RPUSH list member...
 3 LPUSH list member...
@@ -137,8 +146,8 @@ SYNTAX = """
 1 ZSCORE sorted member
 1 ZMSCORE sorted member...
 1 ZCARD (sorted|equal)
-1 ZRANK (sorted|equal) member
-1 ZREVRANK (sorted|equal) member
+1 ZRANK (sorted|equal) member [WITHSCORE]
+1 ZREVRANK (sorted|equal) member [WITHSCORE]
 1 ZPOPMIN (sorted|equal) [count]
 1 ZPOPMAX (sorted|equal) [count]
 1 ZMPOP sorted_sets (MIN|MAX) [COUNT count]
@@ -211,7 +220,47 @@ SYNTAX = """
 1 SCRIPT (LOAD script|EXISTS digest|FLUSH|KILL)
 0 RESET
 0 QUIT
-0 CLIENT (SETINFO|NO-TOUCH)
+0 CLIENT (SETINFO|NO-TOUCH|REPLY)
+
+0 SET string value IFEQ value
+0 DELIFEQ string value
+0 MSETEX count (string value)... [NX|XX] [EX|PX|EXAT|PXAT|KEEPTTL]
+0 HGETDEL hash FIELDS fields
+0 HGETEX hash [EX|PX|EXAT|PXAT|PERSIST] FIELDS fields
+0 HSETEX hash [FNX|FXX] [EX|PX|EXAT|PXAT|KEEPTTL] FIELDS count (field text)...
+0 DUMP key
+0 DUMPEX key
+0 RESTORE key millis value [REPLACE] [ABSTTL] [IDLETIME|FREQ]
+0 XADD key [NOMKSTREAM] [MAXLEN|MINID] [LIMIT]
+0 XTRIM key (MAXLEN|MINID) [LIMIT]
+0 XLEN key
+0 XDEL key
+0 XRANGE key [COUNT]
+0 XREVRANGE key [COUNT]
+0 XREAD [COUNT] [BLOCK]
+0 XREADGROUP [COUNT] [BLOCK] [NOACK]
+0 XSETID key [ENTRIESADDED] [MAXDELETEDID]
+0 XINFO (CONSUMERS|GROUPS|STREAM)
+0 XGROUP (CREATE|CREATECONSUMER|DELCONSUMER|DESTROY|SETID)
+0 XACK key
+0 XPENDING key [IDLE]
+0 XCLAIM key [IDLE] [TIME] [RETRYCOUNT] [FORCE] [JUSTID] [LASTID]
+0 XAUTOCLAIM key [COUNT] [JUSTID]
+0 PFADD key
+0 PFCOUNT key...
+0 PFMERGE key...
+0 GEOADD key [NX|XX] [CH]
+0 GEOPOS key
+0 GEOHASH key
+0 GEODIST key
+0 GEOSEARCH key
+0 GEOSEARCHSTORE pair
+0 GEORADIUS key
+0 GEORADIUS_RO key
+0 GEORADIUSBYMEMBER key
+0 GEORADIUSBYMEMBER_RO key
+0 CONFIG SET
+0 ACL WHOAMI
 
 0 SUBSCRIBE word...
 0 PSUBSCRIBE names...
@@ -231,11 +280,12 @@ SYNTAX = """
 0 SLOWLOG (GET [count]|LEN|RESET|HELP)
 0 LATENCY (LATEST|HISTORY word|HISTOGRAM|RESET|DOCTOR|HELP)
 0 MEMORY (STATS|DOCTOR)
-0 COMMAND GETKEYS command key
+0 COMMAND (GETKEYS command key|DOCS|LIST)
+0 WAIT count count
 0 MONITOR
 """
-# Pipelines never contain CLIENT SETINFO and NO-TOUCH, which Redis 7.0 lacks, or the last two groups. pushes.py tests
-# the first of these groups. The replies of the second one describe the server.
+# Pipelines never contain the last three groups. The files in cases/ and moving.py test the first of these groups, and
+# pushes.py the second one. The replies of the third one describe the server.
 
 SOURCES = pathlib.Path(__file__).resolve().parents[2] / "src" / "resp"
 # Maximum number of repetitions.

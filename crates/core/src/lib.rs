@@ -9,6 +9,7 @@
 )]
 
 pub mod collections;
+pub mod event;
 pub mod intent;
 pub mod key;
 mod named;

@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 13;
+pub const NEWEST: u8 = 14;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,6 +44,8 @@ pub enum Feature {
     /// Intents, decision records, turns, and leases that stop plain writes. With older members, commands on several keys
     /// are atomic only for each key.
     Transactions = 13,
+    /// Streams, hashes with expiring fields, and keyspace notifications. Older members cannot store these values.
+    Streams = 14,
 }
 
 impl Feature {
@@ -79,6 +81,7 @@ mod tests {
             Feature::Seals,
             Feature::Trees,
             Feature::Transactions,
+            Feature::Streams,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }

@@ -196,6 +196,7 @@ pub fn size_of_tree(tree: &Tree) -> usize {
             TreeKind::Set => packed(first, 8, 10),
             TreeKind::Hash => packed(first, 16, 11),
             TreeKind::SortedSet => packed(second, 12, 1),
+            TreeKind::Stream | TreeKind::ExpiringHash => first.bytes() + second.bytes(),
         }
 }
 

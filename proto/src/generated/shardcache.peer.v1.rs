@@ -388,6 +388,12 @@ pub struct Function {
     /// protocol between nodes.
     #[prost(uint32, tag = "8")]
     pub value_bytes_max: u32,
+    /// All members support streams and expiring fields. Since version 14 of the protocol between nodes.
+    #[prost(bool, tag = "9")]
+    pub has_streams: bool,
+    /// The reply ends with the names of the keyspace events, separated by spaces, and their size in four bytes. Since version 14.
+    #[prost(bool, tag = "10")]
+    pub has_events: bool,
 }
 /// Nested message and enum types in `Function`.
 pub mod function {
@@ -1269,11 +1275,19 @@ pub struct Session {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Notice {
-    #[prost(oneof = "notice::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "notice::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub kind: ::core::option::Option<notice::Kind>,
 }
 /// Nested message and enum types in `Notice`.
 pub mod notice {
+    /// The value of notify-keyspace-events. The one with the highest stamp applies.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct EventSetting {
+        #[prost(fixed64, tag = "1")]
+        pub stamp: u64,
+        #[prost(uint32, tag = "2")]
+        pub flags: u32,
+    }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Publication {
         #[prost(message, optional, tag = "1")]
@@ -1335,6 +1349,9 @@ pub mod notice {
         Changed(Changed),
         #[prost(message, tag = "12")]
         Flushed(super::Flushed),
+        /// Since version 14 of the protocol between nodes.
+        #[prost(message, tag = "13")]
+        Events(EventSetting),
     }
 }
 /// What a Redis client can subscribe to.

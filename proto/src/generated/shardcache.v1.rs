@@ -120,6 +120,9 @@ pub struct NodeReport {
     /// The node's own problems, the most severe first. With any, the status is not ok. Empty from older releases.
     #[prost(message, repeated, tag = "25")]
     pub problems: ::prost::alloc::vec::Vec<Problem>,
+    /// The host:port at which Redis clients reach server.resp.sentinel_port. Empty if the node has no such port.
+    #[prost(string, tag = "26")]
+    pub redis_sentinel_address: ::prost::alloc::string::String,
 }
 /// A condition of one node that needs an operator.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -43,7 +43,7 @@ impl RequestGuard {
     /// Starts inline execution for requests that arrived at `arrived`. `first` is the key of the first request.
     ///
     /// Returns `None` if the requests must take the full path: the key has other owners, the node is shedding requests,
-    /// its disk is behind, or the log level is debug, where each request is logged. The caller must write the write-ahead
+    /// its disk is behind, writes have keyspace events, or the log level is debug, where each request is logged. The caller must write the write-ahead
     /// log before it sends the replies.
     pub(crate) fn begin_inline(
         &self,
@@ -51,7 +51,7 @@ impl RequestGuard {
         arrived: Monotonic,
         first: &Key,
     ) -> Option<InlineRequests<'_>> {
-        if tracing::enabled!(tracing::Level::DEBUG) || self.wal.is_behind() {
+        if tracing::enabled!(tracing::Level::DEBUG) || self.wal.is_behind() || self.has_events() {
             return None;
         }
         let options = self.default_options(arrived).ok()?;
@@ -75,6 +75,7 @@ impl RequestGuard {
     pub(crate) fn may_batch(&self, arrived: Monotonic) -> bool {
         !tracing::enabled!(tracing::Level::DEBUG)
             && !self.wal.is_behind()
+            && !self.has_events()
             && self.coordinator.may_batch(arrived)
     }
 

@@ -318,6 +318,7 @@ fn invalid_utf8_is_returned_as_bytes() {
         form: Form::Text,
     };
     let response = get_response(Some(Hit {
+        as_of_millis: 0,
         value,
         expires_in: None,
     }));
@@ -338,7 +339,7 @@ proptest! {
         let left = left.map(|(seconds, nanos)| Duration::new(seconds, nanos));
         let request = convert(set(&key, text(&value))).expect("legal");
         prop_assert_eq!(request.key.bytes().as_ref(), key.as_bytes());
-        let hit = Hit { value: stored(request).0, expires_in: left };
+        let hit = Hit { value: stored(request).0, expires_in: left, as_of_millis: 0 };
         let response = get_response(Some(hit));
         prop_assert_eq!(response.data, Some(pb::get_response::Data::Value(value)));
         let ttl = response.ttl.map(|ttl| Duration::new(ttl.seconds as u64, ttl.nanos as u32));
@@ -347,7 +348,7 @@ proptest! {
         let raw = Bytes::from(raw);
         let bytes = Some(pb::set_request::Data::ValueBytes(raw.clone()));
         let request = convert(set(&key, bytes)).expect("legal");
-        let hit = Hit { value: stored(request).0, expires_in: None };
+        let hit = Hit { value: stored(request).0, expires_in: None, as_of_millis: 0 };
         let response = get_response(Some(hit));
         prop_assert_eq!(response.data, Some(pb::get_response::Data::ValueBytes(raw)));
     }

@@ -58,7 +58,7 @@ impl KeyMessage for pb::UpdateRequest {
             found: Some(done.found),
             data: done
                 .hit
-                .map(|hit| match text_or_bytes(convert::readable(hit.value)) {
+                .map(|hit| match text_or_bytes(convert::readable(hit)) {
                     Ok(text) => Data::Value(text),
                     Err(bytes) => Data::ValueBytes(bytes),
                 }),
@@ -301,6 +301,7 @@ mod tests {
         let done = CommandResult {
             found: true,
             hit: Some(Hit {
+                as_of_millis: 0,
                 value: value("one", Form::Text),
                 expires_in: None,
             }),

@@ -16,11 +16,11 @@ use serde_json::{Value as Document, json};
 
 use super::{Console, ConsoleError};
 use crate::{
-    collections::{self, Kind},
+    collections,
     config::parse_duration,
     coordinator::{Command, CommandResult, Hit, Request, RequestOptions, Ttl},
     documents::explanation::{explanation_document, version_document},
-    frontend::{ApiError, Invalid, RequestGuard, ScanParameters, convert},
+    frontend::{ApiError, Invalid, RequestGuard, ScanParameters, convert, summary},
     http::{
         Caller,
         keys::receive_value,
@@ -28,7 +28,7 @@ use crate::{
     },
     key::{DATABASES, Database, Key},
     keyspace::ScanPage,
-    store::Form,
+    pattern::Pattern,
     telemetry::{Api, Op},
     update::{Change, Condition},
 };
@@ -38,6 +38,8 @@ const SHOWN_BYTES_MAX: usize = 64 * 1024;
 /// The number of elements on one page of a collection.
 const SHOWN_ELEMENTS: usize = 200;
 const CONCURRENT_DELETES: usize = 64;
+const CONCURRENT_READS: usize = 16;
+const PATTERN_BYTES_MAX: usize = 256;
 
 type Reply = Result<Json<Document>, ConsoleError>;
 
@@ -63,6 +65,12 @@ struct PageParameters {
     cursor: u64,
     #[serde(default)]
     limit: usize,
+    /// Whether `prefix` is a glob pattern for whole keys.
+    #[serde(default)]
+    pattern: bool,
+    /// Whether to add the type, size and expiry of each key.
+    #[serde(default)]
+    details: bool,
 }
 
 fn database(number: u8) -> Result<Database, Invalid> {
@@ -126,17 +134,22 @@ pub(super) async fn look_up(
     })))
 }
 
-fn value_document(Hit { value, expires_in }: Hit, cursor: u64) -> Document {
-    let kind = match (collections::kind_of(&value), value.form()) {
-        (Some(Kind::Hash), _) => "hash",
-        (Some(Kind::Set), _) => "set",
-        (Some(Kind::List), _) => "list",
-        (Some(Kind::SortedSet), _) => "sorted set",
-        (None, Form::Text) => "text",
-        (None, Form::Bytes) => "bytes",
-    };
+fn value_document(
+    Hit {
+        value,
+        expires_in,
+        as_of_millis,
+    }: Hit,
+    cursor: u64,
+) -> Document {
+    let kind = summary::kind_name(&value);
     // JSON needs room for its punctuation.
-    let page = collections::page_to_json(&value, cursor, SHOWN_ELEMENTS, SHOWN_BYTES_MAX / 2);
+    let page = collections::page_to_json(
+        (&value, as_of_millis),
+        cursor,
+        SHOWN_ELEMENTS,
+        SHOWN_BYTES_MAX / 2,
+    );
     let readable = page.as_ref().map_or_else(
         || value.slice(0..SHOWN_BYTES_MAX + 1),
         |it| it.json.clone().into(),
@@ -165,7 +178,7 @@ async fn execute(
             options: RequestOptions::quorum(arrived, guard.deadline(arrived, None)?),
             trace: None,
         };
-        Ok(guard.coordinator.execute(request).await.result?)
+        Ok(guard.coordinate(request).await.result?)
     });
     guard.execute(Api::Http, op, arrived, None, work).await
 }
@@ -219,15 +232,31 @@ async fn scan(
 ) -> Result<(Database, ScanPage), ApiError> {
     let given: PageParameters = parse_query(uri)?;
     let database = database(given.database)?;
+    let prefix = decoded("prefix", &given.prefix)?;
+    let pattern = given.pattern.then(|| Pattern(prefix.clone()));
+    if given.pattern && prefix.len() > PATTERN_BYTES_MAX {
+        let reason = format!(
+            "a pattern of {} bytes; at most {PATTERN_BYTES_MAX} are allowed",
+            prefix.len()
+        );
+        return Err(Invalid::Parameter {
+            name: "prefix",
+            reason,
+        }
+        .into());
+    }
     let parameters = ScanParameters {
         database,
-        prefix: decoded("prefix", &given.prefix)?,
+        prefix: pattern.as_ref().map_or(prefix, Pattern::prefix),
         cursor: given.cursor,
         limit: given.limit,
     };
     let span = ("/api/v1/console/keys", Op::Scan);
     let context = guard.context((Api::Http, caller.access), span, headers, Ok(None));
-    Ok((database, guard.scan_all_keys(context, parameters).await?))
+    let mut page = guard.scan_all_keys(context, parameters).await?;
+    page.keys
+        .retain(|key| pattern.as_ref().is_none_or(|it| it.matches(key)));
+    Ok((database, page))
 }
 
 pub(super) async fn list(
@@ -236,11 +265,29 @@ pub(super) async fn list(
     uri: Uri,
     headers: HeaderMap,
 ) -> Reply {
-    let (_, page) = scan(&console.guard, caller, &uri, &headers).await?;
-    Ok(Json(json!({
+    let guard = &console.guard;
+    let (database, page) = scan(guard, caller, &uri, &headers).await?;
+    let mut document = json!({
         "keys": Vec::from_iter(page.keys.iter().map(|it| BASE64.encode(it))),
         "next_cursor": page.next_cursor.map(|it| it.to_string()),
-    })))
+    });
+    if parse_query::<PageParameters>(&uri)?.details {
+        let mut details = Vec::new();
+        for names in page.keys.chunks(CONCURRENT_READS) {
+            let keys = names.iter().map(|it| Key::new(database.stored(it.clone())));
+            let reads = Vec::from_iter(
+                keys.map(|key| execute(guard, key, summary::command(&guard.coordinator))),
+            );
+            details.extend(
+                try_join_all(reads)
+                    .await?
+                    .into_iter()
+                    .map(summary::of_result),
+            );
+        }
+        document["details"] = details.into();
+    }
+    Ok(Json(document))
 }
 
 /// Deletes one page of the keys with a prefix.

@@ -143,13 +143,12 @@ fn count(command: &Arguments) -> ParseResult {
     let places = match command.len() {
         3 => Err(Fault::Syntax),
         _ => Places::parse(command, 2),
-    };
+    }?;
     on_key(command, move |entry| {
-        // As in Redis, invalid arguments are only an error if the key has a value.
         Ok(Reply::count(match entry.string()? {
             None => 0,
             Some(value) => {
-                let (bytes, _, bits) = places.clone()?.select(value, ordered);
+                let (bytes, _, bits) = places.select(value, ordered);
                 count_ones(&bytes, &bits)
             }
         }))
@@ -179,14 +178,13 @@ fn position(command: &Arguments) -> ParseResult {
         1 => true,
         _ => return Err(Fault::Other("ERR The bit argument must be 1 or 0.")),
     };
-    let places = Places::parse(command, 3);
+    let places = Places::parse(command, 3)?;
     on_key(command, move |entry| {
         const NOT_FOUND: Reply = Reply::Integer(-1);
         let Some(value) = entry.string()? else {
             return Ok(if bit { NOT_FOUND } else { Reply::Integer(0) });
         };
-        // As in Redis, invalid arguments are only an error if the key has a value.
-        let places = places.clone()?;
+
         let (bytes, first, bits) = places.select(value, clamped);
         // If the command gives no `end`, the string counts as padded with zeros.
         let is_endless = !bit && places.end.is_none() && !bits.is_empty();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     call::Call,
-    command::{BlockingCall, ParsedCommand, Source},
+    command::{BlockingCall, ParsedCommand, Queueing, Source},
     lists,
     row::{Group, ParseResult, write},
     sorted_sets,
@@ -35,6 +35,19 @@ pub(in crate::resp) const GROUPS: &[Group] = &[Group {
 const KEYS_MAX: usize = 1000;
 /// A longer timeout means no limit.
 const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+impl BlockingCall {
+    pub(super) const fn check_keys(count: usize) -> Result<(), Fault> {
+        if count > KEYS_MAX {
+            Err(Fault::BlockingKeys {
+                count,
+                max: KEYS_MAX,
+            })
+        } else {
+            Ok(())
+        }
+    }
+}
 
 /// `BLPOP key [key...] timeout`, BRPOP, BZPOPMIN and BZPOPMAX. `name` is the command that pops at `end`.
 fn pop(command: &Arguments, name: &'static str, end: &'static str) -> ParseResult {
@@ -84,16 +97,12 @@ fn blocking(
     timeout: &[u8],
     on: impl Fn(&[Bytes]) -> Result<Call, Fault>,
 ) -> ParseResult {
-    if keys.len() > KEYS_MAX {
-        return Err(Fault::BlockingKeys {
-            count: keys.len(),
-            max: KEYS_MAX,
-        });
-    }
+    BlockingCall::check_keys(keys.len())?;
     let length = if name == "zmpop" { "zcard" } else { "llen" };
     let sources = keys.iter().map(|key| {
         Ok(Source {
-            length: parse_call(length, slice::from_ref(key))?,
+            probe: parse_call(length, slice::from_ref(key))?,
+            queueing: Queueing::ByKey,
             take: on(slice::from_ref(key))?,
         })
     });
@@ -101,6 +110,7 @@ fn blocking(
         call: on(keys)?,
         sources: sources.collect::<Result<_, Fault>>()?,
         timeout: parse_timeout(timeout)?,
+        streams: None,
     })))
 }
 
@@ -108,7 +118,11 @@ fn blocking(
 fn parse_timeout(given: &[u8]) -> Result<Option<Duration>, Fault> {
     let seconds =
         float(given).map_err(|_| Fault::Other("ERR timeout is not a float or out of range"))?;
-    let millis = (seconds * 1000.0).ceil();
+    timeout_of((seconds * 1000.0).ceil())
+}
+
+/// Converts a timeout in milliseconds. 0 means no limit.
+pub(super) fn timeout_of(millis: f64) -> Result<Option<Duration>, Fault> {
     if millis < 0.0 {
         return Err(Fault::Other("ERR timeout is negative"));
     }

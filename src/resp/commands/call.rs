@@ -10,7 +10,10 @@ use prost::Message as _;
 use shard_cache_proto::peer::{self, function::Replies as WireReplies};
 use smallvec::SmallVec;
 
-use super::entry::{Caller, Entries, Entry};
+use super::{
+    entry::{Caller, Entries, Entry},
+    events,
+};
 use crate::{
     collections::Collection,
     key::Database,
@@ -89,11 +92,18 @@ impl Call {
         count: impl Fn(&Value) -> Option<usize> + Send + Sync + 'static,
         list: impl Fn(&mut Entry) -> Result<Reply, Fault> + Send + Sync + 'static,
     ) -> Self {
-        let mut call = Self::on_key(command, list);
-        if let Some(parsed) = Arc::get_mut(&mut call.parsed) {
+        Self::on_key(command, list).with_listed(count)
+    }
+
+    /// Marks a new call as one whose reply may list a large part of the value.
+    pub(in crate::resp) fn with_listed(
+        mut self,
+        count: impl Fn(&Value) -> Option<usize> + Send + Sync + 'static,
+    ) -> Self {
+        if let Some(parsed) = Arc::get_mut(&mut self.parsed) {
             parsed.count_listed = Some(Box::new(count));
         }
-        call
+        self
     }
 
     /// If the command only adds or replaces elements, an upper bound of the bytes that it adds.
@@ -192,6 +202,14 @@ impl Call {
 
     /// Executes the command. If it fails, nothing has changed.
     pub(in crate::resp) fn apply(&self, entries: &mut Entries<'_>) -> Reply {
+        if self.is_write && entries.len() > 0 && entries[0].context().caller.has_events {
+            return events::noting(self.command(), entries, |entries| self.execute(entries));
+        }
+        self.execute(entries)
+    }
+
+    #[inline]
+    fn execute(&self, entries: &mut Entries<'_>) -> Reply {
         let apply = &self.parsed.apply;
         if self.is_write && !self.only_adds {
             entries.attempt(apply)
@@ -220,7 +238,7 @@ impl Call {
     pub(in crate::resp) fn ignores_values(&self) -> bool {
         let command = &self.parsed.command;
         let reads_value = |place| {
-            [&b"get"[..], b"keepttl"]
+            [&b"get"[..], b"keepttl", b"ifeq"]
                 .iter()
                 .any(|it| command.get(place).eq_ignore_ascii_case(it))
         };
@@ -252,9 +270,9 @@ impl Call {
         ];
         let command = &self.parsed.command;
         let is_condition = |place| {
-            [b"nx", b"xx"]
+            [&b"nx"[..], b"xx", b"ifeq"]
                 .iter()
-                .any(|it| command.get(place).eq_ignore_ascii_case(*it))
+                .any(|it| command.get(place).eq_ignore_ascii_case(it))
         };
         self.is_any_of(&NAMES) || self.is_any_of(&["set"]) && !(3..command.len()).any(is_condition)
     }
@@ -410,6 +428,11 @@ impl KeyFunction {
         self.calls.iter().any(|call| call.is_write)
     }
 
+    /// Whether the reply of the update ends with its keyspace events.
+    pub(in crate::resp) fn has_events(&self) -> bool {
+        self.caller.has_events && self.is_write()
+    }
+
     /// Executes the commands on a value. Returns an array, except for [`Replies::Single`].
     pub(in crate::resp) fn execute(&self, entry: &mut Entry) -> Reply {
         if let ([call], Replies::Single) = (&self.calls[..], self.replies) {
@@ -464,9 +487,14 @@ impl Function for KeyFunction {
         } else {
             Reply::NullArray
         };
+        let reply = self.encode_reply(&reply);
         Effect {
+            reply: if self.has_events() {
+                events::append(&reply, &entry.events)
+            } else {
+                reply
+            },
             new: entry.into_change(),
-            reply: self.encode_reply(&reply),
         }
     }
 
@@ -504,6 +532,8 @@ impl Function for KeyFunction {
             watched,
             script_timeout_millis: self.caller.script_timeout_millis,
             value_bytes_max: self.caller.value_bytes_max,
+            has_streams: self.caller.has_streams,
+            has_events: self.caller.has_events,
         };
         function.encode_to_vec().into()
     }

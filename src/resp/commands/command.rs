@@ -1,11 +1,12 @@
 //! What a command asks for, independent of how it is written.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
 use super::{call::Call, entry::Life, scanning::ScanOptions, tracking::TrackingCommand};
 use crate::{
+    event::EventFlags,
     key::Database,
     notifications::{Topic, TopicKind},
     pattern::Pattern,
@@ -112,6 +113,8 @@ pub(in crate::resp) enum Question {
     /// Whether scripts with these digests are loaded.
     AreLoaded(Vec<String>),
     FlushScripts,
+    /// CONFIG SET notify-keyspace-events.
+    SetEvents(EventFlags),
     Channels(ChannelCommand),
 }
 
@@ -137,15 +140,39 @@ pub(in crate::resp) struct BlockingCall {
     pub(in crate::resp) sources: Vec<Source>,
     /// `None` means no limit.
     pub(in crate::resp) timeout: Option<Duration>,
+    /// Set for XREAD and XREADGROUP, which first read all their keys together.
+    pub(in crate::resp) streams: Option<Arc<dyn StreamStarts>>,
+}
+
+/// A read of streams whose starts can depend on their last entries.
+pub(in crate::resp) trait StreamStarts: std::fmt::Debug + Send + Sync {
+    /// If the start in a stream depends on its last entry, a command that returns this entry.
+    fn last_entry(&self, stream: usize) -> Option<Call>;
+
+    /// Fixes the starts, given the streams with the encoded replies to [`Self::last_entry`]. Returns the read without waiting,
+    /// and what a blocked client does with each stream.
+    fn fixed(&self, replies: &[(usize, Bytes)]) -> (Call, Vec<Source>);
 }
 
 /// A key for which a blocking command waits.
 #[derive(Clone, Debug)]
 pub(in crate::resp) struct Source {
-    /// Returns the number of the key's elements.
-    pub(in crate::resp) length: Call,
+    /// Returns 0 or null if there is nothing to take. It is executed as a read, so its changes are discarded.
+    pub(in crate::resp) probe: Call,
     /// The blocking command on this key alone, which returns null instead of waiting.
     pub(in crate::resp) take: Call,
+    pub(in crate::resp) queueing: Queueing,
+}
+
+/// Which of the clients that wait for a key compete for its elements.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(in crate::resp) enum Queueing {
+    /// All that take elements from a list or a sorted set.
+    ByKey,
+    /// Those in this consumer group.
+    ByGroup(Bytes),
+    /// None: each client gets each entry of a stream.
+    None,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -160,6 +187,8 @@ pub(in crate::resp) enum About {
     /// The descriptions of these commands, or of all.
     Commands(Option<Vec<String>>),
     CommandCount,
+    /// WAIT.
+    Replicas,
     /// A fixed reply.
     Fixed(Reply),
 }
@@ -176,6 +205,10 @@ pub(in crate::resp) enum SessionCommand {
     SetName(String),
     Name,
     Id,
+    /// ACL WHOAMI.
+    User,
+    /// CLIENT REPLY.
+    SetReplies(ReplyMode),
     /// Accepted without effect.
     Ignored,
     Multi,
@@ -193,6 +226,15 @@ pub(in crate::resp) enum SessionCommand {
     Monitoring(Box<MonitoringCommand>),
     Reset,
     Quit,
+}
+
+/// Whether a client gets replies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::resp) enum ReplyMode {
+    On,
+    Off,
+    /// Off for the next command.
+    Skip,
 }
 
 #[derive(Clone, PartialEq, Debug)]

@@ -16,8 +16,14 @@ use crate::resp::wire::{
 enum MovableKeys {
     /// The argument at this position is the number of keys, which follow it.
     Counted(usize),
+    /// As `Counted` at position 1, and each key is followed by a value.
+    CountedPairs,
     /// The key after the option STORE of SORT.
     SortTarget,
+    /// The key after the option STORE or STOREDIST of GEORADIUS, whose options begin at this position.
+    GeoTarget(usize),
+    /// The first half of the arguments after STREAMS.
+    Streams,
 }
 
 fn movable_keys(row: &Row) -> Option<MovableKeys> {
@@ -30,6 +36,10 @@ fn movable_keys(row: &Row) -> Option<MovableKeys> {
         }
         "eval" | "evalsha" | "eval_ro" | "evalsha_ro" => MovableKeys::Counted(2),
         "sort" | "sort_ro" => MovableKeys::SortTarget,
+        "msetex" => MovableKeys::CountedPairs,
+        "georadius" => MovableKeys::GeoTarget(6),
+        "georadiusbymember" => MovableKeys::GeoTarget(5),
+        "xread" | "xreadgroup" => MovableKeys::Streams,
         _ => return None,
     })
 }
@@ -47,16 +57,6 @@ fn is_in(groups: &[Group], row: &Row) -> bool {
 /// of Redis 7.
 pub(in crate::resp) fn describe(row: &Row) -> Reply {
     let (first, last, step) = row.keys;
-    let is_movable = movable_keys(row).is_some();
-    let (flag, category) = match row.name {
-        _ if row.is_write => (Some("write"), Some("@write")),
-        _ if is_in(pubsub::GROUPS, row) => (Some("pubsub"), Some("@pubsub")),
-        _ if is_in(super::monitoring::GROUPS, row) => (Some("admin"), Some("@admin")),
-        "eval" | "evalsha" => (None, Some("@scripting")),
-        _ if first > 0 || is_movable => (Some("readonly"), Some("@read")),
-        _ => (Some("fast"), None),
-    };
-    let is_blocking = is_in(blocking::GROUPS, row);
     let list = |words: &[Option<&'static str>]| {
         Reply::Array(words.iter().flatten().copied().map(Reply::Status).collect())
     };
@@ -64,15 +64,47 @@ pub(in crate::resp) fn describe(row: &Row) -> Reply {
         Reply::text(row.name),
         Reply::Integer(row.arity.into()),
         list(&[
-            flag,
-            is_blocking.then_some("blocking"),
-            is_movable.then_some("movablekeys"),
+            flag_and_category(row).0,
+            is_blocking(row).then_some("blocking"),
+            movable_keys(row).map(|_| "movablekeys"),
         ]),
         Reply::Integer(first.into()),
         Reply::Integer(last.into()),
         Reply::Integer(step.into()),
-        list(&[category, is_blocking.then_some("@blocking")]),
+        list(&categories(row)),
     ])
+}
+
+/// The ACL categories of a command, or of `command|subcommand`.
+pub(super) fn categories_of(name: &str) -> impl Iterator<Item = &'static str> {
+    let row = name
+        .split('|')
+        .next()
+        .and_then(|it| table::find(it.as_bytes()));
+    row.into_iter().flat_map(categories).flatten()
+}
+
+fn is_blocking(row: &Row) -> bool {
+    is_in(blocking::GROUPS, row) || row.name.starts_with("xread")
+}
+
+fn flag_and_category(row: &Row) -> (Option<&'static str>, Option<&'static str>) {
+    match row.name {
+        _ if row.is_write => (Some("write"), Some("@write")),
+        _ if is_in(pubsub::GROUPS, row) => (Some("pubsub"), Some("@pubsub")),
+        _ if is_in(super::monitoring::GROUPS, row) => (Some("admin"), Some("@admin")),
+        "eval" | "evalsha" => (None, Some("@scripting")),
+        _ if row.keys.0 > 0 || movable_keys(row).is_some() => (Some("readonly"), Some("@read")),
+        _ => (Some("fast"), None),
+    }
+}
+
+/// The ACL categories of a command.
+fn categories(row: &Row) -> [Option<&'static str>; 2] {
+    [
+        flag_and_category(row).1,
+        is_blocking(row).then_some("@blocking"),
+    ]
 }
 
 /// The keys of a command, for COMMAND GETKEYS.
@@ -97,6 +129,28 @@ pub(in crate::resp) fn keys(command: &Arguments) -> Result<Vec<Bytes>, Fault> {
                 .and_then(|it| usize::try_from(it).ok());
             let count = count.filter(|it| *it < command.len() - at).ok_or(INVALID)?;
             places.extend(at + 1..=at + count);
+        }
+        Some(MovableKeys::CountedPairs) => {
+            let count = integer(command.get(1))
+                .ok()
+                .and_then(|it| usize::try_from(it).ok());
+            places.extend(
+                (1..=count.filter(|it| *it < command.len() / 2).ok_or(INVALID)?)
+                    .map(|pair| 2 * pair),
+            );
+        }
+        Some(MovableKeys::GeoTarget(first)) => {
+            places.extend(
+                (first + 1..command.len())
+                    .rfind(|it| command.is(it - 1, "store") || command.is(it - 1, "storedist")),
+            );
+        }
+        Some(MovableKeys::Streams) => {
+            let mut place = 1;
+            while place < command.len() && !command.is(place, "streams") {
+                place += if command.is(place, "group") { 3 } else { 1 };
+            }
+            places.extend((place + 1..).take(command.len().saturating_sub(place + 1) / 2));
         }
         Some(MovableKeys::SortTarget) => {
             places.extend(sort_target(command).filter(|_| row.is_write))

@@ -21,7 +21,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[Group {
             Ok(ParsedCommand::Discovery(DiscoveryCommand::Role))
         }),
     ],
-    differences: "`CLUSTER` names one node as the primary of all slots, and the other nodes as its replicas. See [failover](redis-failover.md). `CLUSTER NODES` works only on `server.resp.cluster_port`. `READONLY`, `READWRITE` and `ASKING` have no effect. `ROLE` returns `master` on every node.",
+    differences: "`CLUSTER` names one node as the primary of all slots, and the other nodes as its replicas. See [failover](redis-failover.md). `CLUSTER NODES` works only on `server.resp.cluster_port`. `READONLY`, `READWRITE` and `ASKING` have no effect. Except on that port, `ROLE` returns `master` on every node.",
 }];
 
 fn accept(_: &Arguments) -> ParseResult {

@@ -6,9 +6,10 @@ use bytes::Bytes;
 
 use crate::{
     collections::{
-        Collection, ELEMENT_BYTES_MAX, Hash, Kind, List, Malformed, Set, SortedSet, flatten,
-        kind_of,
+        Collection, ELEMENT_BYTES_MAX, Hash, Kind, List, Malformed, Set, SortedSet, Stream,
+        flatten, has_expiring_fields, kind_of,
     },
+    event::Event,
     resp::wire::{
         fault::{Fault, ValueLimit},
         reply::{Protocol, Reply},
@@ -27,6 +28,10 @@ pub(in crate::resp) struct Caller {
     pub(in crate::resp) system_offset: i64,
     /// Whether all members of the cluster run a release that supports lists, sets and sorted sets.
     pub(in crate::resp) has_collections: bool,
+    /// Whether all members run a release that supports streams and expiring fields.
+    pub(in crate::resp) has_streams: bool,
+    /// Whether commands note their keyspace events.
+    pub(in crate::resp) has_events: bool,
     /// Seed for commands that choose random elements of a collection, such as HRANDFIELD.
     pub(in crate::resp) seed: u64,
     /// `server.resp.script_timeout` at the node of the client, in milliseconds.
@@ -41,6 +46,8 @@ impl Caller {
         protocol: Protocol::Resp2,
         system_offset: 0,
         has_collections: true,
+        has_streams: true,
+        has_events: false,
         seed: 1,
         script_timeout_millis: 100,
         value_bytes_max: 0,
@@ -57,7 +64,7 @@ pub(in crate::resp) struct Context {
 }
 
 impl Context {
-    const fn limit(&self) -> ValueLimit {
+    pub(in crate::resp) const fn limit(&self) -> ValueLimit {
         match self.caller.value_bytes_max {
             0 => ValueLimit::Cache(self.limits.bytes_max),
             max => ValueLimit::Resp(max as usize),
@@ -88,6 +95,31 @@ pub(in crate::resp) struct Content {
     expires_at: Option<u64>,
 }
 
+/// The record of a hash expires with its last field. Commands see only the expiry that clients have given the key.
+impl Content {
+    /// `None` if all fields have expired.
+    #[cold]
+    fn with_key_expiry(self, now_millis: u64) -> Option<Self> {
+        let Ok(hash) = Hash::read(&self.value) else {
+            return Some(self);
+        };
+        let expires_at = hash.key_expiry(self.expires_at);
+        (!hash.at(now_millis).is_empty()).then_some(Self { expires_at, ..self })
+    }
+
+    #[cold]
+    fn with_record_expiry(self) -> Self {
+        let Ok(mut hash) = Hash::read(&self.value) else {
+            return self;
+        };
+        let expires_at = hash.set_key_expiry(self.expires_at);
+        Self {
+            value: hash.into_value(),
+            expires_at,
+        }
+    }
+}
+
 /// A string as it is stored. Valid UTF-8 is stored as text, so that gRPC and HTTP clients read it as text.
 pub(in crate::resp) fn value_of(bytes: Bytes) -> Value {
     let form = Form::of(&bytes);
@@ -103,6 +135,7 @@ pub(in crate::resp) fn type_name(value: Option<&Value>) -> &'static str {
         Some(Some(Kind::List)) => "list",
         Some(Some(Kind::Set)) => "set",
         Some(Some(Kind::SortedSet)) => "zset",
+        Some(Some(Kind::Stream)) => "stream",
     }
 }
 
@@ -111,7 +144,10 @@ pub(in crate::resp) fn type_name(value: Option<&Value>) -> &'static str {
 pub(in crate::resp) struct Entry {
     content: Option<Content>,
     context: Context,
-    is_changed: bool,
+    /// Number of changes since the value was read.
+    changes: u32,
+    /// The keyspace events of these changes, if [`Caller::has_events`].
+    pub(in crate::resp) events: Vec<Event>,
 }
 
 impl Entry {
@@ -121,10 +157,17 @@ impl Entry {
         expires_at: Option<u64>,
         context: Context,
     ) -> Self {
+        let content = value.map(|value| Content { value, expires_at });
         Self {
-            content: value.map(|value| Content { value, expires_at }),
+            content: match content {
+                Some(stored) if has_expiring_fields(&stored.value) => {
+                    stored.with_key_expiry(context.now_millis)
+                }
+                content => content,
+            },
             context,
-            is_changed: false,
+            changes: 0,
+            events: Vec::new(),
         }
     }
 
@@ -162,7 +205,22 @@ impl Entry {
     }
 
     pub(in crate::resp) const fn is_changed(&self) -> bool {
-        self.is_changed
+        self.changes > 0
+    }
+
+    /// A number that differs after each change.
+    pub(in crate::resp) const fn changes(&self) -> u32 {
+        self.changes
+    }
+
+    const fn note_change(&mut self) {
+        self.changes = self.changes.saturating_add(1);
+    }
+
+    pub(in crate::resp) fn note_event(&mut self, event: Event) {
+        if self.context.caller.has_events {
+            self.events.push(event);
+        }
     }
 
     pub(in crate::resp) const fn exists(&self) -> bool {
@@ -229,7 +287,31 @@ impl Entry {
     fn collection<T: Collection>(&self) -> Result<T, Fault> {
         match self.raw() {
             None => Ok(T::default()),
-            Some(value) => T::read(value).map_err(|Malformed| Fault::WrongType),
+            Some(value) => Ok(T::read(value)
+                .map_err(|Malformed| Fault::WrongType)?
+                .at(self.context.now_millis)),
+        }
+    }
+
+    /// The stream, or `None` if the key has no value. A stream exists even without entries.
+    pub(in crate::resp) fn stream(&self) -> Result<Option<Stream>, Fault> {
+        self.exists().then(|| self.collection()).transpose()
+    }
+
+    /// Stores a stream if it has changed.
+    pub(in crate::resp) fn put_stream(&mut self, stream: Stream) -> Result<(), Fault> {
+        self.check_streams()?;
+        match stream.largest_change().is_some() || !self.exists() {
+            true => self.put_elements(stream),
+            false => Ok(()),
+        }
+    }
+
+    pub(in crate::resp) const fn check_streams(&self) -> Result<(), Fault> {
+        if self.context.caller.has_streams {
+            Ok(())
+        } else {
+            Err(Fault::NoStreams)
         }
     }
 
@@ -309,6 +391,10 @@ impl Entry {
             self.delete();
             return Ok(());
         }
+        self.put_elements(collection)
+    }
+
+    fn put_elements(&mut self, collection: impl Collection) -> Result<(), Fault> {
         if let Some(size) = collection
             .largest_change()
             .filter(|it| *it > ELEMENT_BYTES_MAX)
@@ -343,7 +429,9 @@ impl Entry {
         {
             *value = Value::EMPTY;
             let reply = add(&mut collection);
-            self.is_changed |= collection.largest_change().is_some();
+            self.changes = self
+                .changes
+                .saturating_add(collection.largest_change().is_some().into());
             *value = collection.into_value();
             return Ok(reply);
         }
@@ -381,7 +469,7 @@ impl Entry {
     /// Replaces the value and its expiry. `None` deletes the key.
     pub(in crate::resp) fn replace(&mut self, content: Option<Content>) {
         self.content = content;
-        self.is_changed = true;
+        self.note_change();
     }
 
     /// Replaces the value and its expiry, as SET does.
@@ -391,6 +479,22 @@ impl Entry {
             expires_at: None,
         }));
         self.set_life(life);
+    }
+
+    /// As [`Entry::set_value`], for a value of any type.
+    pub(in crate::resp) fn put_restored(&mut self, value: Value, life: Life) -> Result<(), Fault> {
+        match kind_of(&value) {
+            None => self.check_size(value.size())?,
+            Some(kind) if kind == Kind::Stream || has_expiring_fields(&value) => {
+                self.check_streams()?
+            }
+            Some(_) => self.check_collections()?,
+        }
+        if self.check_size(value.size()).is_err() {
+            return Err(Fault::LargeCollection(self.context.limit()));
+        }
+        self.set_value(value, life);
+        Ok(())
     }
 
     /// Deletes the key. Returns whether it had a value.
@@ -436,7 +540,7 @@ impl Entry {
             return;
         }
         content.expires_at = at.map(i64::cast_unsigned);
-        self.is_changed = true;
+        self.note_change();
     }
 
     /// A random number below `bound`, which must not be 0. Each call advances the seed, so a command can draw several
@@ -452,12 +556,23 @@ impl Entry {
         usize::try_from(scaled).unwrap_or_default()
     }
 
-    /// The new value and its expiry in hybrid time, or `None` if nothing has changed.
+    /// The new value and the expiry of its record, or `None` if nothing has changed.
     pub(in crate::resp) fn into_change(self) -> Option<NewValue> {
-        self.is_changed.then(|| NewValue {
-            expires_at: self.content.as_ref().and_then(|it| it.expires_at),
-            value: self.content.map(|it| it.value),
-        })
+        self.is_changed().then(|| self.into_stored())
+    }
+
+    /// The value and the expiry of its record.
+    pub(in crate::resp) fn into_stored(self) -> NewValue {
+        let content = match self.content {
+            Some(content) if has_expiring_fields(&content.value) => {
+                Some(content.with_record_expiry())
+            }
+            content => content,
+        };
+        NewValue {
+            expires_at: content.as_ref().and_then(|it| it.expires_at),
+            value: content.map(|it| it.value),
+        }
     }
 }
 

@@ -57,17 +57,14 @@ pub(in crate::resp) const GROUPS: &[Group] = &[Group {
     differences: "Expiries are accurate to a few milliseconds. A time to live of more than about 4400 years is reduced to this limit.",
 }];
 
-/// For the options GT and LT of EXPIREAT and PEXPIREAT, expiry times that differ by at most this many milliseconds
-/// count as equal.
-///
-/// Expiries are stored in hybrid time, whose offset from the system time varies. An expiry that is converted back to
-/// system time can therefore differ from the one that the client set.
-const MARGIN_MILLIS: i64 = 100;
+/// For the options GT and LT, absolute expiry times that differ by at most this many milliseconds count as equal. A plain SET
+/// converts its expiry time to a time to live, which counts from a slightly later moment.
+const MARGIN_MILLIS: i64 = 2;
 
 /// The condition that the key's current expiry must meet for EXPIRE to replace it. A value without an expiry counts as
 /// expiring later than any given time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Condition {
+pub(super) enum Condition {
     Always,
     /// NX
     Absent,
@@ -104,7 +101,7 @@ impl Condition {
     }
 
     /// Whether `next` replaces the present expiry. Times that differ by up to `margin` are equal.
-    fn holds(self, present: Option<i64>, next: i64, margin: i64) -> bool {
+    pub(super) fn holds(self, present: Option<i64>, next: i64, margin: i64) -> bool {
         let is_earlier = present.is_some_and(|present| present.saturating_add(margin) < next);
         let is_later = present.is_none_or(|present| present > next.saturating_add(margin));
         match self {

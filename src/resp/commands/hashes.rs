@@ -1,5 +1,7 @@
 //! Commands on hashes.
 
+mod expiry;
+
 use bytes::Bytes;
 
 use super::{
@@ -7,7 +9,7 @@ use super::{
     entry::Entry,
     members::{list_all, on_key},
     row::{Group, ParseResult, read, write},
-    scanning::{bounded, random_count, random_places, scan_options, scan_reply},
+    scanning::{bounded, random_places, scan_options, scan_reply, signed_count},
 };
 use crate::{
     collections::{Collection as _, Hash},
@@ -19,7 +21,9 @@ use crate::{
     },
 };
 
-pub(in crate::resp) const HASHES: Group = Group {
+pub(in crate::resp) const GROUPS: &[Group] = &[HASHES, expiry::GROUP];
+
+const HASHES: Group = Group {
     commands: &[
         write("hset", -4, |command| set(command, "hset", None)),
         read("hget", 3, |command| {
@@ -86,12 +90,15 @@ pub(in crate::resp) const HASHES: Group = Group {
             let options = scan_options(command)?;
             on_hash(command, move |hash| {
                 let scan = |cursor, count| hash.scan(cursor, count);
-                scan_reply((&options, hash.is_empty()), scan, |(name, value)| {
-                    [name, value]
-                })
+                match options.as_ref().is_ok_and(|it| it.omits_values) {
+                    true => scan_reply((&options, hash.is_empty()), scan, |(name, _)| [name]),
+                    false => scan_reply((&options, hash.is_empty()), scan, |(name, value)| {
+                        [name, value]
+                    }),
+                }
             })
         })
-        .options("MATCH COUNT"),
+        .options("MATCH COUNT NOVALUES"),
     ],
     differences: "The pattern of `HSCAN` can have at most 256 bytes if it contains `*`. `HRANDFIELD` accepts negative counts down to -16,384. A reply of `HMGET` or `HRANDFIELD` with repeated fields can have at most 8 MiB. `HINCRBYFLOAT` has the precision of `INCRBYFLOAT`.",
 };
@@ -108,12 +115,12 @@ fn optional(value: Option<Bytes>) -> Reply {
     value.map_or(Reply::Null, Reply::Bytes)
 }
 
-/// Sets a field. Does not write the hash if the field already has this value.
+/// Sets a field, and keeps its expiry. Does not write the hash if the field already has this value.
 fn put_field(entry: &mut Entry, mut hash: Hash, name: &[u8], value: &[u8]) -> Result<(), Fault> {
     if hash.get(name).as_deref() == Some(value) {
         return Ok(());
     }
-    hash.insert(name, value);
+    hash.insert_keeping_expiry(name, value);
     entry.put_hash(hash)
 }
 
@@ -181,7 +188,7 @@ fn random(command: &Arguments) -> ParseResult {
     const PAIRS_MAX: u64 = i64::MAX.unsigned_abs() / 2;
     let count = match command.len() {
         2 => None,
-        _ => Some(random_count(command.get(2))?),
+        _ => Some(signed_count(command.get(2))?),
     };
     let has_values = command.len() > 3;
     if has_values {
@@ -193,7 +200,8 @@ fn random(command: &Arguments) -> ParseResult {
         }
     }
     on_key(command, move |entry| {
-        let hash = entry.hash()?;
+        let mut hash = entry.hash()?;
+        hash.remove_expired(usize::MAX);
         let places = random_places(entry, hash.len(), count.unwrap_or(-1))?;
         let mut fields = places.into_iter().filter_map(|place| hash.nth(place));
         match count {

@@ -9,6 +9,7 @@ use super::{
     entry::Entry,
     members::{at_least, key_count, on_key},
     row::{Group, ParseResult, read, write},
+    scanning::signed_count,
 };
 use crate::{
     collections::{Collection as _, List},
@@ -229,7 +230,7 @@ fn set(command: &Arguments) -> ParseResult {
 /// `LREM key count element`. A negative count removes matches from the tail of the list. A count of 0 removes all
 /// matches.
 fn remove(command: &Arguments) -> ParseResult {
-    let (count, element) = (integer(command.get(2))?, command.bytes(3));
+    let (count, element) = (signed_count(command.get(2))?, command.bytes(3));
     let end = if count < 0 { End::Right } else { End::Left };
     let count = match usize::try_from(count.unsigned_abs()) {
         Ok(0) | Err(_) => usize::MAX,
@@ -309,7 +310,7 @@ impl SearchOptions {
             }
             let (option, given) = (command.get(place), command.get(place + 1));
             if option.eq_ignore_ascii_case(b"rank") {
-                options.rank = integer(given)?;
+                options.rank = signed_count(given)?;
                 if options.rank == 0 {
                     return Err(ZERO_RANK);
                 }
@@ -332,8 +333,7 @@ fn find(command: &Arguments) -> ParseResult {
     } else {
         End::Left
     };
-    // As in Redis 7.0, the rank `i64::MIN` skips no matches, like the rank -1.
-    let skipped = usize::try_from(options.rank.wrapping_abs()).map_or(0, |rank| rank - 1);
+    let skipped = usize::try_from(options.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
     on_key(command, move |entry| {
         let list = entry.list()?;
         let matches = end.matches(&list, &element, options.scanned_max);

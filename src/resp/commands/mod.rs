@@ -5,6 +5,7 @@
 //! - `call`, `entry`: commands as functions that compute a reply and new values from the current values of their keys.
 //! - `command`: the parsed form of all other commands. `plain`: a faster parser for the most frequent ones.
 //! - `expiry`, `scanning`, `members`: what several families have in common. `key_slot`: the hash slots of Redis.
+//! - `events`: the keyspace events of commands. `documentation`: COMMAND DOCS and HELP. `unsupported`: advice for other commands.
 
 mod bits;
 mod blocking;
@@ -13,10 +14,15 @@ mod client_list;
 pub(super) mod command;
 pub(super) mod command_info;
 mod discovery;
+mod documentation;
+mod dumps;
 pub(super) mod entry;
+pub(super) mod events;
 mod expiry;
 mod expiry_commands;
+mod geo;
 mod hashes;
+mod hyperloglog;
 pub(super) mod key_slot;
 mod keys;
 mod lists;
@@ -34,7 +40,9 @@ mod server;
 mod sets;
 mod sort;
 mod sorted_sets;
+pub(super) mod streams;
 mod strings;
 pub(super) mod table;
 pub(super) mod tracking;
 mod transactions;
+mod unsupported;

@@ -10,7 +10,7 @@ use super::{
     row::{Group, ParseResult, read},
 };
 use crate::{
-    collections::{Collection as _, Kind, kind_of},
+    collections::{Collection as _, Kind, has_expiring_fields, kind_of},
     resp::wire::{
         fault::Fault, numbers::integer, parser::Arguments, reply::Reply, subcommand::Subcommand,
     },
@@ -29,12 +29,13 @@ pub(in crate::resp) const GROUPS: &[Group] = &[Group {
     differences: "`OBJECT ENCODING` returns the encoding that Redis would choose for a new value with the same contents. `OBJECT REFCOUNT` always returns 1, and `OBJECT IDLETIME` always 0. `MEMORY STATS` and `MEMORY DOCTOR` [describe the node that replies](redis-monitoring.md#memory).",
 }];
 
-// Limits of the compact encodings in Redis 7.0, with its default settings.
+// Limits of the compact encodings in Redis 7.4, with its default settings.
 const EMBEDDED_BYTES_MAX: usize = 44;
 const PACKED_PART_BYTES_MAX: usize = 64;
 const PACKED_FIELDS_MAX: usize = 512;
-const PACKED_SCORES_MAX: usize = 128;
+const PACKED_MEMBERS_MAX: usize = 128;
 const INTEGERS_MAX: usize = 512;
+const PACKED_LIST_BYTES_MAX: usize = 8192;
 
 const HELP: [&str; 15] = [
     "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -51,7 +52,7 @@ const HELP: [&str; 15] = [
     "    Return the number of references of the value associated with the specified",
     "    <key>.",
     "HELP",
-    "    Prints this help.",
+    "    Print this help.",
 ];
 
 fn object(command: &Arguments) -> ParseResult {
@@ -90,6 +91,8 @@ fn encoding(entry: &Entry) -> Result<Option<&'static str>, Fault> {
         None if value.flat().is_some_and(|it| integer(it).is_ok()) => "int",
         None if value.size() <= EMBEDDED_BYTES_MAX => "embstr",
         None => "raw",
+        Some(Kind::Stream) => "stream",
+        Some(Kind::List) if value.size() <= PACKED_LIST_BYTES_MAX => "listpack",
         Some(Kind::List) => "quicklist",
         Some(Kind::Hash) => {
             let hash = entry.hash()?;
@@ -97,18 +100,31 @@ fn encoding(entry: &Entry) -> Result<Option<&'static str>, Fault> {
                 && hash
                     .iter()
                     .all(|(name, value)| is_short(&name) && is_short(&value));
-            if is_packed { "listpack" } else { "hashtable" }
+            match (is_packed, has_expiring_fields(value)) {
+                (true, false) => "listpack",
+                (true, true) => "listpackex",
+                (false, _) => "hashtable",
+            }
         }
         Some(Kind::Set) => {
             let set = entry.set()?;
             let is_packed =
                 set.len() <= INTEGERS_MAX && set.iter().all(|member| integer(&member).is_ok());
-            if is_packed { "intset" } else { "hashtable" }
+            match is_packed {
+                true => "intset",
+                false
+                    if set.len() <= PACKED_MEMBERS_MAX
+                        && set.iter().all(|member| is_short(&member)) =>
+                {
+                    "listpack"
+                }
+                false => "hashtable",
+            }
         }
         Some(Kind::SortedSet) => {
             let set = entry.sorted_set()?;
             let is_packed =
-                set.len() <= PACKED_SCORES_MAX && set.iter().all(|(member, _)| is_short(&member));
+                set.len() <= PACKED_MEMBERS_MAX && set.iter().all(|(member, _)| is_short(&member));
             if is_packed { "listpack" } else { "skiplist" }
         }
     }))

@@ -34,6 +34,8 @@ pub(in crate::resp) struct ScanOptions {
     pub(in crate::resp) count: usize,
     /// The name of a type, which only SCAN accepts.
     pub(in crate::resp) kind: Option<Bytes>,
+    /// NOVALUES, which only HSCAN accepts.
+    pub(in crate::resp) omits_values: bool,
 }
 
 impl ScanOptions {
@@ -43,6 +45,7 @@ impl ScanOptions {
         pattern: None,
         count: usize::MAX,
         kind: None,
+        omits_values: false,
     };
 
     /// Parses the arguments from `first` on.
@@ -52,9 +55,19 @@ impl ScanOptions {
             pattern: None,
             count: COUNT,
             kind: None,
+            omits_values: false,
         };
         let mut place = first + 1;
         while place < command.len() {
+            if command.is(place, "novalues") {
+                if !command.is(0, "hscan") {
+                    return Err(Fault::Other(
+                        "ERR NOVALUES option can only be used in HSCAN",
+                    ));
+                }
+                (options.omits_values, place) = (true, place + 1);
+                continue;
+            }
             if place + 1 == command.len() {
                 return Err(Fault::Syntax);
             }
@@ -129,8 +142,8 @@ pub(in crate::resp) fn scan_options(
     }
 }
 
-/// The number of random members to return. If it is negative, members may repeat.
-pub(in crate::resp) fn random_count(given: &[u8]) -> Result<i64, Fault> {
+/// Parses a number whose sign has a meaning of its own, such as the count of SRANDMEMBER. It must have an absolute value.
+pub(in crate::resp) fn signed_count(given: &[u8]) -> Result<i64, Fault> {
     match integer(given)? {
         i64::MIN => Err(Fault::Other(
             "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",

@@ -1,11 +1,14 @@
 //! Commands about the connection and the node.
 
 use super::{
-    client_list,
-    command::{About, Credentials, HelloOption, ParsedCommand, SessionCommand},
-    command_info,
+    blocking, client_list,
+    command::{
+        About, Credentials, HelloOption, ParsedCommand, Question, ReplyMode, SessionCommand,
+    },
+    command_info, documentation,
     row::{Group, ParseResult, other},
     tracking::TrackingCommand,
+    unsupported,
 };
 use crate::{
     pattern::Pattern,
@@ -37,7 +40,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
     },
     Group {
         commands: &[
-            other("client", -2, client).options("CACHING GETNAME GETREDIR ID INFO KILL LIST NO-EVICT NO-TOUCH SETINFO SETNAME TRACKING TRACKINGINFO UNBLOCK"),
+            other("client", -2, client).options("CACHING GETNAME GETREDIR ID INFO KILL LIST NO-EVICT NO-TOUCH REPLY SETINFO SETNAME TRACKING TRACKINGINFO UNBLOCK"),
             other("ping", -1, ping),
             other("echo", 2, |command| {
                 Ok(ParsedCommand::Node(About::Echo(command.bytes(1))))
@@ -49,10 +52,17 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
                 Ok(ParsedCommand::Session(SessionCommand::Reset))
             }),
             other("time", 1, |_| Ok(ParsedCommand::Node(About::Time))),
-            other("command", -1, commands).options("COUNT GETKEYS INFO"),
-            other("config", -2, config).options("GET"),
+            other("command", -1, commands).options("COUNT DOCS GETKEYS INFO LIST"),
+            other("config", -2, config).options("GET SET"), other("acl", -2, acl).options("WHOAMI"),
         ],
-        differences: "Only the listed subcommands exist. Client ids are large numbers, and are valid only at the node that has issued them. See [client-side caching](redis-messages.md#client-side-caching) for `CLIENT TRACKING`. `CLIENT LIST` and `CLIENT KILL` cover [the clients of the node that replies](redis-monitoring.md#clients). `COMMAND` describes commands in the format of Redis 6.",
+        differences: "Only the listed subcommands and `HELP` exist. `CONFIG SET` changes only [`notify-keyspace-events`](redis-messages.md#keyspace-notifications). Client ids are large numbers, and are valid only at the node that has issued them. See [client-side caching](redis-messages.md#client-side-caching) for `CLIENT TRACKING`. `CLIENT LIST` and `CLIENT KILL` cover [the clients of the node that replies](redis-monitoring.md#clients). `COMMAND` describes commands in the format of Redis 6.", },
+    Group {
+        commands: &[other("wait", 3, |command| {
+            integer(command.get(1))?;
+            blocking::timeout_of(integer(command.get(2)).map_err(|_| Fault::Other("ERR timeout is not an integer or out of range"))? as f64)?;
+            Ok(ParsedCommand::Node(About::Replicas))
+        })],
+        differences: "Each write has reached a quorum before its reply. `WAIT` returns at once, with the size of that quorum minus one.",
     },
 ];
 
@@ -120,6 +130,16 @@ fn client(command: &Arguments) -> ParseResult {
         "getname" => (2, SessionCommand::Name),
         "id" => (2, SessionCommand::Id),
         "info" | "kill" | "list" | "setinfo" => return client_list::parse(&part, command),
+        "reply" => {
+            part.check(3)?;
+            let mode = match lower(command.get(2)).as_str() {
+                "on" => ReplyMode::On,
+                "off" => ReplyMode::Off,
+                "skip" => ReplyMode::Skip,
+                _ => return Err(Fault::Syntax),
+            };
+            (3, SessionCommand::SetReplies(mode))
+        }
         "no-evict" | "no-touch" => (3, SessionCommand::Ignored),
         "tracking" | "caching" | "getredir" | "trackinginfo" => {
             let tracking = TrackingCommand::parse(&part, command)?;
@@ -178,13 +198,36 @@ fn config(command: &Arguments) -> ParseResult {
             let patterns = command.bytes_from(2).into_iter().map(Pattern);
             Ok(ParsedCommand::Node(About::Config(patterns.collect())))
         }
+        "set" if command.len() < 4 || !command.len().is_multiple_of(2) => {
+            Err(Fault::Count("config|set".to_owned()))
+        }
+        "set" if command.len() == 4 && command.is(2, "notify-keyspace-events") => {
+            let flags = lossy_text(command.get(3)).parse().map_err(|_| {
+                Fault::Other(
+                    "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. \
+                     Use 'Ag$lshzxeKEtmdn'.",
+                )
+            })?;
+            Ok(ParsedCommand::Cluster(Question::SetEvents(flags)))
+        }
         "set" | "rewrite" => Err(Fault::Other(
-            "ERR shard-cache: CONFIG cannot change settings: change the node's configuration instead",
+            "ERR shard-cache: CONFIG can set only notify-keyspace-events: change the node's configuration instead",
         )),
         "resetstat" => Err(Fault::Other(
             "ERR shard-cache: statistics cannot be reset: they count from the start of the node",
         )),
         _ => Err(part.unknown()),
+    }
+}
+
+fn acl(command: &Arguments) -> ParseResult {
+    let part = Subcommand::of("acl", command);
+    match part.name.as_str() {
+        "whoami" => part
+            .check(2)
+            .map(|()| ParsedCommand::Session(SessionCommand::User)),
+        "help" => Err(part.unknown()),
+        _ => Err(unsupported::ACL),
     }
 }
 
@@ -196,6 +239,10 @@ fn commands(command: &Arguments) -> ParseResult {
             part.check(2)?;
             About::CommandCount
         }
+        "docs" => About::Fixed(documentation::docs(&Vec::from_iter(
+            command.from(2).map(lower),
+        ))),
+        "list" => About::Fixed(documentation::list(command)?),
         "getkeys" => {
             part.check(-3)?;
             let described = Arguments::of_parts(&command.bytes_from(2));

@@ -7,7 +7,7 @@ use super::{
     entry::Entry,
     members::{at_least, key_count, list_all, on_key},
     row::{Group, ParseResult, read, write},
-    scanning::{bounded, random_count, random_places, scan_options, scan_reply},
+    scanning::{bounded, random_places, scan_options, scan_reply, signed_count},
 };
 use crate::{
     collections::{Collection as _, Set},
@@ -145,7 +145,7 @@ fn pop(command: &Arguments) -> ParseResult {
 fn random(command: &Arguments) -> ParseResult {
     let count = match command.len() {
         2 => None,
-        3 => Some(random_count(command.get(2))?),
+        3 => Some(signed_count(command.get(2))?),
         _ => return Err(Fault::Syntax),
     };
     on_key(command, move |entry| {

@@ -223,7 +223,7 @@ fn elements(entry: &Entry) -> Result<Vec<Bytes>, Fault> {
             let set = entry.sorted_set()?;
             Ok(set.iter().map(|(member, _)| member).collect())
         }
-        Some(Kind::Hash) | None => Err(Fault::WrongType),
+        Some(Kind::Hash | Kind::Stream) | None => Err(Fault::WrongType),
     }
 }
 

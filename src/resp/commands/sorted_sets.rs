@@ -20,7 +20,7 @@ use super::{
     call::Call,
     entry::Entry,
     row::{Group, ParseResult, read, write},
-    scanning::{bounded, random_count, random_places, scan_options, scan_reply},
+    scanning::{bounded, random_places, scan_options, scan_reply, signed_count},
 };
 use crate::{
     collections::{Collection as _, SortedSet},
@@ -45,19 +45,8 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
             read("zcard", 2, |command| {
                 on_sorted_set(command, |set| Reply::count(set.len()))
             }),
-            read("zrank", 3, |command| {
-                let member = command.bytes(2);
-                on_sorted_set(command, move |set| {
-                    set.rank(&member).map_or(Reply::Null, Reply::count)
-                })
-            }),
-            read("zrevrank", 3, |command| {
-                let member = command.bytes(2);
-                on_sorted_set(command, move |set| {
-                    let rank = set.rank(&member);
-                    rank.map_or(Reply::Null, |rank| Reply::count(set.len() - 1 - rank))
-                })
-            }),
+            read("zrank", -3, |command| rank(command, "zrank")).options("WITHSCORE"),
+            read("zrevrank", -3, |command| rank(command, "zrevrank")).options("WITHSCORE"),
             read("zmscore", -3, |command| {
                 let members = command.bytes_from(2);
                 on_sorted_set(command, move |set| {
@@ -199,7 +188,7 @@ fn sort(members: &mut [(Bytes, f64)]) {
 }
 
 /// Replaces a value of any type with a sorted set that never expires. Returns their number.
-fn replace(entry: &mut Entry, members: &[(Bytes, f64)]) -> Result<Reply, Fault> {
+pub(super) fn replace(entry: &mut Entry, members: &[(Bytes, f64)]) -> Result<Reply, Fault> {
     entry.delete();
     entry.put_sorted_set(SortedSet::of(members))?;
     Ok(Reply::count(members.len()))
@@ -221,7 +210,7 @@ fn remove(command: &Arguments) -> ParseResult {
 fn random(command: &Arguments) -> ParseResult {
     let count = match command.len() {
         2 => None,
-        _ => Some(random_count(command.get(2))?),
+        _ => Some(signed_count(command.get(2))?),
     };
     let has_scores = match command.len() {
         2 | 3 => false,
@@ -259,5 +248,30 @@ fn scan(command: &Arguments) -> ParseResult {
         scan_reply((&options, set.is_empty()), scan, |(member, score)| {
             [member, double(score).into()]
         })
+    })
+}
+
+/// `ZRANK key member [WITHSCORE]`, and ZREVRANK.
+fn rank(command: &Arguments, name: &'static str) -> ParseResult {
+    let (member, has_score) = (command.bytes(2), command.len() == 4);
+    if command.len() > 4 {
+        return Err(Fault::LateCount(name));
+    } else if has_score && !command.is(3, "withscore") {
+        return Err(Fault::Syntax);
+    }
+    on_sorted_set(command, move |set| {
+        let rank = set.rank(&member).map(|rank| {
+            Reply::count(if name == "zrank" {
+                rank
+            } else {
+                set.len() - 1 - rank
+            })
+        });
+        match (rank, has_score) {
+            (None, false) => Reply::Null,
+            (None, true) => Reply::NullArray,
+            (Some(rank), false) => rank,
+            (Some(rank), true) => Reply::Array(vec![rank, optional_score(set.score(&member))]),
+        }
     })
 }

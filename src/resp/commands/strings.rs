@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 pub(in crate::resp) use self::set::SetOptions;
-use self::set::{When, get_and_touch, set, set_for};
+use self::set::{When, delete_if_equal, get_and_touch, set, set_for, set_many_for};
 use super::{
     call::Call,
     entry::{Entry, Life},
@@ -31,7 +31,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
     Group {
         commands: &[
             read("get", 2, |command| on_key(command, |entry| get(entry))),
-            write("set", -3, set).options("NX XX GET EX PX EXAT PXAT KEEPTTL"),
+            write("set", -3, set).options("NX XX IFEQ GET EX PX EXAT PXAT KEEPTTL"),
             write("setnx", 3, |command| {
                 let value = command.bytes(2);
                 on_key(command, move |entry| {
@@ -64,6 +64,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
                     Ok(value)
                 })
             }),
+            write("delifeq", 3, delete_if_equal),
             write("getex", -2, get_and_touch).options("EX PX EXAT PXAT PERSIST"),
             read("strlen", 2, |command| {
                 on_key(command, |entry| {
@@ -78,7 +79,7 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
                 .keys(1, 2, 1)
                 .options("LEN IDX MINMATCHLEN WITHMATCHLEN"),
         ],
-        differences: "",
+        differences: "`IFEQ` and `DELIFEQ` are those of Valkey 9.",
     },
     Group {
         commands: &[
@@ -107,8 +108,11 @@ pub(in crate::resp) const GROUPS: &[Group] = &[
                 set_many(command, "msetnx", When::Absent)
             })
             .keys(1, -1, 2),
+            write("msetex", -4, set_many_for)
+                .keys(0, 0, 0)
+                .options("NX XX EX PX EXAT PXAT KEEPTTL"),
         ],
-        differences: "In transactions and scripts, an `MGET` can return at most 8 MiB.",
+        differences: "`MSETEX` is that of Redis 8. In transactions and scripts, an `MGET` can return at most 8 MiB.",
     },
 ];
 

@@ -8,9 +8,10 @@ use foldhash::fast::FixedState;
 use super::{
     bits, blocking,
     command::ParsedCommand,
-    discovery, expiry_commands, hashes, keys, lists, monitoring, objects, pubsub,
+    discovery, documentation, dumps, expiry_commands, geo, hashes, hyperloglog, keys, lists,
+    monitoring, objects, pubsub,
     row::{Group, ParseResult, Row},
-    scripts, server, sets, sort, sorted_sets, strings, transactions,
+    scripts, server, sets, sort, sorted_sets, streams, strings, transactions, unsupported,
 };
 use crate::resp::wire::{fault::Fault, parser::Arguments, subcommand::has_count};
 
@@ -24,10 +25,14 @@ pub(in crate::resp) const GROUPS: &[&[Group]] = &[
     bits::GROUPS,
     keys::GROUPS,
     expiry_commands::GROUPS,
-    &[hashes::HASHES],
+    dumps::GROUPS,
+    hashes::GROUPS,
     lists::GROUPS,
     sets::GROUPS,
     sorted_sets::GROUPS,
+    streams::GROUPS,
+    hyperloglog::GROUPS,
+    geo::GROUPS,
     blocking::GROUPS,
     sort::GROUPS,
     transactions::GROUPS,
@@ -121,7 +126,7 @@ pub(in crate::resp) fn parse(command: &Arguments) -> ParseResult {
 /// Parses a command, and stores its id in `id`.
 pub(in crate::resp) fn parse_with_id(command: &Arguments, id: &mut CommandId) -> ParseResult {
     *id = CommandId::NONE;
-    let (row, found) = find_with_id(command.get(0)).ok_or_else(|| Fault::unknown(command))?;
+    let (row, found) = find_with_id(command.get(0)).ok_or_else(|| unsupported::fault(command))?;
     if !has_count(command, row.arity) {
         return Err(if row.name == "exec" {
             Fault::ExecCount
@@ -130,7 +135,8 @@ pub(in crate::resp) fn parse_with_id(command: &Arguments, id: &mut CommandId) ->
         });
     }
     *id = found;
-    let mut parsed = (row.parse)(command)?;
+    let mut parsed =
+        (row.parse)(command).or_else(|fault| documentation::help(row, command, fault))?;
     if let ParsedCommand::Call(call) = &mut parsed {
         call.is_write = row.is_write;
     }

@@ -116,7 +116,11 @@ impl InProcessClient {
 
     fn single_owner(&self, key: &Key) -> Option<SingleOwner<'_>> {
         let guard = &self.route.guard;
-        guard.coordinator.check_admitting().ok()?;
+        guard
+            .coordinator
+            .check_admitting()
+            .ok()
+            .filter(|()| !guard.has_events())?;
         let now = guard.clock.monotonic();
         let options = RequestOptions::quorum(now, guard.deadline(now, None).ok()?);
         guard.coordinator.single_owner(key, options)

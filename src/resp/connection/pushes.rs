@@ -82,7 +82,7 @@ impl Connection {
         blocked: Blocked,
         closing: &CancellationToken,
     ) -> io::Result<()> {
-        let requests = self.requests();
+        let (requests, is_muted) = (self.requests(), blocked.is_muted);
         let (mut reply, mut closed) = (pin!(blocked.run(&requests)), pin!(closing.cancelled()));
         let reply = poll_fn(|context| {
             self.transfer_while_blocked(context)?;
@@ -97,7 +97,9 @@ impl Connection {
         let reply = reply.await?;
         self.has_just_arrived = false;
         self.port.monitoring.errors.note(&reply);
-        self.out.push(protocol, reply);
+        if !is_muted {
+            self.out.push(protocol, reply);
+        }
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 mod monitoring;
 mod pushes;
+mod replies;
 
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
@@ -17,14 +18,14 @@ use crate::{
     resp::{
         Port,
         clients::{
-            ConnectedClient, Socket,
+            ConnectedClient, PortKind, Socket,
             identity::{Identity, is_allowed_unauthenticated},
         },
         commands::{
             call::{Call, ReplyLimit},
             command::{
                 BlockingCall, ChannelCommand, Credentials, HelloOption, ParsedCommand, Plain,
-                Question, SessionCommand,
+                Question, ReplyMode, SessionCommand,
             },
             entry::Caller,
             plain::plain,
@@ -93,6 +94,12 @@ pub(in crate::resp) struct Session {
     tracking: Option<Tracking>,
     /// Whether the client has subscriptions or tracks keys. Its commands then need further checks.
     receives_pushes: bool,
+    /// What CLIENT REPLY has set for the next command.
+    replies: ReplyMode,
+    /// Whether the command that was parsed last gets no reply.
+    is_muted: bool,
+    /// Whether the node is stopping, and sends this cluster client to another node.
+    is_redirecting: bool,
     /// Whether the last command must start before the next one is parsed, because it changes what that one means.
     pub(in crate::resp) ends_batch: bool,
     /// The value of `Accounts::changes` for which the subscriptions and the tracking were checked.
@@ -123,6 +130,9 @@ impl Session {
             caller: None,
             tracking: None,
             receives_pushes: false,
+            replies: ReplyMode::On,
+            is_muted: false,
+            is_redirecting: false,
             ends_batch: false,
             pushes_authorized: 0,
             is_over: false,
@@ -133,6 +143,8 @@ impl Session {
     pub(in crate::resp) fn begin_batch(&mut self) {
         self.caller = None;
         self.is_monitored = self.port.monitoring.monitors.any();
+        self.is_redirecting =
+            self.client.port_kind() == PortKind::Cluster && self.port.discovery.is_stopping();
         if std::mem::take(&mut self.ends_batch) {
             self.receives_pushes = self.tracking.is_some() || self.client.is_subscribed();
         }
@@ -143,7 +155,12 @@ impl Session {
         let (command, parsed) = self.pipeline.pop_front()?;
         // The commands of a transaction keep no order among each other.
         self.last_command = CommandId::EXEC;
-        Some(self.step(plain(&command).unwrap_or(parsed)))
+        let step = self.step(plain(&command).unwrap_or(parsed));
+        Some(if self.is_muted {
+            replies::muted(step)
+        } else {
+            step
+        })
     }
 
     /// Parses a command that has arrived.
@@ -159,15 +176,15 @@ impl Session {
         if self.is_monitored {
             self.show_to_monitors(command);
         }
-        if self.receives_pushes {
-            return self.take_with_pushes(parsed, command);
+        if self.receives_pushes || self.is_redirecting || self.is_muted {
+            return self.take_unusual(parsed, command);
         }
         self.take_parsed(parsed, command)
     }
 
     /// Handles a command that the parser has skipped, for example because it is too large.
     pub(in crate::resp) fn refuse(&mut self, fault: Fault) -> Step {
-        self.take_parsed(ParsedCommand::Fault(fault), &Arguments::default())
+        self.take_unusual(ParsedCommand::Fault(fault), &Arguments::default())
     }
 
     fn take_parsed(&mut self, parsed: ParsedCommand, command: &Arguments) -> Step {
@@ -207,6 +224,9 @@ impl Session {
                     ) => ParsedCommand::Fault(Fault::Other(
                         "ERR shard-cache: a transaction cannot subscribe or unsubscribe",
                     )),
+                    ParsedCommand::Session(SessionCommand::SetReplies(_)) => ParsedCommand::Fault(
+                        Fault::Other("ERR shard-cache: a transaction cannot use CLIENT REPLY"),
+                    ),
                     ParsedCommand::Session(SessionCommand::Monitoring(it)) if it.is_monitor() => {
                         ParsedCommand::Fault(Fault::Other(
                             "ERR MONITOR isn't allowed for DENY BLOCKING client",
@@ -244,9 +264,13 @@ impl Session {
             ParsedCommand::Call(call) => self.call(call).unwrap_or_else(answer),
             ParsedCommand::Block(blocking) => self.block(*blocking).unwrap_or_else(answer),
             ParsedCommand::Each(keys) => Step::Each(self.database, keys, self.next_caller()),
-            ParsedCommand::Cluster(question) => Step::Ask(self.database, question),
+            ParsedCommand::Cluster(question) => {
+                // Later commands depend on the setting when they are parsed.
+                self.ends_batch |= matches!(question, Question::SetEvents(_));
+                Step::Ask(self.database, question)
+            }
             ParsedCommand::Node(question) => {
-                Step::Answer(about::answer(&self.port, self.client.port_kind(), question))
+                Step::Answer(about::answer(&self.port, Some(&self.client), question))
             }
             ParsedCommand::Discovery(it) => Step::Answer(it.answer(&self.port, &self.client)),
             ParsedCommand::Session(command) => self.session_command(command),
@@ -317,6 +341,8 @@ impl Session {
         Ok(Step::Block(Box::new(Blocked {
             attempts: attempts.collect::<Result<_, ApiError>>()?,
             timeout: blocking.timeout,
+            streams: blocking.streams,
+            is_muted: false,
             caller: self.next_caller(),
             port: Arc::clone(&self.port),
             client: Arc::clone(&self.client),
@@ -326,16 +352,21 @@ impl Session {
     /// Settings of this client and node for the next command, with a new random seed.
     pub(super) fn next_caller(&mut self) -> Caller {
         let port = &self.port;
-        let caller = self.caller.get_or_insert_with(|| Caller {
-            protocol: self.protocol,
-            system_offset: port.guard.coordinator.system_offset(),
-            has_collections: port.guard.coordinator.supports_functions(),
-            seed: port.next_seeds(),
-            script_timeout_millis: port.script_timeout_millis,
-            value_bytes_max: port
-                .guard
-                .resp_value_bytes_max()
-                .map_or(0, |max| max as u32),
+        let caller = self.caller.get_or_insert_with(|| {
+            let has_streams = port.guard.coordinator.supports_streams();
+            Caller {
+                has_streams,
+                has_events: has_streams && port.guard.has_events(),
+                protocol: self.protocol,
+                system_offset: port.guard.coordinator.system_offset(),
+                has_collections: port.guard.coordinator.supports_functions(),
+                seed: port.next_seeds(),
+                script_timeout_millis: port.script_timeout_millis,
+                value_bytes_max: port
+                    .guard
+                    .resp_value_bytes_max()
+                    .map_or(0, |max| max as u32),
+            }
         });
         caller.seed = caller.seed.wrapping_add(1);
         caller.protocol = self.protocol;
@@ -375,6 +406,8 @@ impl Session {
             },
             SessionCommand::Monitoring(command) => self.monitoring_command(*command),
             SessionCommand::Id => Reply::Integer(self.client.id),
+            SessionCommand::User => Reply::text(self.client.profile.labels().user()),
+            SessionCommand::SetReplies(mode) => self.set_replies(mode),
             SessionCommand::Ignored => OK,
             SessionCommand::Multi if self.queue.is_some() => Fault::Nested.into(),
             SessionCommand::Multi => {
@@ -425,6 +458,7 @@ impl Session {
         (self.protocol, self.database) = Default::default();
         (self.queue, self.watched) = Default::default();
         self.client.profile.reset();
+        self.set_replies(ReplyMode::On);
         self.end_pushes();
         self.client.set_protocol(self.protocol);
         Step::Answer(Reply::Status("RESET"))
@@ -453,7 +487,7 @@ impl Session {
         }
         self.protocol = protocol.unwrap_or(self.protocol);
         self.client.set_protocol(self.protocol);
-        about::hello(self.protocol, &self.client)
+        about::hello(self.protocol, &self.port, &self.client)
     }
 
     fn watch(&mut self, names: Vec<Bytes>) -> Result<Step, ApiError> {

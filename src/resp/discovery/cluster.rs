@@ -1,12 +1,10 @@
 //! Replies to CLUSTER. They describe one shard with all hash slots. If the slots were spread over several primaries,
 //! clients would send SCAN to each of them, and get every key several times.
 
-use super::{
-    map,
-    nodes::{ListedNode, Listing},
-};
+use super::nodes::{ListedNode, Listing};
 use crate::resp::{
     commands::key_slot::SLOTS,
+    monitoring::info::REPLICATION_OFFSET,
     wire::{fault::Fault, reply::Reply},
 };
 
@@ -58,12 +56,12 @@ impl Layout {
                 ("ip", Reply::text(&node.address.host)),
                 ("endpoint", Reply::text(&node.address.host)),
                 ("role", Reply::text(role)),
-                ("replication-offset", Reply::Integer(0)),
+                ("replication-offset", Reply::Integer(REPLICATION_OFFSET)),
                 ("health", Reply::text("online")),
             ]);
-            map(fields)
+            Reply::fields(fields)
         });
-        Reply::Array(vec![map([
+        Reply::Array(vec![Reply::fields([
             ("slots", Reply::Array(all_slots())),
             ("nodes", Reply::Array(nodes.collect())),
         ])])

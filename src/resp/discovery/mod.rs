@@ -1,4 +1,4 @@
-//! Tells Sentinel and cluster clients which node to use. Any node serves any key, so clients need no redirections.
+//! Tells Sentinel and cluster clients which node to use. Any node serves any key, so only a node that stops redirects clients.
 //!
 //! - `nodes`: the nodes that can serve a client, and their order.
 //! - `cluster`: replies to CLUSTER.
@@ -18,7 +18,8 @@ pub use self::{
 use super::{
     Port,
     clients::{Client, PortKind},
-    commands::command::DiscoveryCommand,
+    commands::{command::DiscoveryCommand, key_slot::key_slot},
+    monitoring::info::REPLICATION_OFFSET,
     wire::{fault::Fault, reply::Reply},
 };
 
@@ -37,6 +38,38 @@ impl Discovery {
     pub(crate) fn start(&self, directory: Arc<dyn Directory>) {
         self.0.get_or_init(|| directory);
     }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.0.get().is_some_and(|it| it.is_stopping())
+    }
+
+    /// For a client of the cluster port, its primary, unless that is this node.
+    pub(super) fn other_primary(&self, client: &Client) -> Option<Endpoint> {
+        let socket = client
+            .socket
+            .as_ref()
+            .filter(|it| it.kind == PortKind::Cluster)?;
+        let listing =
+            self.0
+                .get()?
+                .nodes()
+                .list(socket.kind, socket.remote.ip(), socket.local.ip());
+        listing
+            .usable
+            .into_iter()
+            .next()
+            .filter(|it| it.id != listing.own.id)
+            .map(|it| it.address)
+    }
+
+    /// The reply that sends a client to its primary. Cluster clients then ask for the slots again.
+    pub(super) fn moved(&self, client: &Client, key: &[u8]) -> Option<Reply> {
+        let Endpoint { host, port } = self.other_primary(client)?;
+        Some(Reply::error(format!(
+            "MOVED {} {host}:{port}",
+            key_slot(key)
+        )))
+    }
 }
 
 impl DiscoveryCommand {
@@ -45,8 +78,19 @@ impl DiscoveryCommand {
         let is_cluster_port = socket.is_some_and(|socket| socket.kind == PortKind::Cluster);
         let describe: fn(&Layout) -> Reply = match self {
             Self::Role => {
-                let (offset, replicas) = (Reply::Integer(0), Reply::Array(Vec::new()));
-                return Reply::Array(vec![Reply::text("master"), offset, replicas]);
+                let offset = Reply::Integer(REPLICATION_OFFSET);
+                return Reply::Array(match port.discovery.other_primary(client) {
+                    None => vec![Reply::text("master"), offset, Reply::Array(Vec::new())],
+                    Some(Endpoint { host, port }) => {
+                        vec![
+                            Reply::text("slave"),
+                            Reply::text(host),
+                            Reply::Integer(port.into()),
+                            Reply::text("connected"),
+                            offset,
+                        ]
+                    }
+                });
             }
             // If this command succeeds, StackExchange.Redis refuses databases and commands on keys of several slots.
             Self::Nodes if !is_cluster_port => return NOT_THE_CLUSTER_PORT.into(),
@@ -65,10 +109,4 @@ impl DiscoveryCommand {
             has_tls: !port.guard.ports.expiry().is_zero(),
         })
     }
-}
-
-/// A map whose keys are strings.
-fn map(fields: impl IntoIterator<Item = (&'static str, Reply)>) -> Reply {
-    let fields = fields.into_iter();
-    Reply::Map(fields.map(|(name, it)| (Reply::text(name), it)).collect())
 }

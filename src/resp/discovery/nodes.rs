@@ -13,6 +13,11 @@ use crate::resp::clients::PortKind;
 pub trait Directory: Send + Sync + 'static {
     /// The current state. Does not wait for peers.
     fn nodes(&self) -> Nodes;
+
+    /// Whether this node has begun a graceful shutdown.
+    fn is_stopping(&self) -> bool {
+        false
+    }
 }
 
 /// An address that clients connect to.
@@ -31,6 +36,8 @@ pub struct RedisNode {
     pub address: Endpoint,
     /// The address of `server.resp.cluster_port`, if the node has that port.
     pub cluster_address: Option<Endpoint>,
+    /// The address of `server.resp.sentinel_port`, if the node has that port.
+    pub sentinel_address: Option<Endpoint>,
 }
 
 /// This node and its peers.
@@ -107,6 +114,13 @@ impl ListedNode {
 }
 
 impl Listing {
+    /// The master that a failover names to the subscriber with this client port. The choice spreads the clients of one machine.
+    pub(super) fn next_master(&self, client_port: u16) -> Option<&ListedNode> {
+        self.usable.get(
+            xxh3_64_with_seed(&client_port.to_be_bytes(), 0) as usize % self.usable.len().max(1),
+        )
+    }
+
     /// The master that the Sentinel port names: this node if clients may use it, or else the client's primary.
     pub(super) fn master(&self) -> Option<&ListedNode> {
         let own = self.usable.iter().find(|node| node.id == self.own.id);
@@ -128,6 +142,7 @@ impl Nodes {
                 id,
                 address: endpoint(8080),
                 cluster_address: Some(endpoint(7001)),
+                sentinel_address: Some(endpoint(26379)),
             }
         };
         let peers = usable.iter().copied().filter(|id| *id != own);

@@ -12,14 +12,25 @@ use crate::resp::{
     wire::reply::{Protocol, Reply},
 };
 
-pub(in crate::resp) fn answer(port: &Port, kind: PortKind, question: About) -> Reply {
+/// `client` is `None` for a script.
+pub(in crate::resp) fn answer(port: &Port, client: Option<&Client>, question: About) -> Reply {
+    let kind = client.map_or(PortKind::Standalone, Client::port_kind);
     match question {
         About::Ping(None) => Reply::Status("PONG"),
         About::Ping(Some(text)) | About::Echo(text) => Reply::Bytes(text),
         About::Time => time(port.guard.clock.system_millis()),
-        About::Info(sections) => info::reply(port, kind, &sections),
+        About::Info(sections) => {
+            let primary = client.and_then(|it| port.discovery.other_primary(it));
+            info::reply(port, kind, primary.map(|it| (it.host, it.port)), &sections)
+        }
         About::Config(patterns) => settings::reply(port, kind, &patterns),
         About::Fixed(reply) => reply,
+        About::Replicas => Reply::count(
+            port.guard
+                .coordinator
+                .acknowledging_owners()
+                .saturating_sub(1),
+        ),
         About::CommandCount => Reply::count(rows().count()),
         About::Commands(None) => Reply::Array(rows().map(command_info::describe).collect()),
         About::Commands(Some(names)) => {
@@ -33,7 +44,7 @@ pub(in crate::resp) fn answer(port: &Port, kind: PortKind, question: About) -> R
 }
 
 /// The reply to HELLO.
-pub(in crate::resp) fn hello(protocol: Protocol, client: &Client) -> Reply {
+pub(in crate::resp) fn hello(protocol: Protocol, port: &Port, client: &Client) -> Reply {
     let number = match protocol {
         Protocol::Resp2 => 2,
         Protocol::Resp3 => 3,
@@ -44,15 +55,17 @@ pub(in crate::resp) fn hello(protocol: Protocol, client: &Client) -> Reply {
         ("proto", Reply::Integer(number)),
         ("id", Reply::Integer(client.id)),
         ("mode", Reply::text(client.port_kind().mode())),
-        ("role", Reply::text("master")),
+        (
+            "role",
+            Reply::text(
+                port.discovery
+                    .other_primary(client)
+                    .map_or("master", |_| "replica"),
+            ),
+        ),
         ("modules", Reply::Array(Vec::new())),
     ];
-    Reply::Map(
-        fields
-            .into_iter()
-            .map(|(name, value)| (Reply::text(name), value))
-            .collect(),
-    )
+    Reply::fields(fields)
 }
 
 /// The reply to TIME: the Unix time in seconds, and the microseconds within the second.

@@ -1,7 +1,7 @@
 //! Blocking commands, such as BLPOP: a client waits until one of its keys has a value, and then takes an element.
 //!
 //! The clients of a node that wait for the same key form a queue. Only the first one watches the key, so a new element
-//! wakes one client per node. An atomic update decides which of them gets it.
+//! wakes one client per node. An atomic update decides which of them gets it. Each consumer group of a stream has its own queue.
 
 use std::{
     collections::HashMap,
@@ -12,7 +12,8 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::select_all;
+use bytes::BytesMut;
+use futures_util::future::{join_all, select_all};
 use tokio::sync::{Mutex as FairMutex, Notify, oneshot};
 
 use super::{
@@ -25,8 +26,15 @@ use crate::{
     resp::{
         Port,
         clients::Client,
-        commands::{call::KeyFunction, command::Source, entry::Caller},
-        wire::{fault::Fault, reply::Reply},
+        commands::{
+            call::{Call, KeyFunction},
+            command::{Queueing, Source, StreamStarts},
+            entry::Caller,
+        },
+        wire::{
+            fault::Fault,
+            reply::{Protocol, Reply},
+        },
     },
     sync::{Mutex, lock},
 };
@@ -34,11 +42,13 @@ use crate::{
 /// Pause before a client watches a key again after its watch was lost. The next watch may be lost at once, too.
 const LOST_PAUSE: Duration = Duration::from_millis(50);
 
+type QueueName = (Key, Queueing);
+
 /// The clients of a node that wait for keys.
 #[derive(Default)]
 pub(in crate::resp) struct Waiters {
     /// The first client in the queue of a key holds the mutex.
-    queues: Mutex<HashMap<Key, Arc<FairMutex<()>>>>,
+    queues: Mutex<HashMap<QueueName, Arc<FairMutex<()>>>>,
     /// The id of the latest listener. These ids are negative, and thus differ from those of tracking clients.
     last_id: AtomicI64,
 }
@@ -48,6 +58,9 @@ pub(in crate::resp) struct Blocked {
     /// The keys to wait for. Each has all keys of its command `take`, itself first.
     pub(in crate::resp) attempts: Vec<(Vec<Key>, Source)>,
     pub(in crate::resp) timeout: Option<Duration>,
+    pub(in crate::resp) streams: Option<Arc<dyn StreamStarts>>,
+    /// Whether the client gets no reply.
+    pub(in crate::resp) is_muted: bool,
     pub(in crate::resp) caller: Caller,
     pub(in crate::resp) port: Arc<Port>,
     pub(in crate::resp) client: Arc<Client>,
@@ -61,21 +74,23 @@ impl Blocked {
         self.take_or_wait(requests, unblocked)
     }
 
-    async fn take_or_wait(self, requests: &Requests, unblocked: oneshot::Receiver<Reply>) -> Reply {
+    async fn take_or_wait(
+        mut self,
+        requests: &Requests,
+        unblocked: oneshot::Receiver<Reply>,
+    ) -> Reply {
         let timeout = match self.timeout {
             Some(timeout) => self.port.guard.clock.sleep(timeout),
             None => Box::pin(std::future::pending()),
         };
         // Held while an element is taken. The command must not end during that time, or the element would be lost.
         let taking = FairMutex::new(());
-        for attempt in &self.attempts {
-            let reply = match self.check(requests, attempt).await {
-                Ok(true) => self.take(requests, attempt, &taking).await,
-                checked => checked.err(),
-            };
-            if let Some(reply) = reply {
-                return reply;
-            }
+        let first = match self.streams.take() {
+            Some(read) => self.read_streams(requests, &*read).await,
+            None => self.take_any(requests, &taking).await,
+        };
+        if let Some(reply) = first {
+            return reply;
         }
         let _waiting = Waiting::begin(&self);
         let ended = async {
@@ -98,6 +113,51 @@ impl Blocked {
         }
     }
 
+    /// Takes an element from the first key that has one.
+    async fn take_any(&self, requests: &Requests, taking: &FairMutex<()>) -> Option<Reply> {
+        for attempt in &self.attempts {
+            let reply = match self.check(requests, attempt).await {
+                Ok(true) => self.take(requests, attempt, taking).await,
+                checked => checked.err(),
+            };
+            if reply.is_some() {
+                return reply;
+            }
+        }
+        None
+    }
+
+    /// Determines where the read begins in each stream, and then reads all of them.
+    async fn read_streams(
+        &mut self,
+        requests: &Requests,
+        read: &dyn StreamStarts,
+    ) -> Option<Reply> {
+        let (keys, caller) = (
+            Vec::from_iter(self.attempts.iter().map(|it| it.0[0].clone())),
+            self.caller,
+        );
+        let last_entries = keys.iter().enumerate().filter_map(|(stream, key)| {
+            let function = KeyFunction::single(read.last_entry(stream)?, caller);
+            Some(async move { (stream, requests.read(key.clone(), function).await) })
+        });
+        let mut replies = Vec::new();
+        for (stream, reply) in join_all(Vec::from_iter(last_entries)).await {
+            if reply.is_error() {
+                return Some(reply);
+            }
+            let mut encoded = BytesMut::new();
+            reply.write(Protocol::Resp2, &mut encoded);
+            replies.push((stream, encoded.freeze()));
+        }
+        let (call, sources) = read.fixed(&replies);
+        self.attempts
+            .iter_mut()
+            .zip(sources)
+            .for_each(|(attempt, source)| attempt.1 = source);
+        self.execute(requests, &keys, call).await
+    }
+
     /// Waits until it has taken an element from one key, or has failed.
     async fn wait(
         &self,
@@ -106,15 +166,21 @@ impl Blocked {
         taking: &FairMutex<()>,
     ) -> Reply {
         let (guard, key) = (&self.port.guard, &attempt.0[0]);
-        let place = Place::new(&self.port, key);
-        let _first = place.queue.lock().await;
+        let queueing = &attempt.1.queueing;
+        let place = Place::new(&self.port, (key.clone(), queueing.clone()));
+        let _first = match queueing {
+            Queueing::None => None,
+            Queueing::ByKey | Queueing::ByGroup(_) => Some(place.queue.lock().await),
+        };
         let alarm = Arc::new(Alarm::default());
         let listener = Arc::clone(&alarm) as Arc<dyn Listener>;
         loop {
             guard.notifications.watch(key, place.id, &listener).await;
             match self.check(requests, attempt).await {
-                // As in Redis, a value of another type does not end the wait.
-                Err(error) if Fault::WrongType.is_in(&error) => {}
+                // As in Redis, a value of another type ends the wait only for XREADGROUP.
+                Err(error)
+                    if Fault::WrongType.is_in(&error)
+                        && !matches!(queueing, Queueing::ByGroup(_)) => {}
                 Err(error) => return error,
                 Ok(false) => {}
                 Ok(true) => {
@@ -137,12 +203,16 @@ impl Blocked {
         requests: &Requests,
         (keys, source): &(Vec<Key>, Source),
     ) -> Result<bool, Reply> {
-        let length = KeyFunction::single(source.length.clone(), self.caller);
-        match requests.next_turn().read(keys[0].clone(), length).await {
-            Reply::Integer(length) => Ok(length > 0),
-            // An owner has executed the command, which it does only for large values.
-            Reply::Encoded(length) if length.starts_with(b":") => Ok(true),
-            error => Err(error),
+        let probe = KeyFunction::single(
+            source.probe.clone(),
+            Caller {
+                has_events: false,
+                ..self.caller
+            },
+        );
+        match requests.next_turn().read(keys[0].clone(), probe).await {
+            error if error.is_error() => Err(error),
+            reply => Ok(!reply.is_null() && reply != Reply::Integer(0)),
         }
     }
 
@@ -154,24 +224,37 @@ impl Blocked {
         taking: &FairMutex<()>,
     ) -> Option<Reply> {
         let _taking = taking.lock().await;
+        self.execute(requests, keys, source.take.clone()).await
+    }
+
+    /// Executes a command without waiting. `None` if its reply is null.
+    async fn execute(&self, requests: &Requests, keys: &[Key], call: Call) -> Option<Reply> {
         let requests = requests.next_turn();
-        let reply = if let [key] = &keys[..] {
-            let function = KeyFunction::single(source.take.clone(), self.caller);
-            requests.change(key.clone(), Arc::new(function), None).await
-        } else {
-            let transaction = Transaction {
-                items: vec![Item::Call(keys.clone(), source.take.clone())],
-                watched: Vec::new(),
-                is_exec: false,
-                caller: self.caller,
-            };
-            Box::pin(requests.transact(transaction)).await
+        let reply = match keys {
+            [key] if call.is_write => {
+                requests
+                    .change(
+                        key.clone(),
+                        Arc::new(KeyFunction::single(call, self.caller)),
+                        None,
+                    )
+                    .await
+            }
+            [key] => {
+                requests
+                    .read(key.clone(), KeyFunction::single(call, self.caller))
+                    .await
+            }
+            _ => {
+                let items = vec![Item::Call(keys.to_vec(), call)];
+                Box::pin(requests.transact(Transaction {
+                    is_exec: false,
+                    ..Transaction::of_items(items, self.caller)
+                }))
+                .await
+            }
         };
-        let is_null = match &reply {
-            Reply::Encoded(encoded) => matches!(&encoded[..], b"*-1\r\n" | b"_\r\n"),
-            reply => *reply == Reply::Null,
-        };
-        (!is_null).then_some(reply)
+        (!reply.is_null()).then_some(reply)
     }
 }
 
@@ -196,19 +279,19 @@ impl Drop for Waiting<'_> {
 /// A client's place in the queue of a key. Dropping it ends the client's watch.
 struct Place<'a> {
     port: &'a Port,
-    key: &'a Key,
+    name: QueueName,
     id: ClientId,
     queue: Arc<FairMutex<()>>,
 }
 
 impl<'a> Place<'a> {
-    fn new(port: &'a Port, key: &'a Key) -> Self {
+    fn new(port: &'a Port, name: QueueName) -> Self {
         let waiters = &port.waiters;
         Self {
             port,
-            key,
             id: waiters.last_id.fetch_sub(1, Relaxed) - 1,
-            queue: Arc::clone(lock(&waiters.queues).entry(key.clone()).or_default()),
+            queue: Arc::clone(lock(&waiters.queues).entry(name.clone()).or_default()),
+            name,
         }
     }
 }
@@ -219,10 +302,10 @@ impl Drop for Place<'_> {
         let mut queues = lock(&self.port.waiters.queues);
         drop(std::mem::take(&mut self.queue));
         if queues
-            .get(self.key)
+            .get(&self.name)
             .is_some_and(|it| Arc::strong_count(it) == 1)
         {
-            queues.remove(self.key);
+            queues.remove(&self.name);
         }
     }
 }

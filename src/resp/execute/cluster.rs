@@ -58,6 +58,13 @@ impl Requests {
             Question::Channels(command) => {
                 return pubsub::execute(&self.route.guard, command).await;
             }
+            Question::SetEvents(flags) => {
+                let set = self.route.guard.notifications.set_event_flags(flags).await;
+                return set.map_or_else(
+                    |refusal| crate::resp::wire::fault::Fault::from(refusal).into(),
+                    |()| OK,
+                );
+            }
             Question::FlushScripts => return self.flush_scripts(&self.route.port.scripts).await,
         };
         answer.unwrap_or_else(|refusal| refused(&refusal))

@@ -60,6 +60,8 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
             // Nodes forward functions only if all members run a release that supports them. Every such release also
             // supports lists, sets and sorted sets.
             has_collections: true,
+            has_streams: function.has_streams,
+            has_events: function.has_events,
             seed: function.seed,
             script_timeout_millis: function.script_timeout_millis,
             value_bytes_max: function.value_bytes_max,

@@ -25,6 +25,7 @@ use crate::{
             call::KeyFunction,
             command::Plain,
             entry::{Caller, Context, Entry, Life},
+            events,
         },
         push::tracking::Tracked,
         wire::{
@@ -154,29 +155,17 @@ impl Route {
     }
 
     /// Converts the result of a read to an `Entry`, on which commands can be executed.
-    ///
-    /// A read returns the remaining time to live, which is added to this node's system time. The expiry is thus in
-    /// system time, and needs no `system_offset` to convert it from hybrid time.
     pub(in crate::resp) fn entry(&self, hit: Option<Hit>, caller: Caller) -> Entry {
-        let guard = &self.guard;
-        let now_millis = guard.clock.system_millis();
+        let coordinator = &self.guard.coordinator;
         let context = Context {
-            now_millis,
-            limits: guard.coordinator.value_limits(),
-            caller: Caller {
-                system_offset: 0,
-                ..caller
-            },
+            now_millis: hit
+                .as_ref()
+                .map_or_else(|| coordinator.now_millis(), |it| it.as_of_millis),
+            limits: coordinator.value_limits(),
+            caller,
         };
-        let (value, expires_in) = match hit {
-            Some(hit) => (Some(hit.value), hit.expires_in),
-            None => (None, None),
-        };
-        let expires_at = expires_in.map(|left| {
-            let left = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
-            now_millis.saturating_add(left)
-        });
-        Entry::new(value, expires_at, context)
+        let expires_at = hit.as_ref().and_then(Hit::expires_at);
+        Entry::new(hit.map(|it| it.value), expires_at, context)
     }
 }
 
@@ -300,7 +289,7 @@ impl Requests {
                 options,
                 trace,
             };
-            Ok(guard.coordinator.execute(request).await.result?)
+            Ok(guard.coordinate(request).await.result?)
         });
         loop {
             let span = span.take();
@@ -375,10 +364,27 @@ impl Requests {
         span: Option<Box<Span>>,
     ) -> Reply {
         let span = span.or_else(|| self.route.guard.begin_command_span(Op::Update));
+        let notified = function.has_events().then(|| Box::new(key.clone()));
         match self.ask_traced(key, update_of(function), span).await {
-            Ok(done) => self.reserved(encoded_reply(done)).await,
+            Ok(done) => self.reserved(self.reply_of_update(done, notified)).await,
             Err(refusal) => refused(&refusal),
         }
+    }
+
+    /// Extracts the reply of an update. `notified` is its key if the reply ends with events, which this method publishes.
+    pub(in crate::resp) fn reply_of_update(
+        &self,
+        done: CommandResult,
+        notified: Option<Box<Key>>,
+    ) -> Reply {
+        let mut reply = encoded_reply(done);
+        if let (Some(key), Reply::Encoded(encoded)) = (notified, &mut reply) {
+            self.route
+                .guard
+                .notifications
+                .publish_events(&key, events::split_off(encoded));
+        }
+        reply
     }
 
     /// Executes commands on one key that only read it. If the value is large and stored on other nodes, one of these
@@ -446,7 +452,7 @@ pub(in crate::resp) fn update_of(function: Arc<KeyFunction>) -> Command {
 }
 
 /// Extracts the encoded reply of the commands that a request has executed on a key.
-pub(in crate::resp) fn encoded_reply(done: CommandResult) -> Reply {
+fn encoded_reply(done: CommandResult) -> Reply {
     let reply = done.updated.and_then(|updated| updated.reply);
     reply.map_or(Reply::Null, Reply::Encoded)
 }

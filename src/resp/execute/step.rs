@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{
     access_set::{AccessSet, Order},
     blocking::Blocked,
-    requests::{Form, Requests, encoded_reply, refused, update_of},
+    requests::{Form, Requests, refused, update_of},
     scripts::ScriptStep,
     transactions::{Item, Transaction, Watched},
 };
@@ -23,7 +23,10 @@ use crate::{
             table::CommandId,
         },
         push::tracking::Tracked,
-        wire::{fault::Fault, reply::Reply},
+        wire::{
+            fault::Fault,
+            reply::{NOTHING, Reply},
+        },
     },
     telemetry::traces::Span,
 };
@@ -51,6 +54,8 @@ pub(in crate::resp) enum Step {
     Task(BoxFuture<Reply>),
     /// A command of a client that has CLIENT TRACKING on.
     Tracked(Box<(Self, Tracked)>),
+    /// A command whose reply the client does not want.
+    Muted(Box<Self>),
 }
 
 impl Step {
@@ -69,6 +74,7 @@ impl Step {
                 .map_or(AccessSet::Many, |it| key(it, true)),
             Self::Ask(_, Question::Channels(ChannelCommand::Publish(..))) => AccessSet::Message,
             Self::Tracked(tracked) => tracked.0.access_set(),
+            Self::Muted(step) => step.access_set(),
             Self::Watch(_)
             | Self::Each(..)
             | Self::Ask(..)
@@ -93,6 +99,7 @@ impl Step {
         match (isolation, self) {
             (Isolation::PerKey, _) | (_, Self::Answer(_)) => Order::Free,
             (_, Self::Tracked(tracked)) => tracked.0.order(command, isolation),
+            (_, Self::Muted(step)) => step.order(command, isolation),
             (Isolation::Strict, _) | (_, Self::Transaction(_)) => Order::Always,
             (_, Self::Plain(_, plain, _)) if plain.op().is_write() => Order::RunOf(command),
             (_, Self::Call(_, call, _)) if call.is_write && !call.is_expiry() => {
@@ -165,7 +172,15 @@ impl Step {
             Self::Block(blocked) => blocked.run(&requests).await,
             Self::Task(task) => task.await,
             Self::Tracked(tracked) => tracked.0.run_tracked(requests, tracked.1).await,
+            Self::Muted(step) => step.run_muted(requests).await,
         }
+    }
+
+    fn run_muted(self, requests: Requests) -> BoxFuture<Reply> {
+        Box::pin(async move {
+            self.run_rare(requests).await;
+            NOTHING
+        })
     }
 
     fn run_tracked(self, requests: Requests, tracked: Tracked) -> BoxFuture<Reply> {
@@ -200,7 +215,8 @@ impl Step {
             | Self::Watch(_)
             | Self::Block(_)
             | Self::Task(_)
-            | Self::Tracked(_) => return None,
+            | Self::Tracked(_)
+            | Self::Muted(_) => return None,
         })
     }
 }
@@ -259,8 +275,9 @@ impl Requests {
         function: Arc<KeyFunction>,
     ) -> Reply {
         let count = function.calls.len();
+        let notified = function.has_events().then(|| Box::new(key.clone()));
         match self.ask(key, update_of(function)).await {
-            Ok(done) => match encoded_reply(done) {
+            Ok(done) => match self.reply_of_update(done, notified) {
                 // The watched key has changed.
                 Reply::Encoded(replies) if replies.is_empty() => Reply::NullArray,
                 Reply::Encoded(replies) => Reply::Array(split_replies(replies)),

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     config::Isolation,
-    coordinator::Command,
+    coordinator::{Command, Coordinator},
     frontend::ApiError,
     key::{Database, Key},
     resp::{
@@ -62,6 +62,15 @@ impl Watched {
         Self {
             key,
             state: Arc::default(),
+        }
+    }
+
+    /// Keeps a flush from counting as a change of a key that had no value.
+    fn overlook_flush(&self, coordinator: &Coordinator) {
+        if let Some(state) = lock(&self.state).as_mut().filter(|it| !it.has_value) {
+            state.newest = state
+                .newest
+                .max(coordinator.last_flush(Database::of_stored(self.key.bytes()).0));
         }
     }
 
@@ -235,6 +244,9 @@ impl Requests {
 
     /// Executes a transaction. Its messages are published after its changes are stored.
     pub(in crate::resp) async fn transact(&self, mut transaction: Transaction) -> Reply {
+        for watched in &transaction.watched {
+            watched.overlook_flush(&self.route.guard.coordinator);
+        }
         let mut messages = Vec::new();
         for (place, item) in transaction.items.iter_mut().enumerate() {
             if let Item::Ask(_, Question::Channels(publish @ ChannelCommand::Publish(..))) = item {

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::{
+    coordinator::Hit,
     coordinator::transaction::{Dependency, KeyChange, KeyRead, Need, Observed, TransactionKey},
+    event::Event,
     key::{Database, Key},
     resp::{
         commands::{
@@ -19,6 +21,7 @@ use crate::{
         wire::{fault::Fault, reply::Reply},
     },
     store::Value,
+    update::NewValue,
 };
 
 /// Bounds of the limit for the values that were read, plus all that commands have added to them, in bytes. Between them,
@@ -38,7 +41,7 @@ struct KeyState {
     observed: Observed,
     /// `None` until the key is read. With `Need::Presence`, a value is only a placeholder.
     known: Option<Need>,
-    /// The value that was read, and its expiry in system time.
+    /// The value that was read, and its expiry in hybrid time.
     value: Option<Value>,
     expires_at: Option<u64>,
     /// What the present run has needed in vain.
@@ -70,7 +73,7 @@ impl KeyState {
 
 #[derive(Debug)]
 pub(in crate::resp) struct Workspace {
-    /// The context of the running transaction. Expiries are in system time.
+    /// The context of the running transaction.
     context: Context,
     /// Empty while there are at most `UNINDEXED_KEYS_MAX` keys.
     places: HashMap<Key, usize>,
@@ -81,6 +84,9 @@ pub(in crate::resp) struct Workspace {
     missing: Vec<usize>,
     /// The entries before the running script has changed them.
     undo: Vec<(usize, Entry)>,
+    /// The keyspace events of the present run, in order, and their number before the running script.
+    events: Vec<(Key, Event)>,
+    events_before_script: usize,
     /// The number of the running script, from 1. 0 between scripts.
     script: u32,
     scripts: u32,
@@ -109,6 +115,8 @@ impl Workspace {
             entries: Vec::new(),
             missing: Vec::new(),
             undo: Vec::new(),
+            events: Vec::new(),
+            events_before_script: 0,
             script: 0,
             scripts: 0,
             used_keys: 0,
@@ -117,21 +125,20 @@ impl Workspace {
         }
     }
 
-    /// Sets the system time that all commands see.
+    /// Sets the hybrid time that all commands see.
     pub(in crate::resp) const fn set_time(&mut self, now_millis: u64) {
         self.context.now_millis = now_millis;
     }
 
-    pub(in crate::resp) const fn now_millis(&self) -> u64 {
-        self.context.now_millis
+    pub(in crate::resp) const fn system_millis(&self) -> u64 {
+        self.context
+            .now_millis
+            .saturating_add_signed(self.context.caller.system_offset)
     }
 
     /// Sets the client of the next commands.
     pub(in crate::resp) const fn set_caller(&mut self, caller: Caller) {
-        self.context.caller = Caller {
-            system_offset: 0,
-            ..caller
-        };
+        self.context.caller = caller;
     }
 
     fn find(&self, key: &Key) -> Option<usize> {
@@ -239,23 +246,14 @@ impl Workspace {
             .collect()
     }
 
-    /// Stores the result of a read that has just ended, at the system time `now_millis`.
-    pub(in crate::resp) fn store(
-        &mut self,
-        place: usize,
-        need: Need,
-        (observed, hit): KeyRead,
-        now_millis: u64,
-    ) {
+    /// Stores the result of a read.
+    pub(in crate::resp) fn store(&mut self, place: usize, need: Need, (observed, hit): KeyRead) {
         let (state, hit) = (
             &mut self.keys[place],
             hit.filter(|_| need != Need::Presence),
         );
         let is_placeholder = observed.has_value && hit.is_none();
-        let left = hit.as_ref().and_then(|hit| hit.expires_in);
-        state.expires_at = left.map(|left| {
-            now_millis.saturating_add(u64::try_from(left.as_millis()).unwrap_or(u64::MAX))
-        });
+        state.expires_at = hit.as_ref().and_then(Hit::expires_at);
         state.value = hit
             .map(|hit| hit.value)
             .or(is_placeholder.then_some(Value::EMPTY));
@@ -359,12 +357,47 @@ impl Workspace {
         let before = bytes(&self.entries, Entry::size);
         let reply = call.apply(&mut Entries::new(&mut self.entries, &places));
         self.added_bytes += bytes(&self.entries, Entry::size).saturating_sub(before);
+        if self.context.caller.has_events {
+            self.collect_events(&places);
+        }
         if call.is_write && self.script > 0 {
             places
                 .iter()
                 .for_each(|place| self.entries[*place].detach(call.command().buffer()));
         }
         (reply, bytes(&self.entries, Entry::accessed_bytes))
+    }
+
+    /// Takes the events of the last command from its entries. As in Redis, a key is reported as gone before its new name.
+    #[cold]
+    fn collect_events(&mut self, places: &[usize]) {
+        let first = self.events.len();
+        for place in places {
+            let key = &self.keys[*place].key;
+            self.events.extend(
+                self.entries[*place]
+                    .events
+                    .drain(..)
+                    .map(|event| (key.clone(), event)),
+            );
+        }
+        self.events[first..].sort_by_key(|(_, event)| *event != "new" && !event.ends_with("_from"));
+    }
+
+    /// Notes events of a command that has changed the result of [`Self::entry`].
+    pub(in crate::resp) fn note_events(&mut self, key: &Key, events: [Option<Event>; 3]) {
+        if self.context.caller.has_events {
+            self.events.extend(
+                events
+                    .into_iter()
+                    .flatten()
+                    .map(|event| (key.clone(), event)),
+            );
+        }
+    }
+
+    pub(in crate::resp) fn take_events(&mut self) -> Vec<(Key, Event)> {
+        std::mem::take(&mut self.events)
     }
 
     /// The entry of a key, for a command outside a script that needs this much of it.
@@ -402,11 +435,15 @@ impl Workspace {
     pub(in crate::resp) const fn begin_script(&mut self) {
         self.scripts += 1;
         self.script = self.scripts;
+        self.events_before_script = self.events.len();
     }
 
     /// Undoes the changes of the script if it has failed.
     pub(in crate::resp) fn end_script(&mut self, has_failed: bool) {
         self.script = 0;
+        if has_failed {
+            self.events.truncate(self.events_before_script);
+        }
         for (place, entry) in self.undo.drain(..).filter(|_| has_failed) {
             self.entries[place] = entry;
         }
@@ -418,6 +455,7 @@ impl Workspace {
             (*entry, state.dependency) = (state.entry(self.context), Dependency::None);
         }
         (self.added_bytes, self.used_keys) = (0, 0);
+        self.events.clear();
     }
 
     /// Whether there is anything to store. `may_write` is whether a command of the transaction could have written.
@@ -428,13 +466,8 @@ impl Workspace {
         })
     }
 
-    /// Removes all keys, and returns those that were read, with their changes. `system_offset` converts the expiries to
-    /// hybrid time.
-    pub(in crate::resp) fn take_keys(
-        &mut self,
-        may_write: bool,
-        system_offset: i64,
-    ) -> Vec<TransactionKey> {
+    /// Removes all keys, and returns those that were read, with their changes.
+    pub(in crate::resp) fn take_keys(&mut self, may_write: bool) -> Vec<TransactionKey> {
         self.places.clear();
         let keys = self.keys.drain(..).zip(self.entries.drain(..));
         let read = keys
@@ -442,15 +475,14 @@ impl Workspace {
             .map(|(state, entry)| {
                 let is_changed =
                     state.differs_from(&entry) || may_write && state.needs_tombstone(&entry);
-                let expires_at = entry.expires_at().map(i64::cast_unsigned);
-                let to_hybrid = |at: u64| at.saturating_add_signed(-system_offset);
-                let change = is_changed.then(|| KeyChange {
-                    keeps_expiry: expires_at.is_some()
-                        && expires_at == state.expires_at
-                        && state.dependency == Dependency::Version,
-                    content: entry
-                        .into_value()
-                        .map(|value| (value, expires_at.map(to_hybrid))),
+                let change = is_changed.then(|| {
+                    let NewValue { value, expires_at } = entry.into_stored();
+                    KeyChange {
+                        keeps_expiry: expires_at.is_some()
+                            && expires_at == state.expires_at
+                            && state.dependency == Dependency::Version,
+                        content: value.map(|value| (value, expires_at)),
+                    }
                 });
                 TransactionKey {
                     key: state.key,

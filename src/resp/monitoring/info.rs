@@ -8,6 +8,9 @@ use crate::{
     telemetry::{ConnectionEnd, Lookup, Snapshot},
 };
 
+/// The position in the replication stream that all nodes report. Lettuce does not use a replica whose position is 0.
+pub(in crate::resp) const REPLICATION_OFFSET: i64 = 1;
+
 type WriteSection = fn(&Source<'_>, &mut Fields);
 
 /// The sections in the order of the reply, and the functions that write them.
@@ -34,10 +37,17 @@ struct Source<'a> {
     port: &'a Port,
     kind: PortKind,
     snapshot: Snapshot,
+    /// The host and port of the primary, if the client knows this node as a replica.
+    primary: Option<(String, u16)>,
 }
 
 /// The reply to INFO. `requested` has the names of sections in lower case. Unknown sections are omitted.
-pub(in crate::resp) fn reply(port: &Port, kind: PortKind, requested: &[String]) -> Reply {
+pub(in crate::resp) fn reply(
+    port: &Port,
+    kind: PortKind,
+    primary: Option<(String, u16)>,
+    requested: &[String],
+) -> Reply {
     let has = |name: &str| requested.iter().any(|it| it.eq_ignore_ascii_case(name));
     let has_all = has("all") || has("everything");
     let has_default = requested.is_empty() || has("default");
@@ -45,6 +55,7 @@ pub(in crate::resp) fn reply(port: &Port, kind: PortKind, requested: &[String]) 
         port,
         kind,
         snapshot: port.guard.queries.snapshot(),
+        primary,
     };
     let mut fields = Fields(String::new());
     for (title, write) in SECTIONS {
@@ -62,6 +73,7 @@ fn server(
         port,
         kind,
         snapshot,
+        ..
     }: &Source<'_>,
     fields: &mut Fields,
 ) {
@@ -85,7 +97,7 @@ fn server(
 
 fn clients(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
     let (metrics, clients) = (&port.guard.metrics, port.clients.list());
-    fields.add("connected_clients", metrics.connections.get());
+    fields.add("connected_clients", clients.len());
     fields.add("maxclients", clients_max());
     fields.add("blocked_clients", metrics.blocked_clients.get());
     fields.add("tracking_clients", metrics.tracking_clients.get());
@@ -193,10 +205,18 @@ fn topics(port: &Port, fields: &mut Fields) {
     fields.add("pubsubshard_channels", shard_channels);
 }
 
-/// Every node accepts writes, and none uses the replication protocol of Redis.
-fn replication(_: &Source<'_>, fields: &mut Fields) {
-    fields.add("role", "master");
-    fields.add_all(0, "connected_slaves master_repl_offset");
+/// The role agrees with CLUSTER NODES. Every node accepts writes, and none uses the replication protocol of Redis.
+fn replication(Source { primary, .. }: &Source<'_>, fields: &mut Fields) {
+    fields.add("role", if primary.is_some() { "slave" } else { "master" });
+    if let Some((host, port)) = primary {
+        fields.add("master_host", host);
+        fields.add("master_port", port);
+        fields.add("master_link_status", "up");
+        fields.add("slave_repl_offset", REPLICATION_OFFSET);
+        fields.add("slave_read_only", 0);
+    }
+    fields.add("connected_slaves", 0);
+    fields.add("master_repl_offset", REPLICATION_OFFSET);
     fields.add("second_repl_offset", -1);
     fields.add_all(
         0,

@@ -52,7 +52,10 @@ fn settings(port: &Port, kind: PortKind) -> Vec<(&'static str, String)> {
         ("maxclients", clients_max().to_string()),
         ("maxmemory", snapshot.memory_limit_bytes.to_string()),
         ("maxmemory-policy", text(snapshot.eviction)),
-        ("notify-keyspace-events", String::new()),
+        (
+            "notify-keyspace-events",
+            port.guard.notifications.event_flags().to_string(),
+        ),
         (
             "proto-max-bulk-len",
             limits

@@ -50,6 +50,10 @@ pub(in crate::resp) enum Fault {
         "ERR shard-cache: a member of the cluster runs a release without lists, sets and sorted sets: upgrade it first"
     )]
     OldMember,
+    #[error(
+        "ERR shard-cache: a member of the cluster runs a release without streams, expiring fields and keyspace notifications: upgrade it first"
+    )]
+    NoStreams,
     #[error("ERR string exceeds maximum allowed size: {0}")]
     TooLarge(ValueLimit),
     #[error("ERR collection exceeds maximum allowed size: {0}")]
@@ -101,6 +105,9 @@ pub(in crate::resp) enum Fault {
     /// An error of a script. The text includes the error code.
     #[error("{0}")]
     Script(String),
+    /// An error that repeats arguments of the command. The text includes the error code.
+    #[error("{0}")]
+    Described(String),
     /// A script that runs as a read or an atomic update of its one declared key has accessed another key. This error is
     /// never sent to clients, because the script is then executed again as a transaction.
     #[error("MOREKEYS")]

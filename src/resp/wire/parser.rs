@@ -112,6 +112,11 @@ impl Arguments {
             })
     }
 
+    /// Whether an argument is this word, in any case.
+    pub(in crate::resp) fn is(&self, index: usize, word: &str) -> bool {
+        self.get(index).eq_ignore_ascii_case(word.as_bytes())
+    }
+
     /// The arguments from `first` on.
     pub(in crate::resp) fn from(&self, first: usize) -> impl Iterator<Item = &[u8]> {
         (first..self.len()).map(|index| self.get(index))

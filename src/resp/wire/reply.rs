@@ -37,6 +37,8 @@ pub(in crate::resp) enum Reply {
     Map(Vec<(Self, Self)>),
     /// An array of pairs. Each pair is an array in RESP3. In RESP2, the elements form one flat array.
     Pairs(Vec<(Self, Self)>),
+    /// A map in RESP3. In RESP2, an array in which each name forms an array with its value.
+    NestedMap(Vec<(Self, Self)>),
     /// The members of a set, in any order.
     Set(Vec<Self>),
     /// A floating-point number. A string in RESP2.
@@ -73,6 +75,8 @@ impl RestOfValues {
 }
 
 pub(in crate::resp) const OK: Reply = Reply::Status("OK");
+/// What a client gets after CLIENT REPLY OFF.
+pub(in crate::resp) const NOTHING: Reply = Reply::Encoded(Bytes::new());
 
 impl Reply {
     pub(in crate::resp) fn text(text: impl AsRef<[u8]>) -> Self {
@@ -93,9 +97,31 @@ impl Reply {
         Self::Integer(count.try_into().unwrap_or(i64::MAX))
     }
 
+    /// A map whose keys are strings.
+    pub(in crate::resp) fn fields(fields: impl IntoIterator<Item = (&'static str, Self)>) -> Self {
+        Self::Map(
+            fields
+                .into_iter()
+                .map(|(name, it)| (Self::Bytes(name.into()), it))
+                .collect(),
+        )
+    }
+
     /// An array of strings.
     pub(in crate::resp) fn list(items: impl Iterator<Item = Bytes>) -> Self {
         Self::Array(items.map(Self::Bytes).collect())
+    }
+
+    pub(in crate::resp) fn is_error(&self) -> bool {
+        matches!(self, Self::Error(_))
+            || matches!(self, Self::Encoded(encoded) if encoded.starts_with(b"-"))
+    }
+
+    pub(in crate::resp) fn is_null(&self) -> bool {
+        match self {
+            Self::Encoded(encoded) => matches!(&encoded[..], b"*-1\r\n" | b"$-1\r\n" | b"_\r\n"),
+            reply => matches!(reply, Self::Null | Self::NullArray),
+        }
     }
 
     /// Total size of the strings in the reply, in bytes. Large replies must reserve this much memory in
@@ -106,7 +132,7 @@ impl Reply {
             Self::LongString(tree) => tree.bytes(),
             Self::Encoded(bytes) | Self::Typed(_, bytes) => bytes.len(),
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::value_bytes).sum(),
-            Self::Map(pairs) | Self::Pairs(pairs) => {
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {
                 let items = pairs.iter().flat_map(|(name, value)| [name, value]);
                 items.map(Self::value_bytes).sum()
             }
@@ -134,7 +160,9 @@ impl Reply {
             Self::Bytes(bytes) | Self::Encoded(bytes) | Self::Typed(_, bytes) => bytes.len(),
             Self::Error(text) | Self::Text(text) => text.len(),
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::encoded_bytes).sum(),
-            Self::Map(pairs) | Self::Pairs(pairs) => pairs.iter().map(of_pair).sum(),
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {
+                pairs.iter().map(of_pair).sum()
+            }
             Self::Status(text) => text.len(),
             Self::LongString(tree) => tree.bytes(),
             Self::Pushes(pushes) => pushes.iter().map(Bytes::len).sum(),
@@ -186,7 +214,7 @@ impl Reply {
                 write_length(b'~', items.len(), out);
                 items.iter().for_each(|item| item.write(protocol, out));
             }
-            (Self::Pairs(pairs), Protocol::Resp3) => {
+            (Self::Pairs(pairs), Protocol::Resp3) | (Self::NestedMap(pairs), Protocol::Resp2) => {
                 write_length(b'*', pairs.len(), out);
                 for (first, second) in pairs {
                     write_length(b'*', 2, out);
@@ -205,7 +233,7 @@ impl Reply {
             }
             (Self::Pushes(pushes), _) => pushes.iter().for_each(|push| out.put_slice(push)),
             (Self::Typed(plain, _), Protocol::Resp2) => plain.write(protocol, out),
-            (Self::Map(pairs) | Self::Pairs(pairs), _) => {
+            (Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs), _) => {
                 match protocol {
                     Protocol::Resp2 => write_length(b'*', pairs.len() * 2, out),
                     Protocol::Resp3 => write_length(b'%', pairs.len(), out),

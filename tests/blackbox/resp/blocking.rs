@@ -6,7 +6,7 @@ use super::{Connection, encoded, until_metric};
 use crate::harness::{Cluster, NodeProcess, Options};
 
 /// A new connection that waits in a command. `before` is the number of clients that already wait at the node.
-async fn blocked(node: &NodeProcess, command: &str, before: u64) -> Connection {
+pub(super) async fn blocked(node: &NodeProcess, command: &str, before: u64) -> Connection {
     let mut connection = Connection::to(node).await;
     connection.expect(format!("{command}\r\n"), "").await;
     until_metric(node, "blocked_clients", before + 1).await;

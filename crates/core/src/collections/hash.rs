@@ -2,17 +2,25 @@
 //!
 //! In a tree, the payload of a field is its *insertion number* (a varint) and its value.
 
+mod expiry;
+#[cfg(test)]
+mod tests;
+
 use bytes::Bytes;
 
 use super::{
-    layout::{Entry, Layout, ValueFormat},
+    Collection, encoded, has_expiring_fields,
+    layout::{Entry, Layout, Malformed, ValueFormat},
     named::{self, ORDERED_MAX, Page, Probe},
     packed::Packed,
-    table::{Rows, Storage, Table, Target, collection},
+    table::{Rows, Storage, Table, Target},
 };
-use crate::tree::{
-    Tree, TreeKind,
-    format::{number, take_number},
+use crate::{
+    tree::{
+        Tree, TreeKind,
+        format::{number, take_number},
+    },
+    value::Value,
 };
 
 pub(super) const LAYOUT: Layout = Layout {
@@ -21,23 +29,84 @@ pub(super) const LAYOUT: Layout = Layout {
 };
 
 #[derive(Clone, Debug)]
-pub struct Hash(Table);
+pub struct Hash {
+    table: Table,
+    /// Fields whose expiry is at or before this hybrid time count as absent. See [`Hash::at`].
+    now_millis: u64,
+    /// Number of expiries that were set since `read`.
+    new_expiries: usize,
+    was_tree: bool,
+}
 
-collection!(Hash);
+impl Default for Hash {
+    fn default() -> Self {
+        Self::of(Table::new(&LAYOUT), false)
+    }
+}
+
+impl Collection for Hash {
+    fn read(value: &Value) -> Result<Self, Malformed> {
+        let table = match has_expiring_fields(value) {
+            true => Table::of(Storage::Tree(encoded::read(value, TreeKind::ExpiringHash)?)),
+            false => Table::read(value, &LAYOUT, TreeKind::Hash)?,
+        };
+        Ok(Self::of(table, value.tree().is_some()))
+    }
+
+    fn at(self, now_millis: u64) -> Self {
+        Self { now_millis, ..self }
+    }
+
+    fn into_value(self) -> Value {
+        match self.expiring_tree() {
+            Some(_) => self.into_value_with_expiries(),
+            None => self.table.into_value(),
+        }
+    }
+
+    fn len(&self) -> usize {
+        self.table.len().saturating_sub(self.expired())
+    }
+
+    fn largest_change(&self) -> Option<usize> {
+        self.table.largest_change
+    }
+}
 
 impl Hash {
+    const fn of(table: Table, was_tree: bool) -> Self {
+        Self {
+            table,
+            now_millis: 0,
+            new_expiries: 0,
+            was_tree,
+        }
+    }
+
     pub fn get(&self, name: &[u8]) -> Option<Bytes> {
-        let value = match &self.0.storage {
+        if self.is_expired(name) {
+            return None;
+        }
+        let value = match &self.table.storage {
             Storage::Packed(packed) => packed.named(name)?.value,
             Storage::Tree(tree) => split_payload(Probe::new(name).find(tree).1?).1,
         };
-        Some(self.0.part(value))
+        Some(self.table.part(value))
+    }
+
+    /// Sets a field, and removes its expiry. Returns whether it is new.
+    pub fn insert(&mut self, name: &[u8], value: &[u8]) -> bool {
+        self.remove_expiry(name);
+        self.insert_keeping_expiry(name, value)
     }
 
     /// Sets a field. Returns whether it is new.
-    pub fn insert(&mut self, name: &[u8], value: &[u8]) -> bool {
+    pub fn insert_keeping_expiry(&mut self, name: &[u8], value: &[u8]) -> bool {
+        if self.is_expired(name) {
+            self.remove_expiry(name);
+        }
         let new = Some(Entry { name, value });
-        let is_new = match self.0.target(new, grow) {
+        let is_new = match self.table.target(new, grow) {
             Target::Packed(packed) => {
                 let position = packed.position_of(name);
                 if position
@@ -62,13 +131,18 @@ impl Hash {
                 removed == 0
             }
         };
-        self.0.note_change(new);
+        self.table.note_change(new);
         is_new
     }
 
     /// Removes a field. Returns whether it existed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
-        let existed = match self.0.target(None, grow) {
+        self.remove_expiry(name);
+        self.remove_field(name)
+    }
+
+    fn remove_field(&mut self, name: &[u8]) -> bool {
+        let existed = match self.table.target(None, grow) {
             Target::Packed(packed) => {
                 let position = packed.position_of(name);
                 position.map(|it| packed.splice(it..it + 1, None)).is_some()
@@ -76,26 +150,39 @@ impl Hash {
             Target::Tree(tree) => named::remove(tree, name),
         };
         if existed {
-            self.0.note_change(None);
+            self.table.note_change(None);
         }
         existed
     }
 
     /// The field at a position in an arbitrary order, with its value.
     pub fn nth(&self, position: usize) -> Option<(Bytes, Bytes)> {
+        if self.expired() > 0 {
+            return self.iter().nth(position);
+        }
         let unordered = |tree| Rows::of(&Tree::sequences(tree)[0], decode);
-        self.0.iter(unordered, field).nth(position)
+        self.table.iter(unordered, field).nth(position)
     }
 
     /// Fields with their values.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> + ExactSizeIterator {
-        self.0.iter(rows, field)
+        let live_rows = |tree| match self.expired() {
+            0 => rows(tree),
+            _ => {
+                let mut entries = ordered(tree);
+                entries.retain(|it| !self.is_expired(it.name));
+                Rows::Collected(entries.into_iter())
+            }
+        };
+        self.table.iter(live_rows, field)
     }
 
     /// The page of about `count` fields that begins at `cursor`.
     pub fn scan(&self, cursor: u64, count: usize) -> Page<(Bytes, Bytes)> {
-        let item = |entry: Entry<'_>| field(&self.0, without_insertion(entry));
-        named::scan(&self.0, (cursor, count), || self.iter().collect(), item)
+        let item = |entry: Entry<'_>| field(&self.table, without_insertion(entry));
+        let mut page = named::scan(&self.table, (cursor, count), || self.iter().collect(), item);
+        page.elements.retain(|(name, _)| !self.is_expired(name));
+        page
     }
 }
 

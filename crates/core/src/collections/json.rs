@@ -5,7 +5,9 @@ use bytes::Bytes;
 use serde::Serializer as _;
 use serde_json::{Serializer, Value as Json, json};
 
-use super::{Collection as _, Hash, Kind, List, Set, SortedSet, kind_of};
+use super::{
+    Collection as _, Hash, Kind, List, Set, SortedSet, Stream, kind_of, stream::StreamEntry,
+};
 use crate::value::Value;
 
 /// Formats a collection as JSON. Returns `None` for plain strings and malformed values.
@@ -13,9 +15,14 @@ use crate::value::Value;
 /// A hash becomes an object, a list or set an array of strings, and a sorted set an object of members and scores.
 /// Infinite scores are the strings "inf" and "-inf". Bytes that are not UTF-8 become `{"base64": "..."}`. The keys of
 /// an object must be strings, so invalid bytes in them become the Unicode replacement character.
-pub fn to_json(value: &Value) -> Option<String> {
+///
+/// A stream becomes an object of ids and objects. `now_millis` is the hybrid time, at which fields of a hash expire.
+pub fn to_json(value: &Value, now_millis: u64) -> Option<String> {
     match kind_of(value)? {
-        Kind::Hash => object(Hash::read(value).ok()?.iter(), |value| text(&value)),
+        Kind::Hash => object(Hash::read(value).ok()?.at(now_millis).iter(), |value| {
+            text(&value)
+        }),
+        Kind::Stream => stream_entries(Stream::read(value).ok()?.iter()),
         Kind::Set => array(Set::read(value).ok()?.iter()),
         Kind::List => array(List::read(value).ok()?.iter()),
         Kind::SortedSet => object(SortedSet::read(value).ok()?.iter(), score),
@@ -36,10 +43,10 @@ pub struct JsonPage {
 /// Formats the page of about `count` elements that begins at `cursor`. If elements are large, it has only as many as
 /// fit into `bytes_max` bytes on average.
 ///
-/// The cursor of a list or a sorted set is a position, so that its pages are in order. That of a hash or a set is a
+/// The cursor of a list, a sorted set or a stream is a position, so that its pages are in order. That of a hash or a set is a
 /// cursor of `scan`.
 pub fn page_to_json(
-    value: &Value,
+    (value, now_millis): (&Value, u64),
     cursor: u64,
     count: usize,
     bytes_max: usize,
@@ -54,7 +61,7 @@ pub fn page_to_json(
     let next = |len: usize| next(len).unwrap_or(0) as u64;
     let (json, len, cursor) = match kind_of(value)? {
         Kind::Hash => {
-            let hash = Hash::read(value).ok()?;
+            let hash = Hash::read(value).ok()?.at(now_millis);
             let page = hash.scan(cursor, count_of(hash.len()));
             let json = object(page.elements.into_iter(), |value| text(&value));
             (json, hash.len(), page.cursor)
@@ -74,6 +81,11 @@ pub fn page_to_json(
             let members = set.iter().skip(start).take(count_of(set.len()));
             (object(members, score), set.len(), next(set.len()))
         }
+        Kind::Stream => {
+            let stream = Stream::read(value).ok()?;
+            let entries = stream.iter().skip(start).take(count_of(stream.len()));
+            (stream_entries(entries), stream.len(), next(stream.len()))
+        }
     };
     json.map(|json| JsonPage { json, len, cursor })
 }
@@ -84,6 +96,16 @@ fn object<T>(entries: impl Iterator<Item = (Bytes, T)>, json: fn(T) -> Json) -> 
     let mut bytes = Vec::new();
     Serializer::new(&mut bytes).collect_map(entries).ok()?;
     String::from_utf8(bytes).ok()
+}
+
+fn stream_entries<'a>(entries: impl Iterator<Item = StreamEntry<'a>>) -> Option<String> {
+    object(entries.map(|it| (it.id.to_string().into(), it)), |entry| {
+        let mut parts = entry.parts();
+        let fields = std::iter::from_fn(|| {
+            Some((String::from_utf8_lossy(parts.next()?), text(parts.next()?)))
+        });
+        fields.collect()
+    })
 }
 
 fn array(elements: impl Iterator<Item = Bytes>) -> Option<String> {

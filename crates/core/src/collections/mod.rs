@@ -1,8 +1,10 @@
-//! Hashes, sets, lists and sorted sets.
+//! Hashes, sets, lists, sorted sets and streams.
 //!
 //! A small collection is *packed* into one flat value, in the format of `layout.rs`. A change that makes it larger turns
 //! it into a tree, in which changes and look-ups take logarithmic time. Each type has a `read` function, which copies
 //! nothing, and `into_value`, which returns the changed value.
+//!
+//! Streams and hashes with expiring fields have no packed form. A small one is a flat value with an `encoded` tree.
 //!
 //! Older releases pack collections of any size, with an index. Such a value stays as it is until its next change, and
 //! [`flatten`] writes one for these releases.
@@ -11,7 +13,9 @@
 //! [`Malformed`]. If the index is damaged, look-ups may miss entries, and entries at wrong offsets read as empty. Even
 //! then, `iter` returns exactly `len` entries.
 
+mod encoded;
 mod hash;
+mod index;
 mod json;
 mod layout;
 mod list;
@@ -19,6 +23,7 @@ mod named;
 mod packed;
 mod set;
 mod sorted_set;
+pub mod stream;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -33,6 +38,7 @@ pub use self::{
     named::Page,
     set::Set,
     sorted_set::SortedSet,
+    stream::Stream,
 };
 use crate::{tree::TreeKind, value::Value};
 
@@ -46,11 +52,18 @@ pub enum Kind {
     Set,
     List,
     SortedSet,
+    Stream,
 }
 
-/// What the four types have in common. The default is an empty collection.
+/// What the five types have in common. The default is an empty collection.
 pub trait Collection: Default {
     fn read(value: &Value) -> Result<Self, Malformed>;
+
+    /// The collection at a hybrid time, without the elements that have expired by then.
+    #[must_use]
+    fn at(self, _now_millis: u64) -> Self {
+        self
+    }
 
     fn into_value(self) -> Value;
 
@@ -68,7 +81,7 @@ pub trait Collection: Default {
 #[inline]
 pub fn kind_of(value: &Value) -> Option<Kind> {
     match value {
-        Value::Flat { bytes, .. } => {
+        Value::Flat { bytes, .. } if bytes.first() == Some(&0xff) => {
             let kinds = [
                 (&hash::LAYOUT, Kind::Hash),
                 (&set::LAYOUT, Kind::Set),
@@ -76,16 +89,30 @@ pub fn kind_of(value: &Value) -> Option<Kind> {
                 (&sorted_set::LAYOUT, Kind::SortedSet),
             ];
             let mut kinds = kinds.into_iter();
-            kinds.find_map(|(layout, kind)| bytes.starts_with(layout.mark).then_some(kind))
+            let packed =
+                kinds.find_map(|(layout, kind)| bytes.starts_with(layout.mark).then_some(kind));
+            packed.or_else(|| kind_of_tree(encoded::tree_kind(value)?))
         }
-        Value::Tree(tree) => match tree.kind() {
-            TreeKind::Text | TreeKind::Bytes => None,
-            TreeKind::List => Some(Kind::List),
-            TreeKind::Set => Some(Kind::Set),
-            TreeKind::Hash => Some(Kind::Hash),
-            TreeKind::SortedSet => Some(Kind::SortedSet),
-        },
+        Value::Flat { .. } => None,
+        Value::Tree(tree) => kind_of_tree(tree.kind()),
     }
+}
+
+const fn kind_of_tree(kind: TreeKind) -> Option<Kind> {
+    match kind {
+        TreeKind::Text | TreeKind::Bytes => None,
+        TreeKind::List => Some(Kind::List),
+        TreeKind::Set => Some(Kind::Set),
+        TreeKind::Hash | TreeKind::ExpiringHash => Some(Kind::Hash),
+        TreeKind::SortedSet => Some(Kind::SortedSet),
+        TreeKind::Stream => Some(Kind::Stream),
+    }
+}
+
+/// Whether the value is a hash with a field that expires.
+#[inline]
+pub fn has_expiring_fields(value: &Value) -> bool {
+    encoded::tree_kind(value) == Some(TreeKind::ExpiringHash)
 }
 
 /// The bytes of a value as older releases store it. Copies a tree. Equal trees have equal results.
@@ -99,6 +126,7 @@ pub fn flatten(value: Value) -> Bytes {
             TreeKind::Set => set::pack(tree),
             TreeKind::Hash => hash::pack(tree),
             TreeKind::SortedSet => sorted_set::pack(tree),
+            TreeKind::Stream | TreeKind::ExpiringHash => encoded::encode(tree),
         },
     }
 }

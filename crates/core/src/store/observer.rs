@@ -48,11 +48,22 @@ impl Revision {
     }
 }
 
+/// Why a store no longer has a value that no client has replaced.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum End {
+    /// Contains the expiry, in milliseconds of hybrid time.
+    Expired(u64),
+    Evicted,
+}
+
 /// Receives the changes of a store. The store may hold a shard's lock during a call, so the methods must not use the
 /// store.
 pub trait ChangeSink: Send + Sync + 'static {
     /// A key was written or deleted, or its value has expired or was evicted. `key` is in its stored form.
     fn changed(&self, key: &[u8], revision: Revision);
+
+    /// This store's copy of a value has expired or was evicted.
+    fn ended(&self, key: &[u8], version: Version, end: End);
 
     /// All records of a database up to this version count as deleted.
     fn flushed(&self, database: Database, version: Version);
@@ -62,6 +73,7 @@ pub trait ChangeSink: Send + Sync + 'static {
 #[derive(Default)]
 pub struct Observer {
     is_active: AtomicBool,
+    reports_ends: AtomicBool,
     sink: OnceLock<Box<dyn ChangeSink>>,
 }
 
@@ -87,6 +99,17 @@ impl Observer {
     fn report(&self, key: &[u8], revision: Revision) {
         if let Some(sink) = self.sink.get() {
             sink.changed(key, revision);
+        }
+    }
+
+    /// Whether to call [`ChangeSink::ended`].
+    pub fn set_reports_ends(&self, reports_ends: bool) {
+        self.reports_ends.store(reports_ends, SeqCst);
+    }
+
+    pub(super) fn ended(&self, key: &[u8], version: Version, end: End) {
+        if let Some(sink) = self.sink.get().filter(|_| self.reports_ends.load(SeqCst)) {
+            sink.ended(key, version, end);
         }
     }
 

@@ -45,16 +45,21 @@ pub enum TreeKind {
     Set = 3,
     Hash = 4,
     SortedSet = 5,
+    Stream = 6,
+    /// A hash with at least one field that expires.
+    ExpiringHash = 7,
 }
 
 impl TreeKind {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 8] = [
         Self::Text,
         Self::Bytes,
         Self::List,
         Self::Set,
         Self::Hash,
         Self::SortedSet,
+        Self::Stream,
+        Self::ExpiringHash,
     ];
 
     pub fn of_number(number: usize) -> Option<Self> {
@@ -65,7 +70,9 @@ impl TreeKind {
         match self {
             Self::Text | Self::Bytes => Format::Bytes,
             Self::List => Format::List,
-            Self::Set | Self::Hash | Self::SortedSet => Format::Sorted,
+            Self::Set | Self::Hash | Self::SortedSet | Self::Stream | Self::ExpiringHash => {
+                Format::Sorted
+            }
         }
     }
 }

@@ -54,7 +54,7 @@ mod write;
 use std::{
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -201,6 +201,8 @@ pub struct Coordinator {
     updates: UpdateLimits,
     /// Until this time of the monotonic clock, Sets are executed one by one and not in batches.
     batching_paused_until_millis: AtomicU64,
+    /// The latest result of [`Self::system_offset`].
+    system_offset: AtomicI64,
     store: Arc<Store>,
     staging: Arc<Staging>,
     wal: Wal,
@@ -294,6 +296,7 @@ impl Coordinator {
             hot_keys: HotKeys::default(),
             large_reads: Semaphore::new(LARGE_READS_MAX),
             draining: AtomicBool::new(false),
+            system_offset: AtomicI64::new(0),
             queues: UpdateQueues::default(),
             decision_records: DecisionRecords::default(),
             turns: Turns::default(),
@@ -373,10 +376,22 @@ impl Coordinator {
     /// # Errors
     /// [`RequestError`]
     pub async fn exists(&self, key: &Key, deadline: Monotonic) -> Result<bool, RequestError> {
+        Ok(self.read_version(key, deadline).await?.found)
+    }
+
+    /// Reads whether a key has a value, and its newest version. The read does not count as a request in metrics.
+    ///
+    /// # Errors
+    /// [`RequestError`]
+    pub async fn read_version(
+        &self,
+        key: &Key,
+        deadline: Monotonic,
+    ) -> Result<CommandResult, RequestError> {
         let options = RequestOptions::quorum(self.clock.monotonic(), deadline);
         let recorder = Recorder::off(self);
-        let read = self.read(key, ReadPlan::of(Projection::Version), options, &recorder);
-        Ok(read.await?.found)
+        self.read(key, ReadPlan::of(Projection::Version), options, &recorder)
+            .await
     }
 
     /// Reads a key from all reachable owners, and explains the read. It counts neither as an access, nor as a hit or a
@@ -434,12 +449,63 @@ impl Coordinator {
         first.map(|_| ()).ok_or(Unavailable::Joining)
     }
 
-    /// Time of the system clock minus time of the node's hybrid logical clock, in milliseconds.
+    /// The present hybrid time in milliseconds.
+    #[must_use]
+    pub fn now_millis(&self) -> u64 {
+        self.hybrid.now(self.clock.wall_millis()).millis()
+    }
+
+    /// Time of the system clock minus hybrid time, in milliseconds. The result ignores the jitter of reading two clocks, so
+    /// that an expiry converts to the same system time in each command.
     #[must_use]
     pub fn system_offset(&self) -> i64 {
-        let hybrid_millis = self.hybrid.now(self.clock.wall_millis()).millis();
-        let system_millis = self.clock.system_millis();
-        system_millis.cast_signed() - hybrid_millis.cast_signed()
+        const JITTER_MILLIS: i64 = 2;
+        let (before, system) = (
+            self.now_millis().cast_signed(),
+            self.clock.system_millis().cast_signed(),
+        );
+        let known = self.system_offset.load(Ordering::Relaxed);
+        if (system - before - known).abs() <= JITTER_MILLIS {
+            return known;
+        }
+        // The thread may have been preempted between the readings.
+        let possible = system - self.now_millis().cast_signed() - JITTER_MILLIS
+            ..=system - before + JITTER_MILLIS;
+        let offset = [known, 0]
+            .into_iter()
+            .find(|it| possible.contains(it))
+            .unwrap_or(system - before);
+        self.system_offset.store(offset, Ordering::Relaxed);
+        offset
+    }
+
+    /// Whether all members, including offline ones, support streams, expiring fields and keyspace notifications.
+    #[must_use]
+    pub fn supports_streams(&self) -> bool {
+        crate::protocol::Feature::Streams.is_supported_by_offline_members_too(&self.view.borrow())
+    }
+
+    /// The version of the latest flush of a database that this node knows.
+    #[must_use]
+    pub fn last_flush(&self, database: crate::key::Database) -> Option<Version> {
+        self.store
+            .flushed()
+            .into_iter()
+            .find_map(|(of, version)| (of == database).then_some(version))
+    }
+
+    /// How many owners have stored a write at `QUORUM` when it is acknowledged.
+    #[must_use]
+    pub fn acknowledging_owners(&self) -> u8 {
+        let owners = self
+            .map
+            .snapshot
+            .configuration(Slot(0))
+            .map_or(1, |it| it.owners().len());
+        self.policy.quorum_of(
+            u8::try_from(owners).unwrap_or(u8::MAX),
+            self.policy.write_quorum,
+        )
     }
 
     fn placement(&self, key: &Key) -> Result<Placement, Unavailable> {

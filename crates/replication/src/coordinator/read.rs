@@ -496,7 +496,11 @@ impl Coordinator {
             .expires_at
             .map(|at| Duration::from_millis(at.saturating_sub(now_millis)));
         match record.body {
-            Body::Value(value) => Some(Hit { value, expires_in }),
+            Body::Value(value) => Some(Hit {
+                value,
+                expires_in,
+                as_of_millis: now_millis,
+            }),
             Body::Tombstone => None,
         }
     }

@@ -223,6 +223,17 @@ pub struct Hit {
     pub value: Value,
     /// Remaining time to live. `None` if the value never expires.
     pub expires_in: Option<Duration>,
+    /// The hybrid time from which `expires_in` counts, in milliseconds.
+    pub as_of_millis: u64,
+}
+
+impl Hit {
+    /// The expiry in milliseconds of hybrid time.
+    #[must_use]
+    pub fn expires_at(&self) -> Option<u64> {
+        let left = u64::try_from(self.expires_in?.as_millis()).unwrap_or(u64::MAX);
+        Some(self.as_of_millis.saturating_add(left))
+    }
 }
 
 /// Why a request failed without an effect. If it is sent to another node, or again later, it may succeed.

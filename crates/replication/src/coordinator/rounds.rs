@@ -235,13 +235,10 @@ impl Coordinator {
 
     /// Converts the result of a read to a record. Returns `None` for a miss.
     pub(super) fn record_read(&self, done: CommandResult, version: Version) -> Option<Record> {
-        let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
         let hit = done.hit?;
-        let left = hit.expires_in.map(|left| left.as_millis());
         Some(Record {
             version,
-            expires_at: left
-                .map(|left| now_millis.saturating_add(u64::try_from(left).unwrap_or(u64::MAX))),
+            expires_at: hit.expires_at(),
             body: Body::Value(hit.value),
         })
     }

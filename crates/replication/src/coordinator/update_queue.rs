@@ -322,7 +322,11 @@ impl Coordinator {
         CommandResult {
             may_be_evicted: false,
             is_near_transaction: false,
-            hit: outcome.before.map(|value| Hit { value, expires_in }),
+            hit: outcome.before.map(|value| Hit {
+                value,
+                expires_in,
+                as_of_millis: now_millis,
+            }),
             found: outcome.found,
             version: Some(outcome.version),
             stored: outcome.stored,

@@ -6,9 +6,11 @@
 //! - `topics`: the subscriptions of a node. No I/O. `publishing`: messages and counts across the cluster.
 //! - `keys`, `prefixes`: the keys and prefixes that this node watches for its clients. No I/O. `watching`: registers
 //!   them at the owners. `reporting`: the owner's side.
+//! - `events`: keyspace notifications.
 //! - `peer`: the queue of notices for one peer. `sessions`: sends and receives notices, and handles their loss.
 //! - `state`: everything behind the lock. `wire`: encoding.
 
+mod events;
 mod keys;
 mod peer;
 mod prefixes;
@@ -25,16 +27,19 @@ use std::{
     time::Duration,
 };
 
+use shard_cache_proto::peer::notice::EventSetting;
 use thiserror::Error;
 
+use self::{events::Events, reporting::Watchers, state::State};
 pub use self::{
+    events::{EndedValue, event_of},
     keys::{Change, Listener},
     prefixes::TooManyPrefixes,
     topics::{Delivery, Subscriber, Topic, TopicKind},
 };
-use self::{reporting::Watchers, state::State};
 use crate::{
     context::NodeContext,
+    event::EventFlags,
     protocol::Feature,
     ring::slot::Quorums,
     sync::{Mutex, MutexGuard, lock},
@@ -50,6 +55,8 @@ pub struct Settings {
     pub watched_keys_max: usize,
     /// How long a client's command waits for the answer of a peer (`server.limits.request_timeout`).
     pub peer_wait: Duration,
+    /// `server.resp.keyspace_events`.
+    pub event_flags: EventFlags,
 }
 
 /// Why notices cannot be exchanged. Nothing has changed.
@@ -61,6 +68,10 @@ pub enum Refusal {
     OldMember,
     #[error("the notices belong to a session that has ended")]
     OldSession,
+    #[error(
+        "a member of the cluster runs a release without keyspace notifications: upgrade it first"
+    )]
+    NoEvents,
 }
 
 /// The notifications of one node.
@@ -73,6 +84,7 @@ pub struct Notifications {
     state: Mutex<State>,
     /// Changes only while `state` is locked.
     watchers: Watchers,
+    events: Events,
     weak_self: Weak<Self>,
 }
 
@@ -80,7 +92,7 @@ impl Notifications {
     /// Connects to the observer of the node's store. The caller starts [`Self::run`].
     #[must_use]
     pub fn new(context: NodeContext, settings: Settings) -> Arc<Self> {
-        Arc::new_cyclic(|weak_self| {
+        let this = Arc::new_cyclic(|weak_self| {
             context
                 .store
                 .observer()
@@ -90,9 +102,18 @@ impl Notifications {
                 context,
                 settings,
                 watchers: Watchers::default(),
+                events: Events::default(),
                 weak_self: weak_self.clone(),
             }
-        })
+        });
+        this.adopt_event_setting(
+            &mut this.state(),
+            EventSetting {
+                stamp: 0,
+                flags: settings.event_flags.0,
+            },
+        );
+        this
     }
 
     /// Checks that all members support notices.

@@ -112,7 +112,7 @@ impl Notifications {
     }
 
     /// Sends a notice to this node and to the peers that want it. Returns this node's receipt, and those to wait for.
-    fn ask_all(
+    pub(super) fn ask_all(
         &self,
         notice: Kind,
         is_wanted: impl Fn(&Peer) -> bool,

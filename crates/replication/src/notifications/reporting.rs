@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 use super::{Notifications, peer::OnReceipt, wire::encode_revision};
 use crate::{
     key::{Database, Key},
-    store::{ChangeSink, Revision},
+    store::{ChangeSink, End, Revision},
     version::Version,
 };
 
@@ -147,6 +147,12 @@ impl ChangeSink for Reporter {
                 revision: Some(encode_revision(revision)),
             });
             notifications.report(&notice, &nodes);
+        }
+    }
+
+    fn ended(&self, key: &[u8], version: Version, end: End) {
+        if let Some(notifications) = self.0.upgrade() {
+            notifications.note_ended(key, version, end);
         }
     }
 

@@ -60,6 +60,8 @@ impl Notifications {
         let boot = context.process.load(Ordering::Acquire);
         let has_new_boot = std::mem::replace(&mut state.boot, boot) != boot;
         let has_prefixes = !state.prefixes.is_empty();
+        // A peer that has restarted must learn the setting again.
+        let awaits_events = self.event_flags().has_channel() && state.subscriptions.len() > 0;
         let members = if state.peers.is_empty() {
             Vec::new()
         } else {
@@ -78,7 +80,9 @@ impl Notifications {
             if has_new_boot || peer.has_overflowed || (is_cut_off && peer.has_watches) {
                 peer.discard_notices();
                 self.begin_session(state, node);
-            } else if is_cut_off || (is_watching && now >= peer.called_at + HEARTBEAT) {
+            } else if is_cut_off
+                || ((is_watching || awaits_events) && now >= peer.called_at + HEARTBEAT)
+            {
                 peer.is_heartbeat_due = true;
                 peer.wake.notify_one();
             }
@@ -120,6 +124,7 @@ impl Notifications {
                 &mut peer,
                 wire::all_topics(&state.subscriptions),
                 state.prefixes.all(),
+                self.event_setting(state.events_stamp),
             );
             if let Some(this) = self.weak_self.upgrade() {
                 let task = this.call_peer(node, Arc::clone(&peer.wake));
@@ -139,9 +144,10 @@ impl Notifications {
     /// prefixes of this node again.
     fn forget(&self, state: &mut State, node: NodeId) {
         let (topics, prefixes) = (wire::all_topics(&state.subscriptions), state.prefixes.all());
+        let events = self.event_setting(state.events_stamp);
         let peer = self.peer(state, node);
         peer.topics.0 = None;
-        announce(peer, topics, prefixes);
+        announce(peer, topics, prefixes, events);
         let had_watches = std::mem::take(&mut peer.has_watches);
         // Reads do not use a peer whose link is down, so its changes do not matter until it is back.
         state.prefixes.is_flush_due |= !(peer.is_failing && self.is_down(node));
@@ -356,6 +362,7 @@ impl Notifications {
             Kind::Watch(key) => receipt.watching = self.add_watcher(&key, sender),
             Kind::Unwatch(key) => self.watchers.remove(&key, sender),
             Kind::Prefixes(it) => self.set_prefixes(sender, &it.prefixes),
+            Kind::Events(setting) => self.adopt_event_setting(state, setting),
             Kind::Changed(it) => {
                 self.handle_report(
                     state,
@@ -380,8 +387,10 @@ impl Notifications {
 }
 
 /// Queues the notices with which a session begins.
-fn announce(peer: &mut Peer, topics: Kind, prefixes: Vec<Bytes>) {
-    peer.send(topics, OnReceipt::Ignore);
+fn announce(peer: &mut Peer, topics: Kind, prefixes: Vec<Bytes>, events: Option<Kind>) {
+    for notice in [topics].into_iter().chain(events) {
+        peer.send(notice, OnReceipt::Ignore);
+    }
     if !prefixes.is_empty() {
         peer.send(
             Kind::Prefixes(Prefixes { prefixes }),

@@ -20,6 +20,8 @@ pub(super) struct State {
     pub(super) boot: u64,
     /// The number of the newest session with any peer.
     pub(super) sessions: u64,
+    /// When a client has last set the flags of keyspace notifications, as a raw stamp. 0 if none has.
+    pub(super) events_stamp: u64,
     /// The slot configurations against which the watches were last checked.
     pub(super) snapshot: Arc<SlotSnapshot>,
 }
@@ -33,6 +35,7 @@ impl State {
             peers: BTreeMap::new(),
             boot: context.process.load(Ordering::Acquire),
             sessions: 0,
+            events_stamp: 0,
             snapshot: context.map.snapshot.load(),
         }
     }

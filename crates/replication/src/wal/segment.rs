@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::fields::{Fields, put_bytes};
 
 /// The format that this release writes. It reads all formats up to this one.
-pub const FORMAT_VERSION: u16 = 3;
+pub const FORMAT_VERSION: u16 = 4;
 const MAGIC: &[u8] = b"SCLOG\0";
 /// No header is longer, in bytes.
 pub(super) const HEADER_BYTES_MAX: u64 = 4096;

@@ -3,6 +3,7 @@
 mod aside;
 mod faults;
 mod format;
+mod streams;
 mod successors;
 mod transactions;
 mod trees;

@@ -382,7 +382,7 @@ mod tests {
     #[test]
     fn each_broken_rule_is_reported_for_its_field() {
         type Change = fn(&mut Config);
-        let cases: [(&str, Change); 18] = [
+        let cases: [(&str, Change); 19] = [
             ("server.resp.port", |c| c.server.resp.port = Some(8080)),
             ("server.resp.sentinel_port", |c| {
                 c.server.resp.sentinel_port = Some(7946)
@@ -399,6 +399,9 @@ mod tests {
             }),
             ("server.resp.sentinel_name", |c| {
                 c.server.resp.sentinel_name = "a,b".to_owned()
+            }),
+            ("server.resp.keyspace_events", |c| {
+                c.server.resp.keyspace_events = "Eq".to_owned()
             }),
             ("tombstones.life", |c| c.tombstones.life = c.hints.window),
             ("server.http.port", |c| c.server.http.port = 8080),

@@ -120,6 +120,10 @@ sections! {
         /// disables the port.
         #[serde(deserialize_with = "forms::optional_integer::<_, _, 0, 65535>")]
         pub port: Option<u16> = None,
+        /// Keyspace notifications to publish, in the letters of Redis's notify-keyspace-events, such as Ex. Set the same value on
+        /// all nodes. CONFIG SET overrides it for the cluster.
+        #[check(rules::keyspace_events)]
+        pub keyspace_events: String = String::new(),
         /// TCP port on which the node answers as a Redis Sentinel, 0 to 65535, such as 26379. It needs no password and
         /// serves no keys. 0 selects a free port, and null disables the port.
         #[serde(deserialize_with = "forms::optional_integer::<_, _, 0, 65535>")]

@@ -105,6 +105,15 @@ pub(super) fn node_name(name: &Option<String>) -> Option<String> {
     identifier(name.as_ref()?, 1, NAME_BYTES_MAX)
 }
 
+pub(super) fn keyspace_events(letters: &str) -> Option<String> {
+    let unknown = letters
+        .parse::<shard_cache_core::event::EventFlags>()
+        .err()?;
+    Some(format!(
+        "`{unknown}` in `{letters}` is not one of the letters KEAg$lshzxetdnm"
+    ))
+}
+
 /// Spaces separate the fields of `+switch-master`. Commas and `=` separate those of INFO.
 pub(super) fn sentinel_name(name: &str) -> Option<String> {
     identifier(name, 1, SENTINEL_NAME_BYTES_MAX).or_else(|| {

@@ -200,6 +200,14 @@ impl Accounts {
         self.changes.load(Ordering::Acquire)
     }
 
+    pub fn has_user(&self, name: &str) -> bool {
+        self.settings
+            .load()
+            .users
+            .as_ref()
+            .is_some_and(|users| users.contains(name))
+    }
+
     /// Whether a users file is configured.
     pub fn has_users(&self) -> bool {
         self.settings.load().users.is_some()

@@ -187,6 +187,10 @@ impl Users {
         self.0.get(token).cloned()
     }
 
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.0.values().any(|user| user.name == name)
+    }
+
     pub(super) fn count(&self) -> usize {
         self.0.len()
     }

@@ -5,7 +5,7 @@ use crate::{
     clock::Monotonic,
     resp::{
         clients::profile::Activity,
-        commands::command::MonitoringCommand,
+        commands::command::{Filter, MonitoringCommand},
         monitoring::{client_list, latency, memory},
         wire::{
             parser::Arguments,
@@ -59,6 +59,11 @@ impl Session {
             }
             MonitoringCommand::Clients(filter) => {
                 client_list::describe(&filter.select(port, client, now), now)
+            }
+            MonitoringCommand::Kill(Filter {
+                user: Some(user), ..
+            }) if user != "default" && !port.guard.accounts.has_user(&user) => {
+                Reply::error(format!("ERR No such user '{user}'"))
             }
             MonitoringCommand::Kill(filter) => {
                 Reply::count(client_list::kill(&filter.select(port, client, now)))

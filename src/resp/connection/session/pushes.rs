@@ -154,9 +154,9 @@ impl Session {
 /// meaning.
 fn reply_while_subscribed(parsed: &ParsedCommand, command: &Arguments) -> Option<Reply> {
     use SessionCommand::{Quit, Reset, Subscribe, Unsubscribe};
-    const WITH_SUBCOMMANDS: [&str; 10] = [
-        "client", "cluster", "command", "config", "latency", "memory", "object", "pubsub",
-        "script", "slowlog",
+    const WITH_SUBCOMMANDS: [&str; 13] = [
+        "acl", "client", "cluster", "command", "config", "latency", "memory", "object", "pubsub",
+        "script", "slowlog", "xgroup", "xinfo",
     ];
     match parsed {
         ParsedCommand::Session(Subscribe(_) | Unsubscribe(..) | Quit | Reset) => None,

@@ -2,10 +2,7 @@
 
 use crate::resp::{
     commands::table::REDIS_VERSION,
-    discovery::{
-        map,
-        nodes::{ListedNode, Listing},
-    },
+    discovery::nodes::{ListedNode, Listing},
     wire::{
         fault::Fault,
         parser::Arguments,
@@ -24,6 +21,8 @@ const NO_QUORUM: Fault = Fault::Other("NOQUORUM This node knows no node that can
 pub(super) struct Master<'a> {
     pub(super) name: &'a str,
     pub(super) listing: Listing,
+    /// The Sentinel ports of the usable peers.
+    pub(super) others: Vec<ListedNode>,
 }
 
 impl Master<'_> {
@@ -54,15 +53,15 @@ impl Master<'_> {
                 Ok(Reply::Array(vec![description()?]))
             }
             "master" => check_name().and_then(|()| description()),
-            // Every node has the role `master`, so clients would reject it as a replica. Nodes do not know the Sentinel
-            // ports of their peers.
-            "replicas" | "slaves" | "sentinels" => check_name().map(|()| Reply::Array(Vec::new())),
+            // Every node has the role `master`, so clients would reject it as a replica.
+            "replicas" | "slaves" => check_name().map(|()| Reply::Array(Vec::new())),
+            "sentinels" => check_name()
+                .map(|()| Reply::Array(self.others.iter().map(describe_sentinel).collect())),
             "ckquorum" => {
                 check_name()?;
                 master.ok_or(NO_QUORUM)?;
-                Ok(Reply::Status(
-                    "OK 1 usable Sentinels. Quorum and failover authorization can be reached",
-                ))
+                let count = self.others.len() + 1;
+                Ok(Reply::Encoded(format!("+OK {count} usable Sentinels. Quorum and failover authorization can be reached\r\n").into()))
             }
             "myid" => {
                 part.check(2)?;
@@ -84,10 +83,10 @@ impl Master<'_> {
             ("role-reported", "master"),
             ("config-epoch", "0"),
             ("num-slaves", "0"),
-            ("num-other-sentinels", "0"),
+            ("num-other-sentinels", &self.others.len().to_string()),
             ("quorum", "1"),
         ];
-        map(fields.map(|(name, value)| (name, Reply::text(value))))
+        Reply::fields(fields.map(|(name, value)| (name, Reply::text(value))))
     }
 
     /// The reply to ROLE.
@@ -118,10 +117,25 @@ impl Master<'_> {
             };
             sections.push(format!(
                 "# Sentinel\r\nsentinel_masters:1\r\nsentinel_tilt:0\r\n\
-                 master0:name={},status={status},address={}:{},slaves=0,sentinels=1\r\n",
-                self.name, address.host, address.port
+                 master0:name={},status={status},address={}:{},slaves=0,sentinels={}\r\n",
+                self.name,
+                address.host,
+                address.port,
+                self.others.len() + 1
             ));
         }
         Reply::Text(sections.join("\r\n").into())
     }
+}
+
+fn describe_sentinel(node: &ListedNode) -> Reply {
+    let (port, id) = (node.address.port.to_string(), node.redis_id());
+    let fields = [
+        ("name", id.as_str()),
+        ("ip", &node.address.host),
+        ("port", &port),
+        ("runid", &id),
+        ("flags", "sentinel"),
+    ];
+    Reply::fields(fields.map(|(name, value)| (name, Reply::text(value))))
 }

@@ -16,7 +16,7 @@ use super::{
 use crate::resp::{
     clients::PortKind,
     commands::table::REDIS_VERSION,
-    discovery::map,
+    discovery::nodes::ListedNode,
     wire::{
         fault::{Fault, lossy_text},
         numbers::integer,
@@ -105,7 +105,7 @@ impl Session {
         };
         let Failover { lost, nodes } = &*failover;
         let listing = nodes.list(PortKind::Standalone, self.remote.ip(), self.local.ip());
-        let Some(master) = listing.master() else {
+        let Some(master) = listing.next_master(self.remote.port()) else {
             return;
         };
         let old = nodes.listed(lost.id, &lost.address, self.local.ip());
@@ -170,6 +170,16 @@ impl Session {
         Master {
             name: &self.sentinel.name,
             listing: nodes.list(PortKind::Standalone, self.remote.ip(), self.local.ip()),
+            others: nodes
+                .peers
+                .into_iter()
+                .filter_map(|it| {
+                    Some(ListedNode {
+                        id: it.id,
+                        address: it.sentinel_address?,
+                    })
+                })
+                .collect(),
         }
     }
 
@@ -220,7 +230,7 @@ impl Session {
         }
         self.protocol = protocol;
         let number = if protocol == Protocol::Resp3 { 3 } else { 2 };
-        Ok(map([
+        Ok(Reply::fields([
             ("server", Reply::text("redis")),
             ("version", Reply::text(REDIS_VERSION)),
             ("proto", Reply::Integer(number)),

@@ -145,14 +145,60 @@ fn subscriptions_are_bounded() {
 fn subscribers_learn_once_of_each_node_that_stops_being_usable() {
     let mut client = Client::new(&[1, 2, 3]);
     client.send("SUBSCRIBE +switch-master +sdown");
-    let message = |text| format!("*3 $7 message $14 +switch-master $17 m {text}");
-    assert_eq!(client.after_change(&[1, 2, 3, 4]), "");
-    assert_eq!(client.after_change(&[1, 2, 4]), message("n3 8080 n1 8080"));
-    assert_eq!(client.after_change(&[1, 2, 4]), "");
-    // While no node is usable, the message stays pending.
-    assert_eq!(client.after_change(&[]), "");
-    assert_eq!(client.after_change(&[1, 2]), message("n4 8080 n1 8080"));
-    assert_eq!(client.after_change(&[2]), message("n1 8080 n2 8080"));
+    let mut switch = |usable: &[u64], lost: u64| {
+        let (found, begin) = (
+            client.after_change(usable),
+            format!("*3 $7 message $14 +switch-master $17 m n{lost} 8080"),
+        );
+        assert!(
+            usable
+                .iter()
+                .any(|next| found == format!("{begin} n{next} 8080")),
+            "{found}"
+        );
+        assert_eq!(client.after_change(&[usable, &[4]].concat()), "");
+        assert_eq!(client.after_change(&[usable, &[4]].concat()), "");
+        // While no node is usable, the message stays pending.
+        assert_eq!(client.after_change(&[]), "");
+    };
+    switch(&[1, 2], 3);
+    switch(&[1, 2], 4);
+    switch(&[2], 1);
+}
+
+#[test]
+fn a_failover_spreads_the_subscribers_of_one_machine_over_the_nodes() {
+    let address = [10, 0, 0, 1].into();
+    let listing =
+        Nodes::example(1, &[1, 2, 3]).list(crate::resp::PortKind::Standalone, address, address);
+    let masters =
+        Vec::from_iter((40_000..40_300).filter_map(|port| Some(listing.next_master(port)?.id)));
+    assert!(
+        (1..=3).all(|id| masters.iter().filter(|it| **it == id).count() > 60),
+        "{masters:?}"
+    );
+}
+
+#[test]
+fn a_node_lists_the_sentinel_ports_of_its_usable_peers() {
+    let mut client = Client::new(&[1, 2, 3]);
+    let others = client.send("SENTINEL SENTINELS m");
+    assert!(
+        others.starts_with("*2 ")
+            && others.contains("$2 ip $2 n3 $4 port $5 26379")
+            && !others.contains("n1"),
+        "{others}"
+    );
+    assert!(
+        client
+            .send("SENTINEL MASTER m")
+            .contains("num-other-sentinels $1 2")
+    );
+    assert!(
+        client
+            .send("SENTINEL CKQUORUM m")
+            .starts_with("+OK 3 usable")
+    );
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::{
     overload::scratch::Reservation,
     resp::{
         Port,
-        clients::{PortKind, identity::authorize_question},
+        clients::identity::authorize_question,
         commands::{
             call::Call,
             command::{About, ChannelCommand, ParsedCommand, Question, SessionCommand},
@@ -256,10 +256,10 @@ impl Host for Keyspace {
                     Err(denied) => refused(&self.port.guard.refused(denied)),
                 }
             }
-            Ok(ParsedCommand::Node(About::Time)) => about::time(self.state.workspace.now_millis()),
-            Ok(ParsedCommand::Node(question)) => {
-                about::answer(&self.port, PortKind::Standalone, question)
+            Ok(ParsedCommand::Node(About::Time)) => {
+                about::time(self.state.workspace.system_millis())
             }
+            Ok(ParsedCommand::Node(question)) => about::answer(&self.port, None, question),
             Ok(ParsedCommand::Session(SessionCommand::Select(database))) => {
                 self.database = database;
                 OK
@@ -283,7 +283,8 @@ impl Host for Keyspace {
 }
 
 /// Commands that scripts cannot execute. Redis also forbids them, except FLUSHALL and FLUSHDB.
-const NOT_IN_SCRIPTS: [&str; 18] = [
+const NOT_IN_SCRIPTS: [&str; 19] = [
+    "acl",
     "auth",
     "client",
     "config",

@@ -148,7 +148,9 @@ impl<'a> Attempt<'a> {
         }
         self.load(&mut state, true).await?;
         // All commands see the same time. It is not earlier than the time that the previous holder of the leases saw.
-        state.workspace.set_time(clock.system_millis());
+        state
+            .workspace
+            .set_time(self.requests.route.guard.coordinator.now_millis());
         let began = clock.monotonic();
         let is_late = |keys: usize, answers: usize| {
             clock.monotonic()
@@ -158,7 +160,15 @@ impl<'a> Attempt<'a> {
             let results;
             (results, state) = self.run(state).await?;
             if !state.has_missing() {
+                let events = state.workspace.take_events();
                 self.commit(state).await?;
+                for (key, event) in events {
+                    self.requests
+                        .route
+                        .guard
+                        .notifications
+                        .publish_events(&key, [event]);
+                }
                 return Ok(results);
             }
             state.workspace.reset();
@@ -256,9 +266,9 @@ impl<'a> Attempt<'a> {
             }
             self.begin_tracking(&reads).await;
             let results = self.transaction.read(&reads).await?;
-            let now_millis = self.requests.route.guard.clock.system_millis();
+
             for ((place, need), read) in some.iter().zip(results) {
-                state.workspace.store(*place, *need, read, now_millis);
+                state.workspace.store(*place, *need, read);
             }
             state.reserve_memory();
             if state.workspace.is_too_large() {
@@ -294,13 +304,13 @@ impl<'a> Attempt<'a> {
         if has_scripts {
             self.plan.keys = workspace.known_keys();
         }
-        let offset = members[0].caller.system_offset;
+
         if let Some(leases) = &self.per_key {
             if !workspace.has_changes(may_write) {
                 return Ok(());
             }
             let shrinking = workspace.shrinking_keys().cloned().collect();
-            let keys = workspace.take_keys(may_write, offset);
+            let keys = workspace.take_keys(may_write);
             if !(has_scripts && deletes::needs_parts(&keys)) {
                 return self
                     .requests
@@ -310,7 +320,7 @@ impl<'a> Attempt<'a> {
             self.requests.delete_in_parts(keys).await?;
             return Ok(());
         }
-        let keys = workspace.take_keys(may_write, offset);
+        let keys = workspace.take_keys(may_write);
         if has_scripts && deletes::needs_parts(&keys) {
             self.transaction.release_leases();
             self.transaction.rewritten = self.requests.delete_in_parts(keys).await?;

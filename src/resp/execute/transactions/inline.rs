@@ -22,6 +22,7 @@ impl Route {
     ) -> Option<Reply> {
         let is_question = |item: &Item| matches!(item, Item::Ask(..));
         if transaction.items.len() > KEYS_MAX
+            || transaction.caller.has_events
             || transaction.items.iter().any(is_question)
             || !transaction.scripts().all(|script| script.is_known())
         {
@@ -40,7 +41,7 @@ impl Route {
                 // As in a cluster, where a transaction on one key is an update.
                 let is_lookup = need != Need::Presence && workspace.len() > 1;
                 let read = owner.read(workspace.key(place), is_lookup)?;
-                workspace.store(place, need, read, workspace.now_millis());
+                workspace.store(place, need, read);
             }
             let results;
             (results, state) = run([transaction].into_iter(), &HashMap::new(), state);
@@ -52,9 +53,7 @@ impl Route {
                 .pop()
                 .filter(|(_, messages)| messages.is_empty())?;
             if !state.workspace.has_missing() {
-                let keys = state
-                    .workspace
-                    .take_keys(false, transaction.caller.system_offset);
+                let keys = state.workspace.take_keys(false);
                 return owner.commit(&keys, None).ok().map(|_version| reply);
             }
             state.workspace.reset();

@@ -48,8 +48,6 @@ impl Function for ConditionalChange {
                 reply: Bytes::new(),
             };
         }
-        // If the transaction has not changed the expiry, keeps the stored one. The expiry in `new` is less exact,
-        // because it was converted to system time and back.
         let kept = input.expires_at.filter(|_| self.keeps_expiry);
         let new = NewValue {
             value: self.new.value.clone(),

@@ -47,7 +47,7 @@ impl Route {
         all: impl Iterator<Item = &'a Transaction>,
     ) -> TransactionState {
         let mut state = TransactionState::new(Context {
-            now_millis: self.guard.clock.system_millis(),
+            now_millis: self.guard.coordinator.now_millis(),
             limits: self.guard.coordinator.value_limits(),
             caller: first.caller,
         });
@@ -158,6 +158,7 @@ fn apply_plain(workspace: &mut Workspace, key: &Key, command: &Command, form: Fo
         (Form::Value, Some(value)) if kind_of(value).is_some() => Fault::WrongType.into(),
         (Form::Value, Some(value)) => Reply::Bytes(flatten(value.clone())),
     };
+    let existed = entry.exists();
     match command {
         Command::Set {
             value,
@@ -172,5 +173,15 @@ fn apply_plain(workspace: &mut Workspace, key: &Key, command: &Command, form: Fo
         Command::Delete => drop(entry.delete()),
         Command::Get | Command::Evaluate(_) | Command::Exists | Command::Update { .. } => {}
     }
+    let events = match command {
+        Command::Set { ttl, .. } => [
+            (!existed).then_some("new"),
+            Some("set"),
+            matches!(ttl, Ttl::After(_)).then_some("expire"),
+        ],
+        Command::Delete => [existed.then_some("del"), None, None],
+        Command::Get | Command::Evaluate(_) | Command::Exists | Command::Update { .. } => [None; 3],
+    };
+    workspace.note_events(key, events);
     reply
 }

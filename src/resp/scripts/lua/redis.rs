@@ -15,7 +15,7 @@ use crate::resp::{
     commands::table::REDIS_VERSION,
     wire::{
         parser::Arguments,
-        reply::{Protocol, Reply},
+        reply::{Protocol, Reply, double},
     },
 };
 
@@ -97,6 +97,17 @@ fn execute(state: &State, arguments: &[Argument]) -> Reply {
     }
 }
 
+/// A number as an argument: an integer if it is one, and otherwise the shortest text.
+fn number_text(number: f64) -> String {
+    if number.fract() == 0.0 && number.abs() <= (i64::MAX / 2) as f64 {
+        (number as i64).to_string()
+    } else if number.is_finite() {
+        double(number)
+    } else {
+        general(number, 17)
+    }
+}
+
 /// An argument of a command.
 enum Argument {
     /// A copy of a number or a short string. `mlua` limits the number of Lua strings that Rust code can refer to at
@@ -121,8 +132,8 @@ impl FromLua for Argument {
             Value::Integer(number) if number.unsigned_abs() < PLAIN_MAX => {
                 Self::Bytes(number.to_string().into())
             }
-            Value::Integer(number) => Self::Bytes(general(number as f64, 17).into()),
-            Value::Number(number) => Self::Bytes(general(number, 17).into()),
+            Value::Integer(number) => Self::Bytes(number_text(number as f64).into()),
+            Value::Number(number) => Self::Bytes(number_text(number).into()),
             _ => Self::Invalid,
         })
     }
@@ -189,7 +200,7 @@ fn log(call: &Call<'_>) -> Result<(), Failure> {
     }
     match call.value(1) {
         Value::Integer(0..=3) => Ok(()),
-        Value::Integer(_) | Value::Number(_) => Err(error("Invalid debug level.")),
+        Value::Integer(_) | Value::Number(_) => Err(error("Invalid log level.")),
         _ => Err(error("First argument must be a number (log level).")),
     }
 }

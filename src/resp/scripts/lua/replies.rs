@@ -42,16 +42,12 @@ impl ValueBuilder<'_> {
             }
             Reply::Array(items) => self.array(items.into_iter().map(|item| self.reply(item)))?,
             Reply::Set(items) => self.set(items.into_iter().map(|item| self.reply(item)))?,
-            Reply::Map(pairs) => {
+            Reply::NestedMap(pairs) if self.protocol == Protocol::Resp2 => self.nested(pairs)?,
+            Reply::Map(pairs) | Reply::NestedMap(pairs) => {
                 let parts = pairs.into_iter().flat_map(|(key, value)| [key, value]);
                 self.map(parts.map(|part| self.reply(part)))?
             }
-            Reply::Pairs(pairs) if self.protocol == Protocol::Resp3 => {
-                let pairs = pairs
-                    .into_iter()
-                    .map(|(first, second)| Reply::Array(vec![first, second]));
-                self.array(pairs.map(|pair| self.reply(pair)))?
-            }
+            Reply::Pairs(pairs) if self.protocol == Protocol::Resp3 => self.nested(pairs)?,
             Reply::Pairs(pairs) => {
                 let parts = pairs
                     .into_iter()
@@ -69,6 +65,15 @@ impl ValueBuilder<'_> {
             | Reply::Pushes(_)
             | Reply::Begun(_) => self.null(),
         })
+    }
+
+    /// An array in which each pair is an array.
+    fn nested(self, pairs: Vec<(Reply, Reply)>) -> Result<Value, Failure> {
+        self.array(
+            pairs
+                .into_iter()
+                .map(|(first, second)| self.reply(Reply::Array(vec![first, second]))),
+        )
     }
 
     fn text(self, text: impl AsRef<[u8]>) -> Result<Value, Failure> {

@@ -21,6 +21,7 @@ fn sample(kind: Kind, entries: u32) -> Bytes {
             }
             set.into_value()
         }
+        Kind::Stream => panic!("a stream has no packed form"),
         Kind::List => {
             let mut list = List::default();
             for name in names {
@@ -41,25 +42,25 @@ fn sample(kind: Kind, entries: u32) -> Bytes {
 /// Reads and changes a value that may be damaged. Entries may be missing, but nothing panics.
 fn use_damaged(value: &Value, at: usize) {
     let name = at.to_string();
-    to_json(value);
+    to_json(value, 0);
     if let Ok(mut hash) = Hash::read(value) {
         assert_eq!(hash.iter().count(), hash.len());
         hash.insert(name.as_bytes(), b"new");
         hash.remove(b"7");
         hash.insert(b"9", b"longer than before");
-        to_json(&hash.into_value());
+        to_json(&hash.into_value(), 0);
     }
     if let Ok(mut set) = Set::read(value) {
         set.insert(name.as_bytes());
         set.remove(b"7");
         set.remove(b"8");
-        to_json(&set.into_value());
+        to_json(&set.into_value(), 0);
     }
     if let Ok(mut list) = List::read(value) {
         list.insert(at, name.as_bytes());
         list.set(at / 2, b"longer than before");
         list.truncate_to(3..at);
-        to_json(&list.into_value());
+        to_json(&list.into_value(), 0);
     }
     if let Ok(mut set) = SortedSet::read(value) {
         set.insert(name.as_bytes(), 1.5);
@@ -67,7 +68,7 @@ fn use_damaged(value: &Value, at: usize) {
         set.rank(b"9");
         set.remove_range(at..at + 12);
         set.remove(b"8");
-        to_json(&set.into_value());
+        to_json(&set.into_value(), 0);
     }
 }
 
@@ -100,7 +101,7 @@ fn a_value_of_another_type_is_malformed() {
     for text in ["", "text", "\u{ff}sc-set\u{1}"] {
         assert_eq!(kind_of(&flat(text)), None);
         assert!(Set::read(&flat(text)).is_err());
-        assert_eq!(to_json(&flat(text)), None);
+        assert_eq!(to_json(&flat(text), 0), None);
     }
     assert!(List::read(&flat(sample(Kind::Set, 3))).is_err());
 }
@@ -168,7 +169,7 @@ fn a_forged_index_does_not_repeat_a_large_entry() {
 
 #[test]
 fn collections_have_a_json_form() {
-    let json = |value: Value| to_json(&value).expect("it is a collection");
+    let json = |value: Value| to_json(&value, 0).expect("it is a collection");
     let mut hash = Hash::default();
     hash.insert(b"b", b"\"text\"");
     hash.insert(b"a\xff", b"\xff");

@@ -5,7 +5,11 @@ use super::{
     head::{Head, UPDATED},
     records::Stored,
 };
-use crate::{store::ValueItem, tree::Tree, version::Version};
+use crate::{
+    store::ValueItem,
+    tree::{Tree, TreeKind},
+    version::Version,
+};
 
 /// A change of a tree that only adds or replaces entries, and takes little time.
 pub struct Edit<'a> {
@@ -18,13 +22,18 @@ pub struct Edit<'a> {
 }
 
 impl Shard {
-    /// The version of the key's value, if that is a live tree.
+    /// The version of the key's value, if that is a live tree that can be changed in place.
     pub(in crate::store) fn tree_version(&self, state: &KeyState) -> Option<Version> {
         let Stored { location, head, .. } = state
             .found
             .record
             .filter(|_| state.is_live && !state.has_intent())?;
-        self.pages.tree(location, &head).map(|_| head.version)
+        // A change of a field that expires can change the expiry of the record.
+        let tree = self
+            .pages
+            .tree(location, &head)
+            .filter(|it| it.kind() != TreeKind::ExpiringHash);
+        tree.map(|_| head.version)
     }
 
     /// Executes an edit, and counts an access. The caller has checked the version and [`Self::tree_version`]. Returns

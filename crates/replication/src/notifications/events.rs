@@ -1,0 +1,228 @@
+//! Keyspace notifications: the setting that all nodes share, and the messages for an event.
+//!
+//! The coordinator of a write publishes its events. Each owner of a key sees it expire, so only the first reachable owner
+//! reports that.
+
+use std::{
+    collections::VecDeque,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+};
+
+use bytes::Bytes;
+use shard_cache_proto::peer::notice::{EventSetting, Kind, Publication};
+use tokio::sync::Notify;
+
+use super::{
+    Notifications, Refusal,
+    peer::OnReceipt,
+    state::State,
+    topics::{Topic, TopicKind},
+};
+use crate::{
+    event::{Event, EventFlags},
+    key::{Database, Key},
+    protocol::Feature,
+    store::End,
+    sync::{Mutex, lock},
+    version::Version,
+};
+
+/// Maximum size of the ended values that wait to be published, in bytes. Further ones count as dropped messages.
+const ENDED_BYTES_MAX: usize = 32 << 20;
+
+/// A value that has expired on this node, or that this node has evicted.
+#[derive(Debug)]
+pub struct EndedValue {
+    pub key: Key,
+    pub version: Version,
+    pub end: End,
+}
+
+impl EndedValue {
+    fn bytes(&self) -> usize {
+        self.key.bytes().len() + size_of::<Self>()
+    }
+}
+
+pub const fn event_of(end: End) -> Event {
+    match end {
+        End::Expired(_) => "expired",
+        End::Evicted => "evicted",
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Events {
+    /// Changes only while the state of the notifications is locked.
+    flags: AtomicU32,
+    /// The values, and their size.
+    ended: Mutex<(VecDeque<EndedValue>, usize)>,
+    has_ended: Notify,
+}
+
+/// The channels of an event, with their messages.
+fn messages(flags: EventFlags, key: &Key, event: Event) -> impl Iterator<Item = (Topic, Bytes)> {
+    let (database, name) = Database::of_stored(key.bytes());
+    let is_included = flags.includes(event) && !Database::is_internal(key.bytes());
+    let forms = [
+        ('K', "keyspace", name, event.as_bytes()),
+        ('E', "keyevent", event.as_bytes(), name),
+    ];
+    forms
+        .into_iter()
+        .filter(move |form| is_included && flags.has(form.0))
+        .map(move |(_, prefix, suffix, message)| {
+            let name = [
+                format!("__{prefix}@{}__:", database.number()).as_bytes(),
+                suffix,
+            ]
+            .concat()
+            .into();
+            (
+                Topic {
+                    kind: TopicKind::Channel,
+                    name,
+                },
+                Bytes::copy_from_slice(message),
+            )
+        })
+}
+
+impl Notifications {
+    #[inline]
+    pub fn event_flags(&self) -> EventFlags {
+        EventFlags(self.events.flags.load(Relaxed))
+    }
+
+    /// Sets the flags on all nodes. The future completes when all responsive peers have them.
+    ///
+    /// # Errors
+    /// [`Refusal::NoEvents`].
+    pub async fn set_event_flags(&self, flags: EventFlags) -> Result<(), Refusal> {
+        if !self.supports_events() {
+            return Err(Refusal::NoEvents);
+        }
+        let now = self
+            .context
+            .hybrid
+            .now(self.context.clock.wall_millis())
+            .raw();
+        let stamp = now.max(self.state().events_stamp.saturating_add(1));
+        let (_own, awaited) = self.ask_all(
+            Kind::Events(EventSetting {
+                stamp,
+                flags: flags.0,
+            }),
+            |_| true,
+        );
+        self.await_receipts(awaited).await;
+        Ok(())
+    }
+
+    fn supports_events(&self) -> bool {
+        Feature::Streams.is_supported_by_offline_members_too(&self.context.view.borrow())
+    }
+
+    /// The notice that tells a new session of the setting. `None` while no client has changed it.
+    pub(super) fn event_setting(&self, stamp: u64) -> Option<Kind> {
+        (stamp > 0 && self.supports_events()).then(|| {
+            Kind::Events(EventSetting {
+                stamp,
+                flags: self.event_flags().0,
+            })
+        })
+    }
+
+    pub(super) fn adopt_event_setting(
+        &self,
+        state: &mut State,
+        EventSetting { stamp, flags }: EventSetting,
+    ) {
+        if (stamp, flags) >= (state.events_stamp, self.event_flags().0) {
+            state.events_stamp = stamp;
+            self.events.flags.store(flags, Relaxed);
+            let reports_ends = ["expired", "evicted"]
+                .iter()
+                .any(|it| EventFlags(flags).includes(it));
+            self.context.store.observer().set_reports_ends(reports_ends);
+        }
+    }
+
+    /// Publishes the events of a key that the flags include, without waiting for peers.
+    pub fn publish_events(&self, key: &Key, events: impl IntoIterator<Item = Event>) {
+        let flags = self.event_flags();
+        for (channel, message) in events
+            .into_iter()
+            .flat_map(|event| messages(flags, key, event))
+        {
+            let state = &mut *self.state();
+            self.meet_members(state);
+            self.context.metrics.messages_published.inc();
+            let notice = Kind::Publish(Publication {
+                channel: Some((&channel).into()),
+                message,
+            });
+            for peer in state
+                .peers
+                .values_mut()
+                .filter(|peer| peer.topics.wants(&channel))
+            {
+                peer.send(notice.clone(), OnReceipt::Ignore);
+            }
+            self.handle(state, self.context.own, notice);
+        }
+    }
+
+    /// Queues a value for [`Self::ended_values`], if this node is its first reachable owner and a client may have subscribed.
+    pub(super) fn note_ended(&self, key: &[u8], version: Version, end: End) {
+        let (own, key) = (self.context.own, Key::new(Bytes::copy_from_slice(key)));
+        let first = self
+            .context
+            .map
+            .snapshot
+            .of_key(&key)
+            .and_then(|(_, configuration)| {
+                configuration
+                    .owners()
+                    .iter()
+                    .map(|it| it.node_id)
+                    .find(|it| *it == own || !self.is_down(*it))
+            });
+        let is_wanted = |(channel, _): (Topic, Bytes)| {
+            let state = &mut *self.state();
+            self.meet_members(state);
+            state.subscriptions.reach(&channel) > 0
+                || state.peers.values().any(|peer| peer.topics.wants(&channel))
+        };
+        if first != Some(own) || !messages(self.event_flags(), &key, event_of(end)).any(is_wanted) {
+            return;
+        }
+        let (value, (queue, bytes)) = (
+            EndedValue { key, version, end },
+            &mut *lock(&self.events.ended),
+        );
+        if *bytes + value.bytes() > ENDED_BYTES_MAX {
+            self.context.metrics.messages_dropped.inc();
+            return;
+        }
+        *bytes += value.bytes();
+        queue.push_back(value);
+        self.events.has_ended.notify_one();
+    }
+
+    /// Waits for ended values, and removes up to `count` of them. The caller publishes their events.
+    pub async fn ended_values(&self, count: usize) -> Vec<EndedValue> {
+        loop {
+            {
+                let (queue, bytes) = &mut *lock(&self.events.ended);
+                let values = Vec::from_iter(queue.drain(..count.min(queue.len())));
+                *bytes -= values.iter().map(EndedValue::bytes).sum::<usize>();
+                if !values.is_empty() {
+                    return values;
+                }
+                queue.shrink_to(count);
+            }
+            self.events.has_ended.notified().await;
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Publishes the keyspace events that no Redis command notes: those of plain requests over any protocol, and of values that
+//! expire or are evicted.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, future::join_all};
+
+use super::RequestGuard;
+use crate::{
+    clock::Clock,
+    coordinator::{Command, CommandResult, Coordinator, Outcome, Request, Ttl},
+    event::Event,
+    key::Key,
+    notifications::{EndedValue, Notifications, event_of},
+    store::End,
+    update::Change,
+};
+
+const CONCURRENT_READS: usize = 128;
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The events of a write, unless it is not applied.
+struct Write {
+    key: Key,
+    events: [Option<Event>; 2],
+    /// Whether the write creates a value if the key has none. Otherwise it then has no effect.
+    creates: bool,
+}
+
+impl Write {
+    #[cold]
+    fn of(Request { key, command, .. }: &Request) -> Option<Box<Self>> {
+        let expire = |ttl: &Ttl| matches!(ttl, Ttl::After(_)).then_some("expire");
+        let (events, creates) = match command {
+            Command::Get | Command::Evaluate(_) | Command::Exists => return None,
+            Command::Set { ttl, .. } => ([Some("set"), expire(ttl)], true),
+            Command::Delete => ([Some("del"), None], false),
+            Command::Update { what, ttl } => match what.1 {
+                Change::Set(_) => ([Some("set"), expire(ttl)], true),
+                Change::Add(_) => ([Some("incrby"), expire(ttl)], true),
+                Change::Append(_) => ([Some("append"), expire(ttl)], true),
+                Change::Delete | Change::Remove => ([Some("del"), None], false),
+                Change::Touch => (
+                    [expire(ttl), (*ttl == Ttl::Never).then_some("persist")],
+                    false,
+                ),
+                Change::Keep | Change::Function(_) | Change::Encoded(_) => return None,
+            },
+        };
+        Some(Box::new(Self {
+            key: key.clone(),
+            events,
+            creates,
+        }))
+    }
+
+    #[cold]
+    fn publish(&self, notifications: &Notifications, done: &CommandResult) {
+        if done.updated.as_ref().is_none_or(|it| it.unmet.is_none()) && (done.found || self.creates)
+        {
+            let new = (!done.found).then_some("new");
+            notifications.publish_events(
+                &self.key,
+                new.into_iter().chain(self.events.into_iter().flatten()),
+            );
+        }
+    }
+}
+
+impl RequestGuard {
+    /// Whether writes cause keyspace notifications. They then take no fast path.
+    #[inline]
+    pub(crate) fn has_events(&self) -> bool {
+        self.notifications.event_flags().includes_writes()
+    }
+
+    /// Passes a request to the coordinator, and publishes its events.
+    #[inline]
+    pub(crate) fn coordinate(&self, request: Request) -> impl Future<Output = Outcome> + Send {
+        let write = if self.has_events() {
+            Write::of(&request)
+        } else {
+            None
+        };
+        self.coordinator.execute(request).inspect(move |outcome| {
+            if let (Some(write), Ok(done)) = (write, &outcome.result) {
+                write.publish(&self.notifications, done);
+            }
+        })
+    }
+}
+
+/// Publishes the events `expired` and `evicted`, as long as the node runs.
+pub(crate) async fn publish_ended_values(
+    notifications: Arc<Notifications>,
+    coordinator: Arc<Coordinator>,
+    clock: Arc<dyn Clock>,
+) {
+    loop {
+        let values = notifications.ended_values(CONCURRENT_READS).await;
+        let checks = join_all(
+            values
+                .iter()
+                .map(|it| is_outdated(it, &coordinator, &*clock)),
+        )
+        .await;
+        for (value, _) in values
+            .iter()
+            .zip(checks)
+            .filter(|(_, is_outdated)| !is_outdated)
+        {
+            notifications.publish_events(&value.key, [event_of(value.end)]);
+        }
+    }
+}
+
+/// Whether this node has missed a write that replaced the value before its expiry.
+async fn is_outdated(value: &EndedValue, coordinator: &Coordinator, clock: &dyn Clock) -> bool {
+    let End::Expired(at) = value.end else {
+        return false;
+    };
+    let read = coordinator
+        .read_version(&value.key, clock.monotonic() + READ_TIMEOUT)
+        .await;
+    read.is_ok_and(|read| {
+        read.version
+            .is_some_and(|it| it > value.version && it.stamp.millis() < at)
+    })
+}

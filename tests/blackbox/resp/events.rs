@@ -1,0 +1,139 @@
+//! Keyspace notifications.
+
+use std::collections::BTreeSet;
+
+use shard_cache_client::{CallOptions, Ttl, Value};
+
+use super::{Connection, encoded};
+use crate::harness::{Cluster, Options, PATIENCE, met, until};
+
+async fn subscriber(cluster: &Cluster, channel: &str) -> Connection {
+    let mut connection = Connection::to(&cluster[0]).await;
+    let confirmed = format!(
+        "*3\r\n$9\r\nsubscribe\r\n${}\r\n{channel}\r\n:1\r\n",
+        channel.len()
+    );
+    connection
+        .expect(format!("SUBSCRIBE {channel}\r\n"), confirmed)
+        .await;
+    connection
+}
+
+#[tokio::test]
+async fn each_kind_of_write_publishes_its_events_once() {
+    const CHANNEL: &str = "__keyspace@0__:k";
+    for nodes in [1, 3] {
+        let cluster = Cluster::start(
+            nodes,
+            Options::default().setting("server.resp.keyspace_events", "KAn"),
+        )
+        .await;
+        let (mut events, mut writer) = (
+            subscriber(&cluster, CHANNEL).await,
+            Connection::to(&cluster[nodes - 1]).await,
+        );
+        let messages = |names: &str| {
+            names
+                .split(' ')
+                .map(|it| encoded('*', &["message", CHANNEL, it]))
+                .collect::<String>()
+        };
+        for (commands, replies, names) in [
+            (
+                "SET k 1 EX 900\nINCR k\nINCR k\nDEL k\nDEL k",
+                "+OK :2 :3 :1 :0",
+                "new set expire incrby incrby del",
+            ),
+            (
+                "RPUSH k a\nLMOVE k l LEFT LEFT",
+                ":1 $1 a",
+                "new rpush lpop del",
+            ),
+            (
+                "MULTI\nSADD k a\nRENAME k m\nEXEC",
+                "+OK +QUEUED +QUEUED *2 :1 +OK",
+                "new sadd rename_from",
+            ),
+            (
+                "MSET k 1 l 2\nEVAL redis.call([[del]],KEYS[1]) 1 k",
+                "+OK $-1",
+                "new set del",
+            ),
+            (
+                "EVAL redis.call([[set]],KEYS[1],1)return(redis.pcall([[incr]],[[m]])and(1)) 1 k",
+                ":1",
+                "new set",
+            ),
+        ] {
+            writer
+                .expect(
+                    format!("{commands}\n"),
+                    replies.replace(' ', "\r\n") + "\r\n",
+                )
+                .await;
+            events.expect("", messages(names)).await;
+        }
+        assert!(
+            writer
+                .line("EVAL redis.call([[del]],KEYS[1])error() 2 k l")
+                .await
+                .starts_with("-ERR")
+        );
+        let client = cluster.client(nodes - 1).await;
+        client
+            .set("k", Value::from("x"), Ttl::Default, &CallOptions::default())
+            .await
+            .expect("it is stored");
+        events.expect("", messages("set")).await;
+    }
+}
+
+#[tokio::test]
+async fn the_setting_reaches_a_restarted_node_and_each_expiry_is_published_once() {
+    const CHANNEL: &str = "__keyevent@0__:expired";
+    let mut cluster = Cluster::start(3, Options::default()).await;
+    let mut events = subscriber(&cluster, CHANNEL).await;
+    Connection::to(&cluster[1])
+        .await
+        .expect("CONFIG SET notify-keyspace-events Ex\r\n", "+OK\r\n")
+        .await;
+    cluster[1].kill9();
+    cluster[1].restart().await;
+    cluster.wait_until_ready().await;
+    cluster.wait_until_safe().await;
+    let has_setting = async || {
+        let mut connection = Connection::to(&cluster[1]).await;
+        connection
+            .expect(
+                "CONFIG GET notify-keyspace-events\r\n",
+                "*2\r\n$22\r\nnotify-keyspace-events\r\n",
+            )
+            .await;
+        let length = connection.next_line().await;
+        met(length == "$2", length)
+    };
+    until("the setting", PATIENCE, has_setting).await;
+    let mut writer = Connection::to(&cluster[2]).await;
+    writer
+        .expect("SET kept x PX 2000\r\nSET kept y\r\n", "+OK\r\n+OK\r\n")
+        .await;
+    // A second event for a key would arrive among those of the next round.
+    for round in ["a", "b"] {
+        let mut waiting = BTreeSet::from_iter((10..40).map(|number| format!("{round}{number}")));
+        for key in &waiting {
+            writer
+                .expect(format!("SET {key} x PX 2000\r\n"), "+OK\r\n")
+                .await;
+        }
+        while !waiting.is_empty() {
+            events
+                .expect(
+                    "",
+                    format!("*3\r\n$7\r\nmessage\r\n$22\r\n{CHANNEL}\r\n$3\r\n"),
+                )
+                .await;
+            let key = events.next_line().await;
+            assert!(waiting.remove(&key), "{key}");
+        }
+    }
+}
