@@ -20,8 +20,7 @@ choose_ports() {
     ports=()
     while [ ${#ports[@]} -lt 20 ]; do
         port=$((20000 + RANDOM % 10000))
-        # The Sentinel port inside the containers is 26379.
-        case " 26379 ${ports[*]} " in *" $port "*) continue ;; esac
+        case " ${ports[*]} " in *" $port "*) continue ;; esac
         if ! (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; then
             ports+=("$port")
         fi
