@@ -51,6 +51,8 @@ mod names;
 mod node;
 mod options;
 mod owners;
+#[doc(hidden)]
+pub mod raw;
 mod request;
 mod ring;
 mod spans;

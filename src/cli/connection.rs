@@ -36,7 +36,7 @@ pub(super) struct QueryArguments {
         default_value = "localhost:8080",
         env = "SHARD_CACHE_ENDPOINT"
     )]
-    endpoints: Vec<String>,
+    pub(super) endpoints: Vec<String>,
     /// Timeout for connecting to the node, and also for each response.
     #[arg(
         long,
@@ -45,9 +45,9 @@ pub(super) struct QueryArguments {
         value_parser = parse_timeout,
         env = "SHARD_CACHE_TIMEOUT"
     )]
-    timeout: Duration,
+    pub(super) timeout: Duration,
     #[command(flatten)]
-    credentials: CredentialArguments,
+    pub(super) credentials: CredentialArguments,
     #[command(flatten)]
     pub(super) output: OutputArguments,
 }
@@ -67,7 +67,7 @@ pub(super) struct CredentialArguments {
 }
 
 /// Reads a file, if one is set. An empty path counts as not set.
-fn read(file: Option<&Path>) -> Result<Option<String>, Failure> {
+pub(super) fn read(file: Option<&Path>) -> Result<Option<String>, Failure> {
     let Some(file) = file.filter(|file| !file.as_os_str().is_empty()) else {
         return Ok(None);
     };

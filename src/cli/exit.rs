@@ -27,6 +27,8 @@ pub(super) enum Exit {
     ConfigInvalid = 7,
     /// A condition of `bench --fail-if` is true.
     Threshold = 8,
+    /// `import` has copied all keys but those that it names.
+    Skipped = 9,
 }
 
 impl Exit {

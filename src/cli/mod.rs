@@ -31,6 +31,7 @@ mod secret;
 mod serve;
 mod supervisor;
 mod top;
+mod transfer;
 mod updates;
 mod user;
 mod values;
@@ -68,6 +69,7 @@ Exit codes:
   6  the cluster is degraded
   7  the configuration is invalid
   8  bench: a condition of --fail-if is true
+  9  import: keys were skipped
 
 Without a command, shard-cache runs a node: `shard-cache -grpc-port=8080` is the same as `shard-cache serve --grpc-port=8080`.";
 
@@ -89,6 +91,8 @@ enum Command {
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     Top(top::TopArguments),
+    Import(transfer::ImportArguments),
+    Backup(transfer::BackupArguments),
     #[command(subcommand)]
     Node(node::NodeCommand),
     #[command(subcommand)]
@@ -211,6 +215,8 @@ impl Command {
             Self::Key(command) => keys::run(&command),
             Self::Cluster(command) => cluster::run(&command),
             Self::Top(arguments) => top::run(arguments),
+            Self::Import(arguments) => transfer::import(&arguments),
+            Self::Backup(arguments) => transfer::backup(&arguments),
             Self::Debug(command) => debug::run(&command),
             Self::Node(command) => node::run(&command),
             Self::Ring(command) => ring::run(&command),

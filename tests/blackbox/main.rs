@@ -12,6 +12,7 @@
 mod harness;
 
 mod any_node;
+mod backup;
 mod batch;
 mod bench;
 mod capture;

@@ -45,6 +45,14 @@ impl Tls {
     /// # Errors
     /// A message that names the invalid certificate or key.
     pub(crate) fn new(options: &TlsOptions) -> Result<Self, String> {
+        Self::with_protocols(options, vec![HTTP2.to_vec()])
+    }
+
+    /// Like [`Self::new`], with these ALPN names.
+    pub(crate) fn with_protocols(
+        options: &TlsOptions,
+        protocols: Vec<Vec<u8>>,
+    ) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
         for authority in certificates(&options.authorities)? {
             roots
@@ -69,7 +77,7 @@ impl Tls {
                 .with_client_auth_cert(certificates(&options.identity)?, key)
                 .map_err(|error| format!("invalid client certificate: {error}"))?
         };
-        config.alpn_protocols = vec![HTTP2.to_vec()];
+        config.alpn_protocols = protocols;
         Ok(Self(TlsConnector::from(Arc::new(config))))
     }
 }

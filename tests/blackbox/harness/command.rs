@@ -37,6 +37,16 @@ impl Ended {
     }
 
     /// # Panics
+    /// If stderr lacks one of these texts.
+    #[track_caller]
+    pub(crate) fn complains(self, words: &[&str]) -> Self {
+        for word in words {
+            assert!(self.stderr.contains(word), "no {word}: {self:?}");
+        }
+        self
+    }
+
+    /// # Panics
     /// If the output lacks one of these texts.
     #[track_caller]
     pub(crate) fn says(self, words: &[&str]) -> Self {
