@@ -81,7 +81,7 @@ function chart({ title, unit, lines, top }, totals, { from, to, length }) {
     style: group ? `c${groupIndex % COLORS}${lineIndex ? ' dashed' : ''}` : `c${lineIndex}`,
     values: rates.map((it) => it && valueOf(it)),
   })));
-  const highest = top ?? (Math.max(0, ...series.map(({ values }) => Math.max(...values))) || 1);
+  const highest = top ?? roundUp(Math.max(0, ...series.map(({ values }) => Math.max(...values))), unit === format.size ? 1024 : 1000);
   const shown = Math.round((pointer ?? 1) * length);
   const legend = series.map(({ name, style, values }) =>
     element('span', { class: style }, `${name} `, element('b', {}, values[shown] === null ? '–' : unit(values[shown]))));
@@ -92,15 +92,24 @@ function chart({ title, unit, lines, top }, totals, { from, to, length }) {
   const attributes = {
     class: 'chart', viewBox: `0 0 ${length} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': title,
   };
-  const axis = (...labels) => element('div', { class: 'axis muted' }, labels.map((it) => element('span', {}, it)));
+  const ticks = (style, shares, label) =>
+    element('div', { class: `ticks ${style} muted` }, shares.map((share) => element('span', {}, label(share))));
   return card(title,
-    element('div', { class: 'legend' }, legend),
-    axis(`max. ${unit(highest)}`, pointer === null ? '' : format.time(1000 * (from + shown))),
-    element('svg', attributes,
-      series.map(({ style, values }) => element('path', { class: style, d: path(values, highest) })).reverse(),
-      marks,
-      pointer !== null && mark(shown, '', '')),
-    axis(format.time(1000 * from), format.time(1000 * to)));
+    element('div', { class: 'legend' }, legend, pointer !== null && element('span', { class: 'muted' }, format.time(1000 * (from + shown)))),
+    element('div', { class: 'plot' },
+      ticks('values', [1, 0.5, 0], (share) => unit(share * highest)),
+      element('svg', attributes,
+        [0, HEIGHT / 2, HEIGHT].map((y) => element('path', { class: 'grid', d: `M0,${y}H${length}` })),
+        series.map(({ style, values }) => element('path', { class: style, d: path(values, highest) })).reverse(),
+        marks,
+        pointer !== null && mark(shown, '', '')),
+      ticks('times', [0, 0.5, 1], (share) => format.time(1000 * Math.round(from + share * (to - from))))));
+}
+
+/** The next round number whose half is round too. `step` is the factor from one unit to the next. */
+function roundUp(value, step) {
+  const unit = step ** Math.max(0, Math.floor(Math.log(Math.max(1, value)) / Math.log(step)));
+  return unit * ([2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600].find((it) => it * unit >= value) ?? step);
 }
 
 /** A missing value interrupts the line. */
