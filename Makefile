@@ -308,12 +308,14 @@ readme: ## Run the commands of the README and the manual, and compare their outp
 profiles: build ## Take profiles of a node under load with go tool pprof; skipped without Go
 	@$(PYTHON) tests/profiles.py $(OR_SKIPPED)
 
-redis: build ## Compare the responses of a node and a cluster with those of Redis 7.0, and test Redis clients, programs and failover
+redis: build ## Compare the responses of a node and a cluster with those of Redis 7.4, and test Redis clients, programs, failover and imports
 	@for nodes in 1 3; do for run in oracle.py pushes.py clients.py programs.py monitoring.py; do \
 		echo "tests/redis/$$run --nodes $$nodes"; $(PYTHON) tests/redis/$$run --nodes $$nodes $(OR_SKIPPED) || exit 1; \
 	done; done
 	@echo tests/redis/failover.py; CARGO="$(CARGO)" $(PYTHON) tests/redis/failover.py $(OR_SKIPPED)
 	$(PYTHON) tests/redis/backlog.py
+	$(PYTHON) tests/redis/moving.py $(OR_SKIPPED)
+	$(PYTHON) tests/redis/jobs.py $(OR_SKIPPED)
 
 prometheus: build ## Test metrics, alerts and dashboards with Prometheus and three nodes
 	$(PYTHON) tests/prometheus.py

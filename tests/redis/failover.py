@@ -5,7 +5,8 @@
 
 Each check starts three nodes. It fails if a connection has more than one failed request, if a connection gets no reply
 for more than a second, or if an acknowledged write is lost. The measurement needs an idle machine. Builds the redis-rs
-client with cargo. Exits with code 77 if a client is not available. The last line is "N passed, M failed".
+client with cargo, and that of go-redis with go. Jedis comes from CLASSPATH, or else from Maven. Exits with code 77 if a
+client is not available. The last line is "N passed, M failed".
 
 Each connection is a process with the arguments `cluster|sentinel PREFIX HOST:PORT...`. It sets the key PREFIX:N to N
 and reads it back, for N = 0, 1, 2 and so on. For each request it prints `UNIX_TIME set|get|failed N TEXT`, where TEXT
@@ -20,6 +21,7 @@ import itertools
 import os
 import pathlib
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -60,6 +62,7 @@ class Node:
     process: "subprocess.Popen[str]"
     client: servers.Address
     sentinel: servers.Address
+    cluster: servers.Address
 
     def commands_processed(self) -> int:
         with contextlib.closing(wire.Connection(self.client)) as connection:
@@ -93,10 +96,12 @@ class Load:
 
 
 def start_nodes(stack: contextlib.ExitStack, binary: pathlib.Path) -> list[Node]:
-    ports = [servers.free_port() for _ in range(NODES)]
-    flags = [[f"--min-members={NODES}", f"--set=server.resp.sentinel_port={port}", *SETTINGS] for port in ports]
+    ports = [(servers.free_port(), servers.free_port()) for _ in range(NODES)]
+    flags = [[f"--min-members={NODES}", f"--set=server.resp.sentinel_port={sentinel}",
+              f"--set=server.resp.cluster_port={cluster}", *SETTINGS] for sentinel, cluster in ports]
     started = stack.enter_context(launcher.nodes(binary, *flags))
-    return [Node(node.process, node.client(), ("127.0.0.1", port)) for node, port in zip(started, ports, strict=True)]
+    return [Node(node.process, node.client(), ("127.0.0.1", sentinel), ("127.0.0.1", cluster))
+            for node, (sentinel, cluster) in zip(started, ports, strict=True)]
 
 
 def kill(process: "subprocess.Popen[bytes] | subprocess.Popen[str]") -> None:
@@ -138,12 +143,16 @@ def longest_gap(events: list[Event], killed: float, ended: float) -> float:
     return max(later - earlier for earlier, later in itertools.pairwise(times) if later > killed)
 
 
-def fail_over(binary: pathlib.Path, client: programs.Program, kind: str, first: int) -> None:
-    """Runs one client through the loss of its node. The client's list of addresses starts with node `first`."""
+def fail_over(binary: pathlib.Path, client: programs.Program, kind: str, first: int | None, *,
+              is_graceful: bool = False) -> None:
+    """Runs one client through the loss of its node. The client's list of addresses starts with node `first`, which a
+    Sentinel client must use unless it is None. If `is_graceful`, the node gets SIGTERM, and cluster clients use the cluster
+    ports."""
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shard-cache-redis-")))
         nodes = start_nodes(stack, binary)
-        entries = [node.sentinel if kind == "sentinel" else node.client for node in nodes[first:] + nodes[:first]]
+        entries = [node.sentinel if kind == "sentinel" else node.cluster if is_graceful else node.client
+                   for node in nodes[first or 0:] + nodes[:first or 0]]
         addresses = [f"{host}:{port}" for host, port in entries]
         loads = []
         for prefix in (f"load{number}" for number in range(CONNECTIONS)):
@@ -155,9 +164,11 @@ def fail_over(binary: pathlib.Path, client: programs.Program, kind: str, first: 
         warm_up(loads)
         time.sleep(SETTLE_SECONDS)
         victim = max(nodes, key=Node.commands_processed)
-        if kind == "sentinel":
+        if kind == "sentinel" and first is not None:
             equal(nodes.index(victim), first)
         killed = time.time()
+        if is_graceful:
+            servers.end(victim.process)
         kill(victim.process)
         time.sleep(LOAD_SECONDS)
         ended = time.time()
@@ -183,6 +194,30 @@ def redis_rs() -> programs.Program:
     return programs.Program([str(target / "debug" / "failover-redis-rs")], {})
 
 
+def build(folder: pathlib.Path, *command: str | pathlib.Path) -> None:
+    """Runs a command that downloads a client library."""
+    if shutil.which(command[0]) is None:
+        raise servers.AbsentError(f"{command[0]} is not installed")
+    done = subprocess.run(command, cwd=folder, check=False, capture_output=True, text=True, timeout=servers.COMMAND_SECONDS)
+    if done.returncode != 0:
+        raise servers.AbsentError(f"{command[0]} has failed in {folder.name}: {done.stdout}{done.stderr}")
+
+
+def go_redis() -> programs.Program:
+    folder = shutil.copytree(HERE / "go-redis", servers.TOOLS / "go-redis", dirs_exist_ok=True)
+    build(folder, "go", "build", "-mod=mod", "-buildvcs=false", "-o", "load")
+    return programs.Program([str(folder / "load")], {})
+
+
+def jedis() -> programs.Program:
+    folder = shutil.copytree(HERE / "jedis", servers.TOOLS / "jedis", dirs_exist_ok=True)
+    if "CLASSPATH" not in os.environ:
+        build(folder, "mvn", "--quiet", "dependency:copy-dependencies")
+    libraries = os.environ.get("CLASSPATH", f"{folder}/target/dependency/*")
+    build(folder, "javac", "-cp", libraries, "Load.java")
+    return programs.Program(["java", "-cp", f"{folder}:{libraries}", "Load"], {})
+
+
 def checks(binary: pathlib.Path) -> Iterator[tuple[str, Callable[[], object]]]:
     python = run.virtual_environment(servers.TOOLS / "redis-messaging", HERE / "requirements-messaging.txt")
     redis_py = programs.Program([str(python), str(HERE / "load.py")], {})
@@ -197,6 +232,13 @@ def checks(binary: pathlib.Path) -> Iterator[tuple[str, Callable[[], object]]]:
     yield "phpredis, RedisSentinel", check(php, "sentinel", 0)
     yield "phpredis, RedisCluster", check(php, "cluster", 0)
     yield "Ruby's redis, Sentinel", check(ruby, "sentinel", 0)
+    go = go_redis()
+    # go-redis asks all Sentinels at once.
+    yield "go-redis, Sentinel", check(go, "sentinel", None)
+    yield "go-redis, cluster, graceful shutdown", check(go, "cluster", 0, is_graceful=True)
+    java = jedis()
+    yield "Jedis, Sentinel, graceful shutdown", check(java, "sentinel", 0, is_graceful=True)
+    yield "Jedis, cluster", check(java, "cluster", 0)
 
 
 def main() -> int:
@@ -206,12 +248,14 @@ def main() -> int:
     parser.add_argument("--only", metavar="PATTERN", default="", help="run only the checks whose names match")
     arguments = parser.parse_args()
     servers.stop_on_signals()
+    chosen, is_complete = [], True
     try:
-        chosen = list(checks(arguments.binary.resolve()))
+        for check in checks(arguments.binary.resolve()):
+            chosen.append(check)
     except servers.AbsentError as error:
-        print(f"skipped: {error}", file=sys.stderr)
-        return servers.SKIPPED
-    return run_checks(chosen, arguments.only, lambda: None)
+        print(f"skipped the checks after the first {len(chosen)}: {error}", file=sys.stderr)
+        is_complete = False
+    return run_checks(chosen, arguments.only, lambda: None) or (0 if is_complete else servers.SKIPPED)
 
 
 if __name__ == "__main__":

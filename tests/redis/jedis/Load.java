@@ -1,0 +1,59 @@
+import java.util.Arrays;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.function.Function;
+import java.util.function.Supplier;
+import java.util.stream.Collectors;
+import redis.clients.jedis.HostAndPort;
+import redis.clients.jedis.Jedis;
+import redis.clients.jedis.JedisCluster;
+import redis.clients.jedis.JedisSentinelPool;
+import redis.clients.jedis.commands.StringCommands;
+import redis.clients.jedis.exceptions.JedisException;
+
+/** One connection of Jedis under load. The comment of failover.py describes the arguments and the output. */
+public final class Load {
+    private static final long PAUSE_MILLIS = 5;
+
+    private interface Client {
+        String send(Function<StringCommands, String> command);
+    }
+
+    private static Client connect(String kind, List<String> addresses) {
+        if (kind.equals("cluster")) {
+            var cluster = new JedisCluster(addresses.stream().map(HostAndPort::from).collect(Collectors.toSet()));
+            return command -> command.apply(cluster);
+        }
+        var pool = new JedisSentinelPool("mymaster", new LinkedHashSet<>(addresses));
+        return command -> {
+            try (Jedis jedis = pool.getResource()) {
+                return command.apply(jedis);
+            }
+        };
+    }
+
+    /** Sends a request and prints its result. Returns false if it fails. */
+    private static boolean request(String kind, int number, Supplier<String> send) {
+        String text;
+        try {
+            text = send.get();
+        } catch (JedisException error) {
+            kind = "failed";
+            text = error.toString();
+        }
+        System.out.println(System.currentTimeMillis() / 1000.0 + " " + kind + " " + number + " " + text);
+        return !kind.equals("failed");
+    }
+
+    public static void main(String[] arguments) throws InterruptedException {
+        Client client = connect(arguments[0], Arrays.asList(arguments).subList(2, arguments.length));
+        for (int number = 0; ; number++) {
+            String key = arguments[1] + ":" + number;
+            String value = Integer.toString(number);
+            if (request("set", number, () -> client.send(it -> it.set(key, value)))) {
+                request("get", number, () -> client.send(it -> it.get(key)));
+            }
+            Thread.sleep(PAUSE_MILLIS);
+        }
+    }
+}
