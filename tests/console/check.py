@@ -176,10 +176,10 @@ def views_show_a_healthy_cluster(visitor: Visitor, cluster: Cluster) -> None:
         assert (minutes[0] - minutes[1]) % 60 == 30, minutes
         page.get_by_role("button", name="Pause").click()
         expect(page.get_by_role("button", name="Pause")).to_have_attribute("aria-pressed", "true")
-        link, axis = page.url, page.locator(".axis").last.text_content()
+        link, axis = page.url, page.locator(".ticks.times").last.text_content()
     with visitor.page(cluster.url(1), phone=True) as page:
         page.goto(cluster.url(1) + link[link.index("#"):])
-        expect(page.locator(".axis").last).to_have_text(str(axis))
+        expect(page.locator(".ticks.times").last).to_have_text(str(axis))
         for view in ("Keys", "Events", "Nodes", "Overview"):
             page.get_by_role("link", name=view).click()
             expect(page.get_by_role("link", name=view)).to_have_attribute("aria-current", "page")
@@ -225,10 +225,22 @@ def binary_keys_are_changed_in_any_database(visitor: Visitor, cluster: Cluster) 
             expect(page.locator(where)).to_contain_text(text)
         page.locator("#browse-form").get_by_label("Database").fill("7")
         page.get_by_role("button", name="List").click()
-        expect(page.locator("#browse li")).to_have_text([key])
+        expect(page.locator("#browse a")).to_have_text([key])
         page.get_by_role("button", name="Delete", exact=True).click()
         page.get_by_role("dialog").get_by_role("button", name="Delete").click()
         expect(page.locator("#lookup")).to_contain_text("This key has no value")
+
+
+def a_pattern_lists_sorted_keys_with_details(visitor: Visitor, cluster: Cluster) -> None:
+    for key in ("user:10:name", "user:9:name", "user:9:mail"):
+        cluster.request("PUT", key, b"Ada")
+    with visitor.page(cluster.url()) as page:
+        page.get_by_role("link", name="Keys").click()
+        page.get_by_label("Prefix or pattern").fill("user:*:name")
+        page.keyboard.press("Enter")
+        expect(page.locator("#browse a")).to_have_text(["user:9:name", "user:10:name"])
+        expect(page.locator("#browse td")).to_contain_text(["user:9:name", "bytes", "3 B", "min"])
+        visitor.screenshot(page, "list")
 
 
 def another_site_cannot_flush(visitor: Visitor, cluster: Cluster) -> None:
@@ -361,8 +373,8 @@ def run_checks(binary: str, chromium: str, screenshots: pathlib.Path) -> list[bo
         with cluster.running(3), cluster.loaded(3, "ycsb-b", "--keys", "500"), cluster.loaded(1, "get", "--keys", "1"):
             results = [passes(check, visitor, cluster) for check in (
                 keys_and_values_stay_text, binary_keys_are_changed_in_any_database, another_site_cannot_flush,
-                the_page_works_behind_a_proxy_with_a_prefix, views_show_a_healthy_cluster,
-                the_page_reports_a_killed_node_and_survives_its_own)]
+                a_pattern_lists_sorted_keys_with_details, the_page_works_behind_a_proxy_with_a_prefix,
+                views_show_a_healthy_cluster, the_page_reports_a_killed_node_and_survives_its_own)]
         return [*results, passes(users_sign_in_over_tls, visitor, cluster)]
 
 

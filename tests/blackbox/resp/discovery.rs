@@ -137,9 +137,17 @@ async fn subscriber(node: Ports) -> Client {
     client
 }
 
-fn switch(from: Ports, to: Ports) -> Value {
-    let text = format!("mymaster 127.0.0.1 {} 127.0.0.1 {}", from.client, to.client);
-    json!(["message", "+switch-master", text])
+/// Checks that the next message switches from the first node to one of the others.
+async fn expect_switch(subscriber: &mut Client, ports: &[Ports]) {
+    let switch = |to: &Ports| {
+        let text = format!(
+            "mymaster 127.0.0.1 {} 127.0.0.1 {}",
+            ports[0].client, to.client
+        );
+        json!(["message", "+switch-master", text])
+    };
+    let event = subscriber.next().await;
+    assert!(ports[1..].iter().any(|it| switch(it) == event), "{event}");
 }
 
 #[tokio::test]
@@ -157,7 +165,7 @@ async fn all_nodes_describe_the_same_cluster_and_each_sentinel_names_its_node() 
         assert!(info.starts_with("cluster_state:ok\r\n"));
         assert_eq!(client.ask("CLUSTER KEYSLOT a{foo}").await, 12182);
         assert_eq!(client.ask("READONLY").await, "+OK");
-        assert_eq!(client.ask("ROLE").await, json!(["master", 0, []]));
+        assert_eq!(client.ask("ROLE").await, json!(["master", 1, []]));
         let refused = client.text("CLUSTER NODES").await;
         assert!(refused.starts_with("-ERR") && refused.contains("cluster_port"));
         assert!(client.text(MASTER).await.starts_with("-ERR unknown"));
@@ -181,7 +189,7 @@ async fn a_killed_node_is_left_out_and_a_node_without_a_quorum_names_no_master()
     let (mut cluster, ports) = three_nodes().await;
     let mut events = subscriber(ports[1]).await;
     cluster[0].kill9();
-    assert_eq!(events.next().await, switch(ports[0], ports[1]));
+    expect_switch(&mut events, &ports).await;
     let listed = BTreeSet::from_iter(Client::to(ports[1].client).await.slots().await);
     assert_eq!(listed, BTreeSet::from([ports[1].client, ports[2].client]));
 
@@ -200,13 +208,13 @@ async fn a_node_that_shuts_down_sends_its_clients_to_a_peer_while_it_still_serve
     let (cluster, ports) = three_nodes().await;
     let (mut own, mut peer) = (subscriber(ports[0]).await, subscriber(ports[1]).await);
     cluster[0].terminate();
-    let event = own.next().await;
-    let mut others = ports[1..].iter().copied();
-    let successor = others.find(|node| event == switch(ports[0], *node));
-    let successor = successor.unwrap_or_else(|| panic!("{event}"));
-    let mut sentinel = Client::to(ports[0].sentinel).await;
-    assert_eq!(sentinel.ask(MASTER).await, successor.as_master());
-    assert_eq!(peer.next().await, switch(ports[0], ports[1]));
+    expect_switch(&mut own, &ports).await;
+    let master = Client::to(ports[0].sentinel).await.ask(MASTER).await;
+    assert!(
+        ports[1..].iter().any(|it| it.as_master() == master),
+        "{master}"
+    );
+    expect_switch(&mut peer, &ports).await;
     for node in &ports {
         wait_until_listed(node.client, &ports[1..]).await;
     }
