@@ -13,7 +13,9 @@ from wire import Reply, quoted
 # The latest expiry time that a node supports, in seconds since the Unix epoch.
 LATEST_SECONDS = 2**47 // 1000
 # The encodings that a value can have, depending on its history.
-ENCODINGS = ({b"int", b"embstr", b"raw"}, {b"listpack", b"hashtable"}, {b"intset", b"hashtable"}, {b"listpack", b"skiplist"})
+ENCODINGS = ({b"int", b"embstr", b"raw"}, {b"listpack", b"listpackex", b"hashtable"}, {b"intset", b"listpack", b"hashtable"},
+             {b"listpack", b"skiplist"}, {b"listpack", b"quicklist"})
+FIELD_EXPIRIES = {b"HEXPIRE", b"HPEXPIRE", b"HEXPIREAT", b"HPEXPIREAT"}
 # Wrong replies. No comparison may accept them; Judge.differs checks that.
 WRONG = (Reply(b"-", b"ERR planted"), Reply(b"+", b"PLANTED"), Reply(b"$", None), Reply(b":", b"-987654321987654321"))
 
@@ -90,6 +92,19 @@ def same_page(theirs: Reply, ours: Reply, sent: Sent) -> bool:
     """Accepts another order in the single page of a scan."""
     return (len(theirs.items) == len(ours.items) == 2 and theirs.items[0] == ours.items[0]
             and same_members(theirs.items[1], ours.items[1], sent))
+
+
+def reordered(size: int) -> Condition:
+    """After a command that sets the expiry of a field, accepts another order of groups of `size` elements, also in a page."""
+    def groups(reply: Reply) -> list[str]:
+        return sorted(str(reply.items[at:at + size]) for at in range(0, len(reply.items), size))
+
+    def holds(theirs: Reply, ours: Reply, sent: Sent) -> bool:
+        if len(theirs.items) == len(ours.items) == 2 and theirs.items[0] == ours.items[0] and ours.items[1].items:
+            theirs, ours = theirs.items[1], ours.items[1]
+        has_expiries = any(word.upper() in FIELD_EXPIRIES for word in sent.words)
+        return has_expiries and theirs.kind == ours.kind and groups(theirs) == groups(ours) != []
+    return holds
 
 
 def random_members(theirs: Reply, ours: Reply, sent: Sent) -> bool:
@@ -191,6 +206,8 @@ ALLOWED = [
     Allowed("KEYS", "the order is not defined", same_members),
     Allowed("SMEMBERS|SINTER|SUNION|SDIFF", "the order is not defined", same_members),
     Allowed("Z?SCAN|SSCAN", "the order is not defined", same_page),
+    Allowed("HKEYS|HVALS|HSCAN", "Redis sorts the fields of a small hash by their expiries", reordered(1)),
+    Allowed("HGETALL", "Redis sorts the fields of a small hash by their expiries", reordered(2)),
     Allowed("SPOP|SRANDMEMBER|HRANDFIELD|ZRANDMEMBER|RANDOMKEY", "the members are random", random_members),
     Allowed("INFO", "a node describes itself", description),
     Allowed("OBJECT ENCODING", "a node names the encoding of a new value", encoding),

@@ -54,7 +54,7 @@ WORDS = {
     "got": [b"#", b"#", b"nothing"],
     "unsorted": [b"nosort"],
     "database": [b"0", b"0", b"0", b"1", b"2", b"16", b"x"],
-    "user": [b"default", b"default", b"nobody"],
+    "user": [b"default"],
     "word": [b"word", b"w", b"two words", b""],
     "section": [b"server", b"memory", b"everything", b"nothing"],
     "command": [b"get", b"SET", b"nothing"],
@@ -292,13 +292,14 @@ class Pipeline:
     def drawn(self, found: Sequence[syntax.Command]) -> list[Words]:
         command = self.random.choices(found, [command.weight for command in found])[0]
         words = command.draw(self.random, self.arguments)
+        # Redis 7.4 does not answer a wrong user in a pipeline.
+        if command.name in ("AUTH", "HELLO") and b"AUTH" in (names := [word.upper() for word in words[:-2]]):
+            words[names.index(b"AUTH") + 1] = b"default"
         if command.name == "SPOP":
             # The remaining members are random.
             return [words, [b"DEL", words[1]]]
         if command.name.startswith("FLUSH"):
-            # Unlike in Redis, a flush also counts as a change to a watched key that is absent.
             self.due = self.first_values()
-            return [words, [b"UNWATCH"]]
         return [words]
 
     def plain(self) -> list[Words]:

@@ -137,6 +137,13 @@ pub(in crate::resp) struct Transaction {
 }
 
 impl Transaction {
+    /// Call this when the earlier commands of the connection have ended.
+    fn overlook_flushes(&self, coordinator: &Coordinator) {
+        for watched in &self.watched {
+            watched.overlook_flush(coordinator);
+        }
+    }
+
     /// Groups the indexes of the commands by key, if each key can be handled on its own.
     ///
     /// That requires that each command has one key. It also requires that no key is watched, or that the only watched
@@ -244,9 +251,7 @@ impl Requests {
 
     /// Executes a transaction. Its messages are published after its changes are stored.
     pub(in crate::resp) async fn transact(&self, mut transaction: Transaction) -> Reply {
-        for watched in &transaction.watched {
-            watched.overlook_flush(&self.route.guard.coordinator);
-        }
+        transaction.overlook_flushes(&self.route.guard.coordinator);
         let mut messages = Vec::new();
         for (place, item) in transaction.items.iter_mut().enumerate() {
             if let Item::Ask(_, Question::Channels(publish @ ChannelCommand::Publish(..))) = item {

@@ -209,7 +209,7 @@ fn for_each(
 /// `HEXPIRE key time [NX | XX | GT | LT] FIELDS count field [field...]` and its variants. `unit` is the option of SET that
 /// has the same meaning of `time`.
 fn expire(command: &Arguments, name: &'static str, unit: &str) -> ParseResult {
-    let expiry = NewExpiry::parse(unit, command.get(2), name)?;
+    let expiry = NewExpiry::parse(unit, command.get(2), name);
     let (condition, place) = match lower(command.get(3)).as_str() {
         "nx" => (Condition::Absent, 4),
         "xx" => (Condition::Present, 4),
@@ -222,8 +222,11 @@ fn expire(command: &Arguments, name: &'static str, unit: &str) -> ParseResult {
         place,
         1,
         "ERR Parameter `numFields` should be greater than 0",
-    )?;
+    );
     on_key(command, move |entry| {
+        // As in Redis, a wrong type is reported before wrong arguments.
+        entry.hash()?;
+        let (expiry, names) = (expiry.clone()?, names.clone()?);
         let at = expiry.time(entry)?.unwrap_or_default();
         for_each(entry, (&names, &NO_FIELD), |fields, name, _| {
             Reply::Integer(
