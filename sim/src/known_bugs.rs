@@ -111,7 +111,7 @@ const CASES: &[Case] = &[
     drawn(PlantedBug::FloorRaised, 0, 30, &[]),
     drawn(PlantedBug::ValuesNotCompared, 13, 30, &[]),
     drawn(PlantedBug::NoSuccessors, 1, 30, &[]),
-    drawn(PlantedBug::SuccessorIsFull, 36, 30, &[]),
+    drawn(PlantedBug::SuccessorIsFull, 34, 30, &[]),
     drawn(PlantedBug::ReplyBeforeSync, 13, 30, &[]),
 ];
 
