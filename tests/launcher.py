@@ -98,7 +98,7 @@ def nodes(binary: Binary, *flags_of_each: Sequence[str]) -> Iterator[list[Node]]
 
 def kill(process: "subprocess.Popen[str]", log: pathlib.Path) -> None:
     process.kill()
-    if process.wait() != -signal.SIGKILL:
+    if process.wait() not in (0, -signal.SIGKILL):
         print(f"a node exited unexpectedly with code {process.returncode}:\n{log.read_text()[-4000:]}", flush=True)
 
 
