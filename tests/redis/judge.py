@@ -95,7 +95,7 @@ def same_page(theirs: Reply, ours: Reply, sent: Sent) -> bool:
 
 
 def reordered(size: int) -> Condition:
-    """After a command that sets the expiry of a field, accepts another order of groups of `size` elements, also in a page."""
+    """After a command that sets the expiry of a field, accepts another order of groups of `size` elements."""
     def groups(reply: Reply) -> list[str]:
         return sorted(str(reply.items[at:at + size]) for at in range(0, len(reply.items), size))
 
