@@ -14,6 +14,8 @@ import redis.clients.jedis.exceptions.JedisException;
 /** One connection of Jedis under load. The comment of failover.py describes the arguments and the output. */
 public final class Load {
     private static final long PAUSE_MILLIS = 5;
+    /** Before it asks for the slots again, JedisCluster sleeps for up to 5/9 of this time. The default is 2000. */
+    private static final int TIMEOUT_MILLIS = 1000;
 
     private interface Client {
         String send(Function<StringCommands, String> command);
@@ -21,7 +23,8 @@ public final class Load {
 
     private static Client connect(String kind, List<String> addresses) {
         if (kind.equals("cluster")) {
-            var cluster = new JedisCluster(addresses.stream().map(HostAndPort::from).collect(Collectors.toSet()));
+            var nodes = addresses.stream().map(HostAndPort::from).collect(Collectors.toSet());
+            var cluster = new JedisCluster(nodes, TIMEOUT_MILLIS);
             return command -> command.apply(cluster);
         }
         var pool = new JedisSentinelPool("mymaster", new LinkedHashSet<>(addresses));
