@@ -2,16 +2,28 @@
 
 use super::{
     Item, MissCause, Position, Probe, Revision, Shard,
-    head::{GHOST, Head},
+    head::{DECISION, GHOST, Head},
     pages::Queue,
     records::Stored,
 };
-use crate::{key::Slot, store::Bound, version::Version};
+use crate::{
+    key::{Database, Slot},
+    store::Bound,
+    version::Version,
+};
 
 impl Shard {
     /// The version up to which keys without a record or ghost may have had values.
     pub(in crate::store) fn mark(&self, slot: Slot) -> Option<Version> {
         self.marks[self.span(slot)]
+    }
+
+    /// The mark that applies to a key. A decision record has none, because it is never deleted or evicted. An owner that
+    /// evicts raises marks without having all values, and must still accept the decision records that it lacks.
+    #[inline]
+    pub(super) fn mark_for(&self, probe: &Probe) -> Option<Version> {
+        self.mark(probe.position.slot())
+            .filter(|_| !Database::is_decision(probe.bytes))
     }
 
     /// Raises a mark without logging it.
@@ -88,7 +100,7 @@ impl Shard {
     }
 
     /// Replaces the records and ghosts of a slot that another owner's mark covers, and whose positions are not `listed`,
-    /// by ghosts with the version of that mark. Returns the number of replaced values.
+    /// by ghosts with the version of that mark. Keeps decision records. Returns the number of replaced values.
     pub(in crate::store) fn retire_unlisted(
         &mut self,
         (slot, mark): (Slot, Version),
@@ -96,7 +108,7 @@ impl Shard {
     ) -> usize {
         let is_covered = |head: &Head| match head.has(GHOST) {
             true => head.version < mark,
-            false => head.version <= mark,
+            false => head.version <= mark && !head.has(DECISION),
         };
         let is_outdated =
             |it: &Stored| is_covered(&it.head) && listed.binary_search(&it.position.0).is_err();

@@ -142,6 +142,19 @@ fn a_new_owner_removes_the_values_whose_tombstones_its_source_has_dropped() {
 }
 
 #[test]
+fn a_mark_neither_hides_nor_removes_a_decision_record() {
+    let (store, source) = (one_slot(1 << 20), one_slot(1 << 20));
+    let decision = Key::new(crate::key::Database::of_decision(b"name"));
+    store.write(&decision, value(3), 0);
+    source.raise_mark(SLOT, version(5));
+    assert_eq!(source.peek(&decision, 0), Lookup::Miss(Absence::Untraced));
+    finish_handoff(&store, &source);
+    assert_eq!(store.peek(&decision, 0), Lookup::Hit(value(3)));
+    assert_eq!(source.merge(&decision, value(3), 0), STORED);
+    store.audit();
+}
+
+#[test]
 fn excess_ghosts_of_a_store_that_does_not_evict_wait_for_the_marks_of_their_slots() {
     let store = Store::new(Limits { ghosts: 1, ..AMPLE });
     for id in 0..20 {
