@@ -29,8 +29,7 @@ use crate::{
 /// Longest time to live: ten years of 365 days.
 pub const TTL_SECONDS_MAX: u64 = 10 * 365 * 24 * 3600;
 
-/// A value as gRPC and HTTP return it: a Redis collection as JSON, and a string in one
-/// piece.
+/// A value as gRPC and HTTP return it: a Redis collection as JSON, and a string in one piece.
 #[must_use]
 pub fn readable(
     Hit {

@@ -43,8 +43,8 @@ impl RequestGuard {
     /// Starts inline execution for requests that arrived at `arrived`. `first` is the key of the first request.
     ///
     /// Returns `None` if the requests must take the full path: the key has other owners, the node is shedding requests,
-    /// its disk is behind, writes have keyspace events, or the log level is debug, where each request is logged. The caller must write the write-ahead
-    /// log before it sends the replies.
+    /// its disk is behind, writes have keyspace events, or the log level is debug, where each request is logged. The caller
+    /// must write the write-ahead log before it sends the replies.
     pub(crate) fn begin_inline(
         &self,
         api: Api,

@@ -95,8 +95,8 @@ pub(in crate::resp) struct Content {
     expires_at: Option<u64>,
 }
 
-/// The record of a hash expires with its last field. Commands see only the expiry that clients have given the key.
 impl Content {
+    /// Replaces the expiry of a hash's record, which ends with the last field, by the one that clients have given the key.
     /// `None` if all fields have expired.
     #[cold]
     fn with_key_expiry(self, now_millis: u64) -> Option<Self> {
@@ -107,6 +107,7 @@ impl Content {
         (!hash.at(now_millis).is_empty()).then_some(Self { expires_at, ..self })
     }
 
+    /// The reverse of [`Self::with_key_expiry`].
     #[cold]
     fn with_record_expiry(self) -> Self {
         let Ok(mut hash) = Hash::read(&self.value) else {
