@@ -4,7 +4,7 @@
 //! wakes one client per node. An atomic update decides which of them gets it. Each consumer group of a stream has its own queue.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
@@ -51,6 +51,20 @@ pub(in crate::resp) struct Waiters {
     queues: Mutex<HashMap<QueueName, Arc<FairMutex<()>>>>,
     /// The id of the latest listener. These ids are negative, and thus differ from those of tracking clients.
     last_id: AtomicI64,
+}
+
+impl Waiters {
+    /// The number of keys that clients wait for, and of those that a consumer group waits for.
+    pub(in crate::resp) fn count_keys(&self) -> (usize, usize) {
+        let queues = lock(&self.queues);
+        let of_groups = queues
+            .keys()
+            .filter(|it| matches!(it.1, Queueing::ByGroup(_)));
+        (
+            queues.keys().map(|it| &it.0).collect::<HashSet<_>>().len(),
+            of_groups.map(|it| &it.0).collect::<HashSet<_>>().len(),
+        )
+    }
 }
 
 /// A blocking command that is ready to be executed.

@@ -100,6 +100,9 @@ fn clients(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
     fields.add("connected_clients", clients.len());
     fields.add("maxclients", clients_max());
     fields.add("blocked_clients", metrics.blocked_clients.get());
+    let (keys, keys_of_groups) = port.waiters.count_keys();
+    fields.add("total_blocking_keys", keys);
+    fields.add("total_blocking_keys_on_nokey", keys_of_groups);
     fields.add("tracking_clients", metrics.tracking_clients.get());
     fields.add(
         "pubsub_clients",
@@ -165,7 +168,7 @@ fn stats(Source { port, snapshot, .. }: &Source<'_>, fields: &mut Fields) {
     fields.add("total_error_replies", port.monitoring.errors.total.get());
     fields.add_all(
         0,
-        "sync_full sync_partial_ok sync_partial_err latest_fork_usec total_forks",
+        "sync_full sync_partial_ok sync_partial_err latest_fork_usec total_forks migrate_cached_sockets",
     );
 }
 

@@ -56,11 +56,9 @@ impl Connection {
 
     async fn wait_until_blocked(&mut self) {
         let blocked = async {
-            while !self
-                .text("INFO clients")
-                .await
-                .contains("blocked_clients:1")
-            {}
+            let expected =
+                "blocked_clients:1\r\ntotal_blocking_keys:1\r\ntotal_blocking_keys_on_nokey:0";
+            while !self.text("INFO clients").await.contains(expected) {}
         };
         tokio::time::timeout(PATIENCE, blocked)
             .await
