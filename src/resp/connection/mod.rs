@@ -553,8 +553,9 @@ impl Connection {
                 reservation: std::mem::replace(&mut self.reservation, Reservation::EMPTY),
             });
         }
-        if self.pending.len() > 1 {
-            let keys = self.pending.iter().filter_map(|next| next.step.first_key());
+        // A prefetch only helps if the loads for several keys overlap.
+        let keys = self.pending.iter().filter_map(|next| next.step.first_key());
+        if keys.clone().nth(1).is_some() {
             self.port.guard.coordinator.prefetch(keys);
         }
     }

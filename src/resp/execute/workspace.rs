@@ -81,7 +81,7 @@ pub(in crate::resp) struct Workspace {
     /// The entries with all changes, in the order of `keys`.
     entries: Vec<Entry>,
     /// The places of the missing keys.
-    missing: Vec<usize>,
+    missing: SmallVec<[usize; 4]>,
     /// The entries before the running script has changed them.
     undo: Vec<(usize, Entry)>,
     /// The keyspace events of the present run, in order, and their number before the running script.
@@ -113,7 +113,7 @@ impl Workspace {
             places: HashMap::new(),
             keys: Vec::new(),
             entries: Vec::new(),
-            missing: Vec::new(),
+            missing: SmallVec::new(),
             undo: Vec::new(),
             events: Vec::new(),
             events_before_script: 0,
@@ -214,12 +214,12 @@ impl Workspace {
         }
     }
 
-    pub(in crate::resp) const fn has_missing(&self) -> bool {
+    pub(in crate::resp) fn has_missing(&self) -> bool {
         !self.missing.is_empty()
     }
 
     /// Takes the missing keys: their places, and what is needed of them.
-    pub(in crate::resp) fn take_missing(&mut self) -> Vec<(usize, Need)> {
+    pub(in crate::resp) fn take_missing(&mut self) -> SmallVec<[(usize, Need); 4]> {
         let missing = std::mem::take(&mut self.missing).into_iter();
         missing
             .filter_map(|place| Some((place, self.keys[place].missing.take()?)))

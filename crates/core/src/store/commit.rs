@@ -44,6 +44,7 @@ pub enum NotCommitted {
 
 /// A changed key, with its new value if it has one.
 type Change<'a> = (Probe<'a>, Option<Entry<'a>>);
+type Changes<'a> = SmallVec<[Change<'a>; 4]>;
 
 /// Locked shards with their indexes, in ascending order.
 struct Locked<G>(SmallVec<[(usize, G); 4]>);
@@ -68,10 +69,10 @@ impl Store {
         version: Version,
         holder: Option<Version>,
     ) -> Result<(), NotCommitted> {
-        let mut changes = Vec::with_capacity(keys.len());
-        changes.extend(keys.iter().filter_map(|it| self.change_of(it, version)));
+        let changes = keys.iter().filter_map(|it| self.change_of(it, version));
+        let mut changes: Changes<'_> = changes.collect();
         let mut room = Amount::default();
-        let result = self.commit_changes(keys, changes, (version, holder), &mut room);
+        let result = self.commit_changes(keys, &mut changes, (version, holder), &mut room);
         self.totals.values.sub(room);
         result
     }
@@ -101,7 +102,7 @@ impl Store {
     fn commit_changes(
         &self,
         keys: &[LocalKey<'_>],
-        changes: Vec<Change<'_>>,
+        changes: &mut Changes<'_>,
         (version, holder): (Version, Option<Version>),
         room: &mut Amount,
     ) -> Result<(), NotCommitted> {
@@ -181,10 +182,10 @@ impl Store {
     fn write_all(
         &self,
         shards: &mut Locked<impl DerefMut<Target = Shard>>,
-        changes: Vec<Change<'_>>,
+        changes: &mut Changes<'_>,
         version: Version,
     ) {
-        for (probe, _) in &changes {
+        for (probe, _) in changes.iter() {
             let (slot, shard) = (probe.position.slot(), shards.of(self, probe));
             // As for any update without a promise. A concurrent flush then notices the commit.
             shard.raise_promised(slot, version);
@@ -197,7 +198,7 @@ impl Store {
             });
             wal.append_together(logged.collect());
         }
-        for (probe, entry) in changes {
+        for (probe, entry) in changes.drain(..) {
             let shard = shards.of(self, &probe);
             let wal = shard.wal.take();
             match entry {

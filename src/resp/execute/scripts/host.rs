@@ -75,7 +75,7 @@ impl TransactionState {
     }
 
     /// Whether the last run has needed keys or replies that had not been read.
-    pub(in crate::resp) const fn has_missing(&self) -> bool {
+    pub(in crate::resp) fn has_missing(&self) -> bool {
         self.workspace.has_missing() || self.answers.has_missing()
     }
 }

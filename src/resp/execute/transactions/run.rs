@@ -109,19 +109,21 @@ pub(super) fn run<'a>(
             if limit.is_exceeded() {
                 return (Err(Fault::LargeReplies), state);
             }
-            let reply;
-            (reply, state) = match item {
-                Item::Answer(reply) => (reply.clone(), state),
-                Item::Call(keys, call) => (state.workspace.apply(keys, call).0, state),
-                Item::Plain(key, command, form) => (
-                    apply_plain(&mut state.workspace, key, command, *form),
-                    state,
-                ),
+            let reply = match item {
+                Item::Answer(reply) => reply.clone(),
+                Item::Call(keys, call) => state.workspace.apply(keys, call).0,
+                Item::Plain(key, command, form) => {
+                    apply_plain(&mut state.workspace, key, command, *form)
+                }
                 // Does not occur: `transact_in_parts` executes commands such as KEYS separately.
-                Item::Ask(..) => (Reply::Null, state),
+                Item::Ask(..) => Reply::Null,
                 Item::Script(script) => match unknown_scripts.get(&(member, place)) {
-                    Some(error) => (error.clone(), state),
-                    None => script.run(state),
+                    Some(error) => error.clone(),
+                    None => {
+                        let reply;
+                        (reply, state) = script.run(state);
+                        reply
+                    }
                 },
             };
             limit.count(&reply);
