@@ -10,6 +10,7 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use tokio::sync::SemaphorePermit;
 
 use crate::{
+    clock::Now,
     coordinator::{
         Attempt, Coordinator, PROMPT_RECORD, PROMPT_VALUE_BYTES_MAX, Placement,
         exchange::{Exchange, ReadExchange},
@@ -511,10 +512,10 @@ impl Coordinator {
         projection: Projection,
         requirement: QuorumRequirement,
     ) -> Result<QuorumResult, RequestError> {
-        let now = self.clock.monotonic();
-        let peer_health = |peer| self.transport.peer_health(peer, now);
+        let now = self.clock.now();
+        let peer_health = |peer| self.transport.peer_health(peer, now.monotonic);
         let preference = Preference::new(attempt.placement, self.own, peer_health);
-        let handle = self.begin_read(attempt, projection, requirement, &preference)?;
+        let handle = self.begin_read(attempt, projection, requirement, &preference, now)?;
         let result = self.await_quorum(&handle, attempt, requirement, &preference);
         let result = result.await;
         attempt.recorder.finish_exchange(handle);
@@ -529,6 +530,7 @@ impl Coordinator {
         projection: Projection,
         requirement: QuorumRequirement,
         preference: &Preference,
+        now: Now,
     ) -> Result<ExchangeHandle<'_>, Unavailable> {
         let first = preference.first(requirement.required);
         let mut tally = ReadTally::new(requirement);
@@ -552,7 +554,7 @@ impl Coordinator {
         }));
         let hedge_at = self.hedge_after.get().map(|max| {
             let late_after = first.iter().map(|it| preference.late_after(*it));
-            self.clock.monotonic() + hedge::delay(late_after, max)
+            now.monotonic + hedge::delay(late_after, max)
         });
         let schedule = Schedule {
             deadline: attempt.options.deadline,
@@ -566,7 +568,7 @@ impl Coordinator {
             } else {
                 Projection::Version
             };
-            self.send_read(&handle, attempt, *position, projection);
+            self.submit_read(&handle, attempt, *position, projection, (true, now));
         }
         Ok(handle)
     }
@@ -748,7 +750,13 @@ impl Coordinator {
         position: u8,
         projection: Projection,
     ) {
-        self.submit_read(handle, attempt, position, projection, true);
+        self.submit_read(
+            handle,
+            attempt,
+            position,
+            projection,
+            (true, self.clock.now()),
+        );
     }
 
     /// Sends a read to the owner at `position`. If `is_awaited` is false, a busy link may delay the read to send it in a
@@ -759,7 +767,7 @@ impl Coordinator {
         attempt: Attempt<'_>,
         position: u8,
         projection: Projection,
-        is_awaited: bool,
+        (is_awaited, now): (bool, Now),
     ) {
         let Attempt {
             placement,
@@ -807,7 +815,7 @@ impl Coordinator {
         };
         let sent = self
             .transport
-            .submit(owner.node_id, operation, self.clock.now(), is_awaited);
+            .submit(owner.node_id, operation, now, is_awaited);
         if sent.is_err() {
             handle.not_sent(position);
         }

@@ -391,15 +391,15 @@ impl Coordinator {
         };
         // If the connection to a peer is busy, it may delay a request that the quorum probably does not need, to send
         // it in a batch. Requests for a lease are not delayed, so that all owners grant it to the same transaction.
-        let now = self.clock.monotonic();
-        let peer_health = |peer| self.transport.peer_health(peer, now);
+        let now = self.clock.now();
+        let peer_health = |peer| self.transport.peer_health(peer, now.monotonic);
         let preference = Preference::new(attempt.placement, self.own, peer_health);
         let awaited = preference.prompt_copies(requirement);
         for position in peers {
             let asks_for_lease =
                 attempt.ballot.is_none() && attempt.lease.is_some_and(|it| !it.is_released);
             let is_awaited = asks_for_lease || awaited.contains(position);
-            self.submit_read(&handle, attempt, position, projection, is_awaited);
+            self.submit_read(&handle, attempt, position, projection, (is_awaited, now));
         }
         for position in own {
             self.send_read(&handle, attempt, position, wanted);
