@@ -1,6 +1,6 @@
 # Leases end almost at once and packets are lost, so other requests overtake transactions between any two rounds. With
 # nine nodes, most coordinators do not own their keys.
-seed: 3
+seed: 4
 seconds: 90
 topology: {nodes: 9, replication_factor: 3, slots: 64, lease_percent: 1, hedge_share: 0}
 network: {delay: 1ms, jitter: 2ms, loss_percent: 1}
