@@ -343,13 +343,16 @@ impl Requests {
                 NotUpdated::OldMember,
             )))) => self.ask(key, Command::Delete).await,
             // A concurrent update interrupted this one, so its outcome is unknown. A plain Delete is safe even if the
-            // update has taken effect. The update had found a value, so the result is `found`.
-            Err(ApiError::Request(RequestError::Unknown { .. })) => {
-                let deleted = self.next_turn().ask(key, Command::Delete).await;
-                deleted.map(|done| CommandResult {
-                    found: true,
-                    ..done
-                })
+            // update has taken effect. The update had found a value, so the result is `found`. If the Delete is refused,
+            // the update may still take effect.
+            Err(unknown @ ApiError::Request(RequestError::Unknown { .. })) => {
+                match self.next_turn().ask(key, Command::Delete).await {
+                    Ok(done) => Ok(CommandResult {
+                        found: true,
+                        ..done
+                    }),
+                    Err(_) => Err(unknown),
+                }
             }
             Err(refusal) => Err(refusal),
         }
