@@ -10,6 +10,7 @@ mod value_sizes;
 
 pub(crate) use pipelined::InlineRequests;
 pub use refusals::Refusals;
+pub(crate) use traced::within_span;
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -21,7 +22,7 @@ use crate::{
     overload::{Admission, Class, Overloaded, Permit},
     security::{Accounts, ClientPorts},
     telemetry::{
-        Api, Code, Exemplar, LogLimiter, Metrics, Op, ShedReason,
+        Api, Code, LogLimiter, Metrics, Op, ShedReason,
         traces::{Span, Tracer},
     },
     wal::Wal,
@@ -91,7 +92,7 @@ impl RequestGuard {
                 return rejected;
             }
         };
-        let work = traced::within(recorder.span.as_deref(), work);
+        let work = within_span(recorder.span.as_deref(), work);
         let (mut outcome, needed) = logged::run(&self.wal, op, work).await;
         if !self.wal.is_written(needed) {
             // The other requests of this thread append first, so that they share one write.
@@ -286,13 +287,7 @@ impl Drop for Recorder<'_> {
         }
         let duration = self.finish(self.count, code);
         if let Some(span) = &self.span {
-            let exemplar = Exemplar {
-                trace_id: span.scope().trace_id(),
-                taken: duration,
-                at_millis: guard.clock.system_millis(),
-            };
-            let exemplars = guard.metrics.request_exemplars.get((api, op));
-            exemplars.note(exemplar);
+            guard.note_exemplar((api, op), span.scope(), duration);
         }
         traced::log_finished(self.span.as_deref(), api, op, code, duration);
     }

@@ -10,6 +10,7 @@ mod pubsub;
 mod scripts;
 mod several_keys;
 mod streams;
+mod traces;
 mod tracking;
 mod transactions;
 

@@ -18,7 +18,7 @@ use crate::{
     key::Key,
     overload::Permit,
     store::Value,
-    telemetry::{Api, Code, Op, traces::Span},
+    telemetry::{Api, Code, Op},
     tree::Tree,
     update::{Compute, ValueLimits},
 };
@@ -79,23 +79,9 @@ impl RequestGuard {
             && self.coordinator.may_batch(arrived)
     }
 
-    /// Checks whether a Set may be part of a batch.
-    ///
-    /// # Errors
-    /// The Set must be executed on its own. The error contains its span if the Set is sampled for tracing.
-    pub(crate) fn check_batched(&self, set: &Set) -> Result<(), Option<Box<Span>>> {
-        self.check_short_path(Op::Set, Some(&set.value))
-    }
-
-    fn check_short_path(&self, op: Op, value: Option<&Value>) -> Result<(), Option<Box<Span>>> {
-        // The full path reports errors, and takes its time for a tree.
-        if value
-            .is_some_and(|it| it.tree().is_some() || it.size() > self.limits.smallest_value_limit())
-        {
-            return Err(None);
-        }
-        self.begin_command_span(op)
-            .map_or(Ok(()), |span| Err(Some(span)))
+    /// Whether a value may be set on a fast path. The full path reports errors, and takes its time for a tree.
+    pub(crate) fn is_small(&self, value: &Value) -> bool {
+        value.tree().is_none() && value.size() <= self.limits.smallest_value_limit()
     }
 
     /// Executes a batch. Returns the results in the order of `sets`. The caller must write the write-ahead log before it
@@ -126,80 +112,47 @@ impl RequestGuard {
     }
 }
 
+/// Each method executes the next request. If it returns `None`, it has done nothing, and the request must take the full
+/// path.
 impl InlineRequests<'_> {
-    /// Executes the next request.
-    ///
-    /// # Errors
-    /// The request must take the full path. The error contains its span if the request is sampled for tracing.
-    /// Nothing was done.
-    pub(crate) fn execute(
-        &mut self,
-        key: &Key,
-        command: &Command,
-    ) -> Result<CommandResult, Option<Box<Span>>> {
-        let value = match command {
-            Command::Set { value, .. } => Some(value),
-            _ => None,
-        };
-        self.run(command.op(), value, |owner| owner.execute(key, command))
+    pub(crate) fn execute(&mut self, key: &Key, command: &Command) -> Option<CommandResult> {
+        if matches!(command, Command::Set { value, .. } if !self.guard.is_small(value)) {
+            return None;
+        }
+        self.run(command.op(), |owner| owner.execute(key, command))
     }
 
     /// Executes an atomic update of a key. `compute` derives the change from the key's current value.
-    ///
-    /// # Errors
-    /// As [`Self::execute`].
-    pub(crate) fn update(
-        &mut self,
-        key: &Key,
-        compute: Compute<'_>,
-    ) -> Result<(), Option<Box<Span>>> {
-        self.run(Op::Update, None, |owner| owner.update(key, compute))
+    pub(crate) fn update(&mut self, key: &Key, compute: Compute<'_>) -> Option<()> {
+        self.run(Op::Update, |owner| owner.update(key, compute))
     }
 
-    /// Changes the key's tree in place (see [`SingleOwner::edit`]). Returns `false` if the key needs [`Self::update`].
-    ///
-    /// # Errors
-    /// As [`Self::execute`].
+    /// Changes the key's tree in place (see [`SingleOwner::edit`]). After `None`, try [`Self::update`].
     pub(crate) fn edit(
         &mut self,
         key: &Key,
         growth_bytes: usize,
         change: &mut dyn FnMut(Tree, Option<u64>, u64) -> Tree,
-    ) -> Result<bool, Option<Box<Span>>> {
-        match self.run(Op::Update, None, |owner| {
-            owner.edit(key, growth_bytes, change)
-        }) {
-            Err(None) => Ok(false),
-            edited => edited.map(|()| true),
-        }
+    ) -> Option<()> {
+        self.run(Op::Update, |owner| owner.edit(key, growth_bytes, change))
     }
 
-    /// Executes a transaction, unless `execute` returns `None`.
-    ///
-    /// # Errors
-    /// As [`Self::execute`].
     pub(crate) fn transact<T>(
         &mut self,
         execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>,
-    ) -> Result<T, Option<Box<Span>>> {
-        self.run(Op::Update, None, execute)
+    ) -> Option<T> {
+        self.run(Op::Update, execute)
     }
 
     pub(crate) fn value_limits(&self) -> ValueLimits {
         self.guard.coordinator.value_limits()
     }
 
-    fn run<T>(
-        &mut self,
-        op: Op,
-        value: Option<&Value>,
-        execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>,
-    ) -> Result<T, Option<Box<Span>>> {
-        let position = OPS.iter().position(|it| *it == op).ok_or(None)?;
-        self.guard.check_short_path(op, value)?;
-        let done = execute(&self.single_owner).ok_or(None)?;
+    fn run<T>(&mut self, op: Op, execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>) -> Option<T> {
+        let position = OPS.iter().position(|it| *it == op)?;
+        let done = execute(&self.single_owner)?;
         self.counts[position] += 1;
-        Ok(done)
+        Some(done)
     }
 
     /// Whether the requests have taken longer than `INLINE_MAX`. The next script then takes the full path, so that the

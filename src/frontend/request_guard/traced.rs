@@ -10,9 +10,9 @@ use crate::{
     coordinator::CommandResult,
     frontend::status::{ApiError, http_status},
     telemetry::{
-        Api, Code, Op,
+        Api, Code, Exemplar, Op,
         labels::Label as _,
-        traces::{KeyValue, Span},
+        traces::{KeyValue, Span, SpanScope},
     },
     trace::TraceParent,
 };
@@ -48,20 +48,18 @@ impl RequestGuard {
         Some(span)
     }
 
-    /// Starts the span of a Redis command, if it is sampled. The protocol cannot carry a trace context.
-    pub(crate) fn begin_command_span(&self, op: Op) -> Option<Box<Span>> {
-        let mut span = self.tracer.begin_request(op.as_str(), || None, || None)?;
-        span.note([
-            KeyValue::new("db.system.name", "shard-cache"),
-            KeyValue::new("db.operation.name", op.as_str()),
-            KeyValue::new("network.protocol.name", "resp"),
-        ]);
-        Some(span)
+    /// Makes a sampled request the exemplar of the histogram of durations.
+    pub(crate) fn note_exemplar(&self, labels: (Api, Op), trace: &SpanScope, taken: Duration) {
+        self.metrics.request_exemplars.get(labels).note(Exemplar {
+            trace_id: trace.trace_id(),
+            taken,
+            at_millis: self.clock.system_millis(),
+        });
     }
 }
 
 /// Runs `work` in the context of `span`, so that its log lines contain the trace id.
-pub(super) fn within<'a, F: Future>(
+pub(crate) fn within_span<'a, F: Future>(
     span: Option<&Span>,
     mut work: Pin<&'a mut F>,
 ) -> impl Future<Output = F::Output> + use<'a, F> {

@@ -103,6 +103,13 @@ impl CommandId {
     pub(in crate::resp) fn name(self) -> Option<&'static str> {
         NAMES.get(usize::from(self.0)).copied()
     }
+
+    /// The name in upper case. `None` for [`Self::NONE`].
+    pub(in crate::resp) fn upper_case_name(self) -> Option<&'static str> {
+        static UPPER_CASE: LazyLock<Vec<String>> =
+            LazyLock::new(|| NAMES.iter().map(|name| name.to_uppercase()).collect());
+        UPPER_CASE.get(usize::from(self.0)).map(String::as_str)
+    }
 }
 
 /// The command of this name, in any case.

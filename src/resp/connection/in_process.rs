@@ -87,8 +87,9 @@ impl InProcessClient {
         let requests = Requests {
             route: Arc::clone(&self.route),
             arrived: self.route.guard.clock.monotonic(),
+            trace: None,
         };
-        match step.run(requests.clone(), None).await {
+        match step.run(requests.clone()).await {
             Reply::Deferred(later) => {
                 let (key, bytes) = *later;
                 requests.next_turn().read_deferred(key, bytes).await

@@ -1,4 +1,5 @@
-//! Executes commands synchronously if this node is the only owner of their keys.
+//! Executes commands synchronously if this node is the only owner of their keys. If a function of this module
+//! returns `None` instead of a reply, the command takes the asynchronous path.
 
 use std::sync::Arc;
 
@@ -22,14 +23,10 @@ use crate::{
         wire::{fault::Fault, reply::Reply},
     },
     store::Value,
-    telemetry::{Api, traces::Span},
+    telemetry::Api,
     tree::Tree,
     update::NewValue,
 };
-
-/// The command cannot be executed synchronously, and takes the normal asynchronous path. Contains its span if it is
-/// sampled for tracing.
-type NotInline = Option<Box<Span>>;
 
 /// Commands change a tree in place if they add at most this many bytes, because they hold the lock of its shard.
 const EDIT_BYTES_MAX: usize = 256 * 1024;
@@ -39,7 +36,7 @@ impl Connection {
     /// command is in flight.
     pub(super) fn execute_inline(&mut self) -> Option<Event> {
         let named;
-        let step = &self.pending.front()?.step;
+        let step = &self.pending.front().filter(|it| it.span.is_none())?.step;
         let first = match step {
             Step::Each(database, Keys::Set(pairs), _) => {
                 named = Key::new(database.stored(pairs.first()?.0.clone()));
@@ -58,10 +55,7 @@ impl Connection {
             let changed = changes_of_one_key(&self.pending)
                 .map(|(key, caller, calls)| change(&mut inline, key, caller, &calls, &mut replies));
             if let Some(changed) = changed {
-                if let Err(span) = changed {
-                    self.pending.front_mut()?.span = span;
-                    break;
-                }
+                changed?;
                 for reply in replies.drain(..) {
                     let protocol = self.pending.pop_front()?.protocol;
                     // There is no event to handle: only a GET or MGET of large values causes one.
@@ -70,13 +64,7 @@ impl Connection {
                 continue;
             }
             let next = self.pending.front_mut().filter(|it| it.span.is_none())?;
-            let reply = match execute(&mut inline, &route, &mut next.step) {
-                Ok(reply) => reply,
-                Err(span) => {
-                    next.span = span;
-                    break;
-                }
-            };
+            let reply = execute(&mut inline, &route, &mut next.step)?;
             let protocol = next.protocol;
             self.pending.pop_front();
             if let Some(event) = self.push_reply(protocol, reply) {
@@ -89,19 +77,15 @@ impl Connection {
 
 /// Executes a plain command such as GET or SET, or another command that only reads one key.
 #[inline]
-fn execute(
-    inline: &mut InlineRequests<'_>,
-    route: &Route,
-    step: &mut Step,
-) -> Result<Reply, NotInline> {
+fn execute(inline: &mut InlineRequests<'_>, route: &Route, step: &mut Step) -> Option<Reply> {
     match step {
         Step::Plain(key, command, form) => {
             let done = inline.execute(key, command)?;
-            Ok(route.reserve(form.reply(done), key))
+            Some(route.reserve(form.reply(done), key))
         }
         Step::Call(key, call, caller) if !call.is_write => {
             let done = inline.execute(key, &Command::Get)?;
-            Ok(call.apply_to_one(&mut route.entry(done.hit, *caller)))
+            Some(call.apply_to_one(&mut route.entry(done.hit, *caller)))
         }
         _ => execute_rare(inline, route, step),
     }
@@ -109,11 +93,7 @@ fn execute(
 
 /// Executes DEL, a script, or a command on several keys.
 #[inline(never)]
-fn execute_rare(
-    inline: &mut InlineRequests<'_>,
-    route: &Route,
-    step: &mut Step,
-) -> Result<Reply, NotInline> {
+fn execute_rare(inline: &mut InlineRequests<'_>, route: &Route, step: &mut Step) -> Option<Reply> {
     match step {
         Step::Delete(key) => {
             let mut found = false;
@@ -124,16 +104,16 @@ fn execute_rare(
                     expires_at: None,
                 })
             })?;
-            Ok(Reply::flag(found))
+            Some(Reply::flag(found))
         }
-        _ if inline.is_slow() => Err(None),
+        _ if inline.is_slow() => None,
         Step::Script(script, caller) => {
             if let Some((key, call)) = script.known_call() {
                 return execute_script(inline, route, (key, call), *caller);
             }
             let caller = *caller;
             let Step::Script(script, _) = std::mem::replace(step, Step::Answer(Reply::Null)) else {
-                return Err(None);
+                return None;
             };
             let mut transaction = Transaction {
                 is_exec: false,
@@ -149,14 +129,13 @@ fn execute_rare(
             inline.transact(|owner| route.transact_inline(owner, transaction))
         }
         Step::Each(database, keys @ (Keys::Set(_) | Keys::Delete(_)), caller) => {
-            let transaction =
-                Transaction::of_items(route.items_of(*database, keys).map_err(|_| None)?, *caller);
+            let transaction = Transaction::of_items(route.items_of(*database, keys).ok()?, *caller);
             match inline.transact(|owner| route.transact_inline(owner, &transaction))? {
-                Reply::Array(replies) => Ok(many::reply_of(keys, replies)),
-                reply => Ok(reply),
+                Reply::Array(replies) => Some(many::reply_of(keys, replies)),
+                reply => Some(reply),
             }
         }
-        _ => Err(None),
+        _ => None,
     }
 }
 
@@ -166,18 +145,18 @@ fn execute_script(
     route: &Route,
     (key, call): (&Key, Call),
     caller: Caller,
-) -> Result<Reply, NotInline> {
+) -> Option<Reply> {
     let reply = if call.is_write {
         let mut replies = Vec::new();
         change(inline, key, caller, &std::iter::once(&call), &mut replies)?;
-        replies.pop().ok_or(None)?
+        replies.pop()?
     } else {
         execute(inline, route, &mut Step::Call(key.clone(), call, caller))?
     };
     if Fault::MoreKeys.is_in(&reply) {
-        return Err(None);
+        return None;
     }
-    Ok(reply)
+    Some(reply)
 }
 
 /// Executes commands on one key as one atomic update, and stores their replies in `replies`. If the replies become too
@@ -188,7 +167,7 @@ fn change<'a>(
     caller: Caller,
     calls: &(impl Iterator<Item = &'a Call> + Clone),
     replies: &mut Vec<Reply>,
-) -> Result<(), NotInline> {
+) -> Option<()> {
     let growth = calls
         .clone()
         .try_fold(0, |sum, call| Some(sum + call.growth_bytes()?));
@@ -211,8 +190,8 @@ fn change<'a>(
                 Some(Value::Flat { .. }) | None => Tree::new(kind),
             }
         };
-        if inline.edit(key, growth, &mut change)? {
-            return Ok(());
+        if inline.edit(key, growth, &mut change).is_some() {
+            return Some(());
         }
     }
     inline.update(key, &mut |input| {

@@ -45,6 +45,7 @@ use super::{
         blocking::Blocked,
         requests::{Requests, Route, is_unavailable},
         step::Step,
+        traced::begin_span,
     },
     monitoring::timer::CommandTimer,
     wire::{
@@ -127,7 +128,7 @@ pub(super) struct Connection {
 struct PendingCommand {
     step: Step,
     command: CommandId,
-    /// Its trace span, if a previous attempt to execute it has created one.
+    /// Set if the command is sampled for tracing.
     span: Option<Box<Span>>,
     /// The protocol of the reply.
     protocol: Protocol,
@@ -164,7 +165,7 @@ enum Event {
     /// no command of this connection is in flight that could release some.
     NoReservation(usize),
     /// The next command may wait for a key. No other command is in flight.
-    Block(Protocol, Box<Blocked>),
+    Block(Protocol, Box<Blocked>, Option<Box<Span>>),
     /// The replies to commands that have just arrived are ready. The other connections of this thread get a turn before
     /// the replies are written. The writes of all connections then follow each other closely, so that a client process
     /// with several connections is woken once instead of once per write.
@@ -257,8 +258,8 @@ impl Connection {
                 Ok(Event::Rest(protocol, rest)) => self.send_rest(protocol, rest).await,
                 Ok(Event::LongString(tree)) => self.send_long_string(tree).await,
                 Ok(Event::NoReservation(bytes)) => self.await_reservation(bytes).await,
-                Ok(Event::Block(protocol, blocked)) => {
-                    Box::pin(self.block(protocol, *blocked, &token)).await
+                Ok(Event::Block(protocol, blocked, span)) => {
+                    Box::pin(self.block(protocol, (*blocked, span), &token)).await
                 }
                 Ok(Event::Answered) => {
                     yield_to_ready_tasks().await;
@@ -430,12 +431,18 @@ impl Connection {
             } = self.pending.pop_front()?;
             let reply = match step {
                 Step::Answer(reply) => self.window.push(protocol, reply),
-                Step::Block(blocked) => return self.begin_blocking(protocol, blocked),
+                Step::Block(blocked) => return self.begin_blocking(protocol, blocked, span),
                 step => {
-                    let work = step.run(self.requests(), span);
-                    let reply = self
-                        .window
-                        .start((access, protocol), reservation, work, context);
+                    let (requests, place) = (self.requests(), (access, protocol));
+                    let reply = match span {
+                        None => self
+                            .window
+                            .start(place, reservation, step.run(requests), context),
+                        Some(span) => {
+                            let work = requests.traced(span, |requests| step.run(requests));
+                            self.window.start(place, reservation, work, context)
+                        }
+                    };
                     self.window.note_order(order);
                     reply
                 }
@@ -499,7 +506,7 @@ impl Connection {
             return false;
         }
         let most = self.window.available().min(BATCH_SETS_MAX);
-        for next in self.pending.iter_mut().take(most) {
+        for next in self.pending.iter().take(most) {
             if next.span.is_some()
                 || !self.window.admits(next.step.access_set())
                 || sets
@@ -508,11 +515,9 @@ impl Connection {
             {
                 break;
             }
-            let Some(set) = next.step.set() else { break };
-            if let Err(span) = guard.check_batched(&set) {
-                next.span = span;
+            let Some(set) = next.step.set().filter(|it| guard.is_small(&it.value)) else {
                 break;
-            }
+            };
             sets.push(set);
         }
         if sets.is_empty() {
@@ -545,10 +550,15 @@ impl Connection {
             && let Some(step) = self.next_step()
         {
             self.reserved_bytes = 0;
+            let command = self.session.last_command;
+            let span = match step {
+                Step::Answer(_) => None,
+                _ => begin_span(&self.port.guard, command),
+            };
             self.pending.push_back(PendingCommand {
                 step,
-                command: self.session.last_command,
-                span: None,
+                command,
+                span,
                 protocol: self.session.protocol,
                 reservation: std::mem::replace(&mut self.reservation, Reservation::EMPTY),
             });
@@ -641,6 +651,7 @@ impl Connection {
         Requests {
             route: Arc::clone(&self.route),
             arrived: self.arrived,
+            trace: None,
         }
     }
 

@@ -15,9 +15,14 @@ use crate::{
     coordinator::Unavailable,
     frontend::Reservation,
     resp::{
-        execute::{blocking::Blocked, requests::refused, step::Step},
+        execute::{
+            blocking::Blocked,
+            requests::{Requests, refused},
+            step::Step,
+        },
         wire::reply::{Protocol, Reply},
     },
+    telemetry::traces::Span,
 };
 
 impl PendingCommand {
@@ -65,12 +70,15 @@ impl Connection {
         &mut self,
         protocol: Protocol,
         blocked: Box<Blocked>,
+        span: Option<Box<Span>>,
     ) -> Option<Event> {
         if self.window.is_empty() {
-            return Some(Event::Block(protocol, blocked));
+            return Some(Event::Block(protocol, blocked, span));
         }
-        self.pending
-            .push_front(PendingCommand::of(Step::Block(blocked), protocol));
+        self.pending.push_front(PendingCommand {
+            span,
+            ..PendingCommand::of(Step::Block(blocked), protocol)
+        });
         None
     }
 
@@ -79,11 +87,16 @@ impl Connection {
     pub(super) async fn block(
         &mut self,
         protocol: Protocol,
-        blocked: Blocked,
+        (blocked, span): (Blocked, Option<Box<Span>>),
         closing: &CancellationToken,
     ) -> io::Result<()> {
         let (requests, is_muted) = (self.requests(), blocked.is_muted);
-        let (mut reply, mut closed) = (pin!(blocked.run(&requests)), pin!(closing.cancelled()));
+        let run = |requests: Requests| async move { blocked.run(&requests).await };
+        let mut reply = match span {
+            Some(span) => requests.traced(span, run),
+            None => Box::pin(run(requests)),
+        };
+        let mut closed = pin!(closing.cancelled());
         let reply = poll_fn(|context| {
             self.transfer_while_blocked(context)?;
             let client = &self.session.client;

@@ -250,7 +250,6 @@ impl Blocked {
                     .change(
                         key.clone(),
                         Arc::new(KeyFunction::single(call, self.caller)),
-                        None,
                     )
                     .await
             }

@@ -56,7 +56,7 @@ impl Requests {
                 return self.are_loaded(&self.route.port.scripts, digests).await;
             }
             Question::Channels(command) => {
-                return pubsub::execute(&self.route.guard, command).await;
+                return pubsub::execute(self, command).await;
             }
             Question::SetEvents(flags) => {
                 let set = self.route.guard.notifications.set_event_flags(flags).await;
@@ -187,8 +187,7 @@ impl Requests {
                 *output = ask(&guard.keyspace, deadline).await?;
                 Ok(CommandResult::default())
             });
-            let span = guard.begin_command_span(op);
-            guard.execute(Api::Resp, op, arrived, span, work).await?;
+            guard.execute(Api::Resp, op, arrived, None, work).await?;
         }
         Ok(answer)
     }

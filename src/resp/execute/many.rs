@@ -356,10 +356,7 @@ impl Requests {
                 };
                 match command {
                     Command::Delete => requests.delete(key).await,
-                    command => {
-                        let span = requests.route.guard.begin_command_span(command.op());
-                        requests.ask_for((key, command), detail, span).await
-                    }
+                    command => requests.ask_for((key, command), detail).await,
                 }
             });
             let some = join_all(some).await;

@@ -7,6 +7,7 @@
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
 //!   `pending_keys`: the keys that a script has created or deleted.
 //! - `blocking`: BLPOP and its relatives.
+//! - `traced`: the span of a sampled command.
 
 pub(super) mod about;
 pub(super) mod access_set;
@@ -19,5 +20,6 @@ pub(super) mod remote;
 pub(super) mod requests;
 pub(super) mod scripts;
 pub(super) mod step;
+pub(super) mod traced;
 pub(super) mod transactions;
 mod workspace;

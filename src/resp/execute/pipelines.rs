@@ -50,7 +50,7 @@ impl Requests {
             if !replies.last().is_some_and(is_unavailable) {
                 self = self.next_turn();
             }
-            replies.push(match step.run(self.clone(), None).await {
+            replies.push(match step.run(self.clone()).await {
                 // A later read could see the commands that follow.
                 Reply::Deferred(later) => self.next_turn().read_deferred(later.0, later.1).await,
                 reply => reply,

@@ -1,6 +1,9 @@
 //! Executes requests on keys, and turns their results into replies.
 
-use std::{pin::pin, sync::Arc};
+use std::{
+    pin::{Pin, pin},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -34,7 +37,7 @@ use crate::{
         },
     },
     store::Value,
-    telemetry::{Api, Op, traces::Span},
+    telemetry::{Api, Op, traces::SpanScope},
     update::{Change, Condition, Function as _, NotUpdated, UnchangedReason},
 };
 
@@ -174,6 +177,8 @@ impl Route {
 pub(in crate::resp) struct Requests {
     pub(in crate::resp) route: Arc<Route>,
     pub(in crate::resp) arrived: Monotonic,
+    /// The span of the command, if it is sampled for tracing.
+    pub(in crate::resp) trace: Option<Arc<SpanScope>>,
 }
 
 impl Requests {
@@ -182,6 +187,7 @@ impl Requests {
         Self {
             route: Arc::clone(&self.route),
             arrived: self.route.guard.clock.monotonic(),
+            trace: self.trace.clone(),
         }
     }
 
@@ -196,6 +202,7 @@ impl Requests {
         Self {
             arrived: route.guard.clock.monotonic(),
             route: Arc::new(route),
+            trace: self.trace.clone(),
         }
     }
 
@@ -205,15 +212,11 @@ impl Requests {
         tracked: Tracked,
         (key, command): (Key, Command),
         detail: Detail,
-        span: Option<Box<Span>>,
     ) -> BoxFuture<Result<CommandResult, ApiError>> {
         let untracked = self.tracked_by(None);
         Box::pin(async move {
             let request = tracked.begin(&key, &command).await;
-            let result = untracked
-                .next_turn()
-                .ask_for((key, command), detail, span)
-                .await;
+            let result = untracked.next_turn().ask_for((key, command), detail).await;
             request.end(result.as_ref().ok());
             result
         })
@@ -227,46 +230,64 @@ impl Requests {
         guard.deadline(self.arrived, budget)
     }
 
-    /// Executes one request.
+    /// Admits and executes `work` as one request.
     ///
     /// If the node sheds it, retries until the deadline, each time after the backoff that the overload error
     /// recommends. The node retries because few Redis clients would retry by themselves.
-    pub(in crate::resp) async fn ask(
+    pub(in crate::resp) async fn execute(
         &self,
-        key: Key,
-        command: Command,
+        op: Op,
+        deadline: Monotonic,
+        mut work: Pin<&mut impl Future<Output = Result<CommandResult, ApiError>>>,
     ) -> Result<CommandResult, ApiError> {
-        let span = self.route.guard.begin_command_span(command.op());
-        self.ask_traced(key, command, span).await
+        let guard = &self.route.guard;
+        loop {
+            let outcome = guard.execute(Api::Resp, op, self.arrived, None, work.as_mut());
+            match outcome.await {
+                Err(ApiError::Overloaded(overloaded))
+                    if guard.clock.monotonic() + overloaded.pushback() < deadline =>
+                {
+                    guard.clock.sleep(overloaded.pushback()).await;
+                }
+                outcome => {
+                    if let Some(trace) = &self.trace {
+                        let taken = trace.now().saturating_sub(self.arrived);
+                        guard.note_exemplar((Api::Resp, op), trace, taken);
+                    }
+                    return outcome;
+                }
+            }
+        }
     }
 
-    /// As [`Requests::ask`], with the request's span if it is sampled for tracing.
-    pub(in crate::resp) fn ask_traced(
+    /// Executes a request on one key.
+    pub(in crate::resp) fn ask(
         &self,
         key: Key,
         command: Command,
-        span: Option<Box<Span>>,
     ) -> impl Future<Output = Result<CommandResult, ApiError>> {
-        self.ask_for((key, command), Detail::ResultOnly, span)
+        self.ask_for((key, command), Detail::ResultOnly)
     }
 
-    /// As [`Requests::ask_traced`], with more than the result.
+    /// As [`Requests::ask`], with more than the result.
     pub(in crate::resp) async fn ask_for(
         &self,
         (key, command): (Key, Command),
         detail: Detail,
-        mut span: Option<Box<Span>>,
     ) -> Result<CommandResult, ApiError> {
-        let Self { route, arrived } = self;
+        let Self {
+            route,
+            arrived,
+            trace,
+        } = self;
         if let Some(tracked) = &route.tracked {
             return self
-                .ask_tracked(tracked.clone(), (key, command), detail, span)
+                .ask_tracked(tracked.clone(), (key, command), detail)
                 .await;
         }
         let (guard, op) = (&route.guard, command.op());
         let deadline = self.deadline(op)?;
-        let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
-        let mut work = pin!(async move {
+        let work = pin!(async move {
             let command = checked(command, guard)?;
             let degrade = match command {
                 Command::Update { .. } => Degrade::Refuse,
@@ -287,22 +308,11 @@ impl Requests {
                 key,
                 command,
                 options,
-                trace,
+                trace: trace.clone(),
             };
             Ok(guard.coordinate(request).await.result?)
         });
-        loop {
-            let span = span.take();
-            let outcome = guard.execute(Api::Resp, op, *arrived, span, work.as_mut());
-            match outcome.await {
-                Err(ApiError::Overloaded(overloaded))
-                    if guard.clock.monotonic() + overloaded.pushback() < deadline =>
-                {
-                    guard.clock.sleep(overloaded.pushback()).await;
-                }
-                outcome => return outcome,
-            }
-        }
+        self.execute(op, deadline, work).await
     }
 
     /// Executes unconditional SET commands on different keys that arrived together. Returns an array with the reply to
@@ -321,10 +331,9 @@ impl Requests {
     }
 
     async fn set_each(&self, sets: Vec<Set>) -> Vec<Result<CommandResult, ApiError>> {
-        let asked = sets.into_iter().map(|Set { key, value, ttl }| {
-            // The caller has already decided that these requests are not traced.
-            self.ask_traced(key, Command::Set { value, ttl }, None)
-        });
+        let asked = sets
+            .into_iter()
+            .map(|Set { key, value, ttl }| self.ask(key, Command::Set { value, ttl }));
         join_all(asked).await
     }
 
@@ -358,17 +367,10 @@ impl Requests {
         }
     }
 
-    /// Executes commands that may change one key, as one atomic update. `span` is set if the caller has already sampled
-    /// the request for tracing.
-    pub(in crate::resp) async fn change(
-        &self,
-        key: Key,
-        function: Arc<KeyFunction>,
-        span: Option<Box<Span>>,
-    ) -> Reply {
-        let span = span.or_else(|| self.route.guard.begin_command_span(Op::Update));
+    /// Executes commands that may change one key, as one atomic update.
+    pub(in crate::resp) async fn change(&self, key: Key, function: Arc<KeyFunction>) -> Reply {
         let notified = function.has_events().then(|| Box::new(key.clone()));
-        match self.ask_traced(key, update_of(function), span).await {
+        match self.ask(key, update_of(function)).await {
             Ok(done) => self.reserved(self.reply_of_update(done, notified)).await,
             Err(refusal) => refused(&refusal),
         }

@@ -28,7 +28,6 @@ use crate::{
             reply::{NOTHING, Reply},
         },
     },
-    telemetry::traces::Span,
 };
 
 pub(in crate::resp) enum Step {
@@ -136,14 +135,13 @@ impl Step {
         }
     }
 
-    /// Executes the command. `span` is set if the request is traced. Rare commands are boxed, so that the futures of a
-    /// Get and a Set are small.
-    pub(in crate::resp) async fn run(self, requests: Requests, span: Option<Box<Span>>) -> Reply {
+    /// Executes the command. Rare commands are boxed, so that the futures of a Get and a Set are small.
+    pub(in crate::resp) async fn run(self, requests: Requests) -> Reply {
         match self {
-            Self::Plain(key, command, form) => requests.plain((key, command), form, span).await,
+            Self::Plain(key, command, form) => requests.plain((key, command), form).await,
             Self::Call(key, call, caller) if call.is_write => {
                 let function = Arc::new(KeyFunction::single(call, caller));
-                requests.change(key, function, span).await
+                requests.change(key, function).await
             }
             other => Box::pin(other.run_rare(requests)).await,
         }
@@ -152,14 +150,14 @@ impl Step {
     async fn run_rare(self, requests: Requests) -> Reply {
         match self {
             Self::Answer(reply) => reply,
-            Self::Plain(key, command, form) => requests.plain((key, command), form, None).await,
+            Self::Plain(key, command, form) => requests.plain((key, command), form).await,
             Self::Delete(key) => match requests.delete(key).await {
                 Ok(done) => Form::Found.reply(done),
                 Err(refusal) => refused(&refusal),
             },
             Self::Call(key, call, caller) if call.is_write => {
                 let function = Arc::new(KeyFunction::single(call, caller));
-                requests.change(key, function, None).await
+                requests.change(key, function).await
             }
             Self::Call(key, call, caller) => {
                 requests.read(key, KeyFunction::single(call, caller)).await
@@ -232,7 +230,7 @@ impl Requests {
             let reply = if !function.is_write() {
                 self.read(key, function).await
             } else {
-                self.change(key, Arc::new(function), None).await
+                self.change(key, Arc::new(function)).await
             };
             if !Fault::MoreKeys.is_in(&reply) {
                 return reply;
@@ -249,15 +247,9 @@ impl Requests {
 
     /// Executes one request. Reserves memory for a large value in the reply. If no memory is available, the connection
     /// reads the value again after it has written all earlier replies.
-    async fn plain(
-        &self,
-        (key, command): (Key, Command),
-        form: Form,
-        span: Option<Box<Span>>,
-    ) -> Reply {
+    async fn plain(&self, (key, command): (Key, Command), form: Form) -> Reply {
         let again = matches!(command, Command::Get).then(|| key.clone());
-        let span = span.or_else(|| self.route.guard.begin_command_span(command.op()));
-        let reply = match self.ask_traced(key, command, span).await {
+        let reply = match self.ask(key, command).await {
             Ok(done) => form.reply(done),
             Err(refusal) => return refused(&refusal),
         };
@@ -323,7 +315,7 @@ impl Requests {
         let mut replies = Vec::with_capacity(function.calls.len());
         for call in &function.calls {
             let single = Arc::new(KeyFunction::single(call.clone(), function.caller));
-            replies.push(self.next_turn().change(key.clone(), single, None).await);
+            replies.push(self.next_turn().change(key.clone(), single).await);
         }
         replies
     }

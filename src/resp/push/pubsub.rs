@@ -6,10 +6,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::{
-    frontend::RequestGuard,
     notifications::{Topic, TopicKind},
     resp::{
         commands::command::ChannelCommand,
+        execute::requests::Requests,
         wire::{fault::Fault, reply::Reply},
     },
 };
@@ -18,32 +18,39 @@ use crate::{
 const COUNTS_MAX: usize = 256;
 
 /// Executes a command. A message is published when the future is first polled.
-pub(in crate::resp) async fn execute(guard: &RequestGuard, command: ChannelCommand) -> Reply {
-    try_execute(guard, command).await.unwrap_or_else(Into::into)
+pub(in crate::resp) async fn execute(requests: &Requests, command: ChannelCommand) -> Reply {
+    try_execute(requests, command)
+        .await
+        .unwrap_or_else(Into::into)
 }
 
 /// Executes commands in their order, and waits for the other nodes only once.
 pub(in crate::resp) async fn execute_all(
-    guard: &RequestGuard,
+    requests: &Requests,
     commands: Vec<ChannelCommand>,
 ) -> Vec<Reply> {
     // `join_all` polls up to 30 futures in their order, and more of them in any order.
     const ORDERED_MAX: usize = 30;
     let mut replies = Vec::with_capacity(commands.len());
     for some in commands.chunks(ORDERED_MAX) {
-        replies.extend(join_all(some.iter().map(|it| execute(guard, it.clone()))).await);
+        replies.extend(join_all(some.iter().map(|it| execute(requests, it.clone()))).await);
     }
     replies
 }
 
-async fn try_execute(guard: &RequestGuard, command: ChannelCommand) -> Result<Reply, Fault> {
+async fn try_execute(requests: &Requests, command: ChannelCommand) -> Result<Reply, Fault> {
+    let guard = &requests.route.guard;
     let notifications = &guard.notifications;
     notifications.check_supported()?;
     let check = |channel: &Topic| Fault::check_name(&channel.name, guard.limits.max_key_size);
     Ok(match command {
         ChannelCommand::Publish(channel, message) => {
             check(&channel)?;
-            Reply::count(notifications.publish(&channel, message).await)
+            Reply::count(
+                notifications
+                    .publish(&channel, message, requests.trace.as_deref())
+                    .await,
+            )
         }
         ChannelCommand::Reach(channel) => {
             check(&channel)?;

@@ -100,7 +100,13 @@ impl Coordinator {
         self.metrics.decision_records_created.inc();
         let key = id.decision_key();
         match self
-            .repeat_rounds(&key, &[&update], options, (Tries::UntilDeadline, None))
+            .repeat_rounds(
+                &key,
+                &[&update],
+                options,
+                (Tries::UntilDeadline, None),
+                None,
+            )
             .await
         {
             Ok(mut results) => results.pop().transpose().map(|_| id),
@@ -130,7 +136,7 @@ impl Coordinator {
                 };
                 let update = store_decision(Condition::Value(flatten(stored)), id, is_committed);
                 let is_stored = self
-                    .queue_update(&key, update, options)
+                    .queue_update(&key, update, options, None)
                     .await?
                     .unmet
                     .is_none();

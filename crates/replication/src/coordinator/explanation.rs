@@ -84,6 +84,8 @@ named! {
         Write = "write",
         /// Copy the newest record that a read found to the owners, because fewer than a write quorum hold it.
         WriteBack = "write_back",
+        /// Get a promise or a lease for an update or a transaction, or end a lease. Only spans have this purpose.
+        Prepare = "prepare",
     }
 
     /// Why an owner was asked.

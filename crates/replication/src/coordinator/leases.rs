@@ -161,7 +161,7 @@ impl Leases<'_> {
         let outcomes = if coordinator.may_update() {
             let how = (Tries::UntilDeadline, self.lease.as_ref());
             coordinator
-                .repeat_rounds(key, &[&update], options, how)
+                .repeat_rounds(key, &[&update], options, how, None)
                 .await
         } else {
             Err(UpdateError::NotApplied(NotUpdated::OldMember))

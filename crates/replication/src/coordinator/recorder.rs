@@ -47,8 +47,10 @@ pub(super) struct Recorder<'a> {
 
 struct Recording {
     is_explained: bool,
-    /// Set if the request is sampled.
+    /// The span of the request, if it is sampled. A round has none.
     span: Option<Box<Span>>,
+    /// The parent of the spans of requests to owners.
+    scope: Option<Arc<SpanScope>>,
     timeline: Mutex<Timeline>,
 }
 
@@ -74,6 +76,23 @@ impl<'a> Recorder<'a> {
         }
     }
 
+    /// Creates a recorder for rounds of an update or a transaction. Their requests to owners get spans below `trace`.
+    pub(super) fn of_round(coordinator: &'a Coordinator, trace: Option<&Arc<SpanScope>>) -> Self {
+        let recording = trace.filter(|it| it.admit_part()).map(|scope| Recording {
+            is_explained: false,
+            span: None,
+            scope: Some(Arc::clone(scope)),
+            timeline: Mutex::new(Timeline {
+                attempts: 1,
+                ..Timeline::new(scope.now(), Monotonic::ZERO)
+            }),
+        });
+        Self {
+            coordinator,
+            recording: recording.map(Box::new),
+        }
+    }
+
     /// Starts recording a request. The time since its arrival counts as `Stage::Admission`. `trace` is set if the
     /// request is sampled.
     pub(super) fn begin(
@@ -83,6 +102,7 @@ impl<'a> Recorder<'a> {
         trace: Option<&Arc<SpanScope>>,
     ) -> Self {
         let is_explained = options.detail.is_explained();
+        let trace = trace.filter(|it| it.admit_part());
         if trace.is_none() && !is_explained {
             return Self::off(coordinator);
         }
@@ -90,15 +110,7 @@ impl<'a> Recorder<'a> {
             .clock
             .monotonic()
             .saturating_sub(options.arrived);
-        let timeline = Timeline {
-            since: options.arrived,
-            stages: vec![(Stage::Admission, admitted)],
-            present: Stage::Plan,
-            requests: Vec::new(),
-            events: Vec::new(),
-            attempts: 0,
-            planned: None,
-        };
+        let timeline = Timeline::new(options.arrived, admitted);
         let span = trace.map(|scope| {
             let name = if op.is_write() {
                 "quorum.write"
@@ -115,6 +127,7 @@ impl<'a> Recorder<'a> {
         });
         let recording = Recording {
             is_explained,
+            scope: span.as_deref().map(|span| Arc::clone(span.scope())),
             span,
             timeline: Mutex::new(timeline),
         };
@@ -127,6 +140,11 @@ impl<'a> Recorder<'a> {
     /// Whether the request is sampled or explained.
     pub(super) const fn is_on(&self) -> bool {
         self.recording.is_some()
+    }
+
+    /// The parent of further spans, if the request is sampled.
+    pub(super) fn trace(&self) -> Option<&Arc<SpanScope>> {
+        self.recording.as_ref()?.scope.as_ref()
     }
 
     fn record(&self, change: impl FnOnce(&mut Timeline, Monotonic)) {
@@ -183,9 +201,9 @@ impl<'a> Recorder<'a> {
         positions: impl IntoIterator<Item = u8>,
     ) -> Option<Box<ReplicaRequests>> {
         let recording = self.recording.as_deref()?;
-        let spans = recording.span.as_deref().map(|span| ReplicaSpans {
-            scope: Arc::clone(span.scope()),
-            family: span.scope().family(),
+        let spans = recording.scope.as_ref().map(|scope| ReplicaSpans {
+            scope: Arc::clone(scope),
+            family: scope.family(),
             key_hash: key_hash(attempt.key),
             slot: attempt.placement.slot,
         });
@@ -295,6 +313,7 @@ impl<'a> Recorder<'a> {
             is_explained,
             span,
             timeline,
+            ..
         } = *recording?;
         let mut timeline = lock(&timeline);
         if let Some(mut span) = span {
@@ -305,6 +324,19 @@ impl<'a> Recorder<'a> {
 }
 
 impl Timeline {
+    /// `admitted` is the end of `Stage::Admission`, relative to `since`.
+    fn new(since: Monotonic, admitted: Monotonic) -> Self {
+        Self {
+            since,
+            stages: vec![(Stage::Admission, admitted)],
+            present: Stage::Plan,
+            requests: Vec::new(),
+            events: Vec::new(),
+            attempts: 0,
+            planned: None,
+        }
+    }
+
     fn enter(&mut self, stage: Stage, now: Monotonic) {
         let ended = now.saturating_sub(self.since);
         let is_full = self.stages.len() >= STAGES_MAX;

@@ -50,7 +50,7 @@ impl ReplicaRequests {
         for request in &self.requests {
             let (answer, choice) = (request.reply.answer, request.choice);
             let (name, verb) = match request.purpose {
-                Purpose::Read | Purpose::Fetch => ("replica.read", "read"),
+                Purpose::Read | Purpose::Fetch | Purpose::Prepare => ("replica.read", "read"),
                 Purpose::Write | Purpose::WriteBack => ("replica.write", "write"),
             };
             let attributes = vec![
@@ -69,6 +69,8 @@ impl ReplicaRequests {
                 name: "hint_kept",
                 at: now,
             });
+            // A prepare round asks all owners, and ends when enough of them have answered.
+            let is_surplus = request.purpose == Purpose::Prepare && answer == OwnerAnswer::Pending;
             spans.scope.report(FinishedSpan {
                 span_id: spans.to_owner(request.position).span_id,
                 name,
@@ -77,7 +79,7 @@ impl ReplicaRequests {
                 ended: request.answered.map_or(now, |after| self.since + after),
                 attributes,
                 events: hint_kept.into_iter().collect(),
-                failure: is_failure(answer).then(|| answer.as_str()),
+                failure: (is_failure(answer) && !is_surplus).then(|| answer.as_str()),
             });
         }
     }

@@ -17,6 +17,7 @@ use crate::{
     coordinator::{
         Attempt, Coordinator, PROMPT_RECORD, Placement,
         exchange::{Exchange, ReadExchange},
+        explanation::Purpose,
         pending::{Schedule, WakeReason},
         preference::Preference,
         quorum::{OnNewer, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome},
@@ -27,6 +28,7 @@ use crate::{
     key::Key,
     operation::{Failure, Lease, Projection, QueuedUpdate},
     store::{Body, Lookup, Record},
+    telemetry::traces::SpanScope,
     transport::LinkState,
     update::{self, NotUpdated, State, Update, UpdateError, UpdateOutcome},
     version::Version,
@@ -106,6 +108,7 @@ impl Coordinator {
         key: &Key,
         queued: &[QueuedUpdate],
         limit: Tries,
+        trace: Option<&Arc<SpanScope>>,
     ) -> Result<UpdateResults, UpdateError> {
         let now = self.clock.monotonic();
         let deadlines = queued.iter().map(|queued| queued.deadline);
@@ -119,10 +122,10 @@ impl Coordinator {
             ..RequestOptions::quorum(now, deadlines.max().unwrap_or(now))
         };
         let updates: Vec<&Update> = queued.iter().map(|queued| &queued.update).collect();
-        if let Some(outcomes) = self.reject_by_reading(key, &updates, options).await {
+        if let Some(outcomes) = self.reject_by_reading(key, &updates, options, trace).await {
             return Ok(outcomes.into_iter().map(Ok).collect());
         }
-        self.repeat_rounds(key, &updates, options, (limit, None))
+        self.repeat_rounds(key, &updates, options, (limit, None), trace)
             .await
     }
 
@@ -134,11 +137,12 @@ impl Coordinator {
         updates: &[&Update],
         options: RequestOptions,
         (limit, lease): (Tries, Option<&Lease>),
+        trace: Option<&Arc<SpanScope>>,
     ) -> Result<UpdateResults, UpdateError> {
         let (mut tries, mut preempted, mut growth) = (0u32, 0, Growth::Allowed);
         loop {
             let pause = match self
-                .try_rounds(key, updates, options, (lease, growth))
+                .try_rounds(key, updates, options, (lease, growth), trace)
                 .await?
             {
                 RoundsOutcome::Done(outcomes) => return Ok(outcomes),
@@ -191,6 +195,7 @@ impl Coordinator {
         key: &Key,
         updates: &[&Update],
         options: RequestOptions,
+        trace: Option<&Arc<SpanScope>>,
     ) -> Option<Vec<UpdateOutcome>> {
         let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
         let unchanged = |current: Option<&Record>, newest: Option<Version>| {
@@ -216,7 +221,7 @@ impl Coordinator {
             Lookup::Intent(_) => return None,
         };
         unchanged(local.as_ref(), known)?;
-        let recorder = Recorder::off(self);
+        let recorder = Recorder::of_round(self, trace);
         let plan = ReadPlan {
             settling: SettlePolicy::Never,
             ..ReadPlan::of(PROMPT_RECORD)
@@ -250,6 +255,7 @@ impl Coordinator {
         updates: &[&Update],
         options: RequestOptions,
         (lease, growth): (Option<&Lease>, Growth),
+        trace: Option<&Arc<SpanScope>>,
     ) -> Result<RoundsOutcome, UpdateError> {
         let placement = self.placement(key).map_err(not_applied)?;
         let requirement = self.prepare_requirement(&placement);
@@ -262,7 +268,7 @@ impl Coordinator {
         let Some((first, ballot)) = versions.first().zip(versions.last()) else {
             return Ok(RoundsOutcome::Done(Vec::new()));
         };
-        let recorder = Recorder::off(self);
+        let recorder = Recorder::of_round(self, trace);
         let attempt = Attempt {
             ballot: Some(ballot),
             lease,
@@ -371,7 +377,11 @@ impl Coordinator {
         let exchange = Exchange::Read(Box::new(ReadExchange {
             tally,
             hedge_due: false,
-            requests: None,
+            requests: (attempt.recorder).begin_exchange(
+                attempt,
+                Purpose::Prepare,
+                0..requirement.owners,
+            ),
         }));
         let schedule = Schedule::until(attempt.options.deadline);
         let begun = self.in_flight.begin(exchange, schedule);

@@ -44,6 +44,7 @@ use crate::{
     ring::SlotConfiguration,
     store::Body,
     sync::{Mutex, lock},
+    telemetry::traces::{Span, SpanKind, SpanScope},
     transport::{Completions as _, LinkState},
     update::{
         Change, Condition, DecodeFunction, Expiry, NotUpdated, Update, UpdateError, UpdateOutcome,
@@ -98,7 +99,12 @@ struct Group {
     updates: Vec<QueuedUpdate>,
     /// The node that waits for the results, and the token by which that node matches them to its request.
     reply_to: (NodeId, u64),
+    /// Set if the request is sampled. It ends when the updates have been executed.
+    span: Option<Box<Span>>,
 }
+
+/// The name of the span of a [`Group`].
+const SPAN_NAME: &str = "update.rounds";
 
 /// The queued updates of all keys.
 pub(super) struct UpdateQueues {
@@ -264,8 +270,8 @@ impl Coordinator {
             change,
             expiry,
         };
-        let outcome = self.queue_update(key, update, options).await?;
-        Ok(self.done(outcome))
+        let outcome = self.queue_update(key, update, options, recorder.trace());
+        Ok(self.done(outcome.await?))
     }
 
     /// Stores a value or a tombstone through the queue of the key's updates.
@@ -275,6 +281,7 @@ impl Coordinator {
         body: Body,
         ttl: Option<Duration>,
         options: RequestOptions,
+        recorder: &Recorder<'_>,
     ) -> std::result::Result<CommandResult, RequestError> {
         let update = Update {
             condition: Condition::Always,
@@ -284,7 +291,9 @@ impl Coordinator {
             },
             expiry: Expiry::Replace(ttl),
         };
-        let outcome = self.queue_update(key, update, options).await?;
+        let outcome = self
+            .queue_update(key, update, options, recorder.trace())
+            .await?;
         Ok(CommandResult {
             hit: None,
             updated: None,
@@ -299,7 +308,7 @@ impl Coordinator {
         options: RequestOptions,
     ) -> std::result::Result<CommandResult, RequestError> {
         loop {
-            match self.queue_update(key, Update::KEEP, options).await {
+            match self.queue_update(key, Update::KEEP, options, None).await {
                 // Settling keeps the value, so it can be repeated.
                 Err(RequestError::Unknown { .. }) if self.clock.monotonic() < options.deadline => {
                     self.clock.sleep(SETTLE_PAUSE).await;
@@ -345,6 +354,7 @@ impl Coordinator {
         key: &Key,
         update: Update,
         options: RequestOptions,
+        trace: Option<&Arc<SpanScope>>,
     ) -> std::result::Result<UpdateOutcome, RequestError> {
         if !self.may_update() {
             return Err(UpdateError::NotApplied(NotUpdated::OldMember).into());
@@ -358,7 +368,15 @@ impl Coordinator {
         let handle = self.expect_results(options.deadline)?;
         let reply_to = (self.own, handle.token(0));
         let updates = vec![queued];
-        self.enqueue(key, Group { updates, reply_to })?;
+        let span = trace.map(|scope| scope.child(SPAN_NAME, SpanKind::Internal));
+        self.enqueue(
+            key,
+            Group {
+                updates,
+                reply_to,
+                span,
+            },
+        )?;
         handle.wait().await;
         match handle.update_results().and_then(std::result::Result::ok) {
             Some(mut results) => match results.pop() {
@@ -423,9 +441,16 @@ impl Coordinator {
                     self.report(reply_to, vec![Err(undone); count]);
                     return OperationReply::Accepted;
                 };
-                if let Err(Unavailable::Update(full)) =
-                    self.enqueue(&key, Group { updates, reply_to })
-                {
+                let span =
+                    (operation.trace).and_then(|it| self.tracer.begin_operation(SPAN_NAME, &it));
+                if let Err(Unavailable::Update(full)) = self.enqueue(
+                    &key,
+                    Group {
+                        updates,
+                        reply_to,
+                        span,
+                    },
+                ) {
                     self.report(reply_to, vec![Err(UpdateError::NotApplied(full)); count]);
                 }
                 OperationReply::Accepted
@@ -482,7 +507,11 @@ impl Coordinator {
         }
     }
 
-    async fn execute_groups(&self, key: &Key, groups: Vec<Group>) {
+    async fn execute_groups(&self, key: &Key, mut groups: Vec<Group>) {
+        let mut spans = Vec::from_iter(groups.iter_mut().filter_map(|it| it.span.take()));
+        // The quorum span reports failures. Shared rounds appear only in the first trace.
+        spans.iter_mut().for_each(|span| span.succeed());
+        let trace = spans.first().map(|span| span.scope());
         let is_forwarded = |group: &Group| group.reply_to.0 != self.own;
         let has_function = |group: &Group| group.updates.iter().any(|it| it.update.is_function());
         let is_large = |group: &Group| {
@@ -512,16 +541,16 @@ impl Coordinator {
         self.metrics.updates_served.inc_by(count as u64);
         let mut results = None;
         if is_single && !self.queues.is_contended(key, self.clock.monotonic()) {
-            results = self.execute_uncontended(key, &updates).await;
+            results = self.execute_uncontended(key, &updates, trace).await;
         }
         if let (None, Some(owner)) = (&results, first) {
             self.queues.note_contended(key, self.clock.monotonic());
-            results = self.forward(owner, key, &updates).await;
+            results = self.forward(owner, key, &updates, trace).await;
         }
         let results = match results {
             Some(results) => results,
             None => {
-                let outcome = self.execute_updates(key, &updates, Tries::UntilDeadline);
+                let outcome = self.execute_updates(key, &updates, Tries::UntilDeadline, trace);
                 per_update(outcome.await, count)
             }
         };
@@ -547,6 +576,7 @@ impl Coordinator {
         &self,
         key: &Key,
         updates: &[QueuedUpdate],
+        trace: Option<&Arc<SpanScope>>,
     ) -> Option<Vec<Result>> {
         // Conditions and functions are cheaper on an owner. An owner can see in its own store that a condition is not
         // met, whereas any other node needs both rounds for that. To execute a function, any other node must also fetch
@@ -562,7 +592,7 @@ impl Coordinator {
         if !updates.iter().all(is_unconditional) && !is_owner() {
             return None;
         }
-        match self.execute_updates(key, updates, Tries::Once).await {
+        match self.execute_updates(key, updates, Tries::Once, trace).await {
             Err(UpdateError::NotApplied(NotUpdated::Contended { .. })) => None,
             outcome => Some(per_update(outcome, updates.len())),
         }
@@ -592,6 +622,7 @@ impl Coordinator {
         owner: NodeId,
         key: &Key,
         updates: &[QueuedUpdate],
+        trace: Option<&Arc<SpanScope>>,
     ) -> Option<Vec<Result>> {
         let count = updates.len();
         let deadline = updates.iter().map(|update| update.deadline).max();
@@ -607,7 +638,10 @@ impl Coordinator {
             reply_to: self.own,
             updates: updates.to_vec(),
         };
-        let operation = operation(handle.token(0), deadline, Kind::Updates(Box::new(updates)));
+        let operation = Operation {
+            trace: trace.map(|scope| Box::new(scope.parent())),
+            ..operation(handle.token(0), deadline, Kind::Updates(Box::new(updates)))
+        };
         if self
             .transport
             .submit(owner, operation, self.clock.now(), true)
@@ -696,7 +730,17 @@ mod tests {
                 needs_all: false,
             }];
             let reply_to = (NodeId(1), 0);
-            queues.push(&key, 8, Group { updates, reply_to }).unwrap();
+            queues
+                .push(
+                    &key,
+                    8,
+                    Group {
+                        updates,
+                        reply_to,
+                        span: None,
+                    },
+                )
+                .unwrap();
         };
         push();
         let mut arrived = queues.await_more(&key, 2);

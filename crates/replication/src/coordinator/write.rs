@@ -172,7 +172,8 @@ impl Coordinator {
                         // Boxed because it is rare: it would enlarge the future of every write.
                         let body = record.body.clone();
                         let extended = options.for_transfer(record.payload_bytes());
-                        let written = Box::pin(self.write_contended(key, body, ttl, extended));
+                        let written =
+                            Box::pin(self.write_contended(key, body, ttl, extended, recorder));
                         match written.await {
                             Ok(Some(done)) => {
                                 let found = found || done.found;
@@ -266,12 +267,13 @@ impl Coordinator {
         body: Body,
         ttl: Option<Duration>,
         options: RequestOptions,
+        recorder: &Recorder<'_>,
     ) -> Result<Option<CommandResult>, RequestError> {
         if !self.may_update() {
             self.clock.sleep(RESTAMP_PAUSE).await;
             return Ok(None);
         }
-        match self.write_queued(key, body, ttl, options).await {
+        match self.write_queued(key, body, ttl, options, recorder).await {
             Ok(done) => {
                 // Another task has stored this node's copy, so the request guard does not know that the reply needs it.
                 let left = || options.deadline.saturating_sub(self.clock.monotonic());

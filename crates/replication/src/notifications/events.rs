@@ -114,6 +114,7 @@ impl Notifications {
                 flags: flags.0,
             }),
             |_| true,
+            None,
         );
         self.await_receipts(awaited).await;
         Ok(())

@@ -8,7 +8,7 @@ use shard_cache_proto::peer::{Notice, Receipt, Session, notice::Kind};
 use tokio::sync::{Notify, oneshot};
 
 use super::topics::PeerTopics;
-use crate::{clock::Monotonic, context::NodeContext};
+use crate::{clock::Monotonic, context::NodeContext, telemetry::traces::Span};
 
 /// Maximum size of the queue in bytes. At the limit, further notices are dropped and the session ends.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
@@ -20,8 +20,8 @@ const NOTICE_OVERHEAD_BYTES: usize = size_of::<Queued>();
 /// What happens with the receipt of a notice.
 pub(super) enum OnReceipt {
     Ignore,
-    /// A command waits for it.
-    Send(oneshot::Sender<Receipt>),
+    /// A command waits for it. If the command is sampled, the span ends with the receipt.
+    Send(oneshot::Sender<Receipt>, Option<Box<Span>>),
     /// It counts towards the confirmation of the watch of this key that has this number.
     ConfirmWatch(Bytes, u64),
     /// The peer reports changes under this node's prefixes from now on. Unless a command still waits for the receipt,

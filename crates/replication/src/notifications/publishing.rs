@@ -16,6 +16,7 @@ use super::{
     topics::{Announcement, Subscriber, Topic},
     wire,
 };
+use crate::telemetry::traces::{KeyValue, SpanKind, SpanScope};
 
 impl Notifications {
     /// Adds subscriptions, which receive messages at once. The future completes when all responsive peers know of them.
@@ -33,7 +34,7 @@ impl Notifications {
         }
         // Notices arrive in order, so this receipt confirms all earlier ones, including those of other subscribers.
         let last = topics.last().map(|topic| Kind::Count(topic.into()));
-        let awaited = last.map_or(Vec::new(), |it| self.ask_peers(state, &it, |_| true));
+        let awaited = last.map_or(Vec::new(), |it| self.ask_peers(state, &it, |_| true, None));
         async move {
             self.await_receipts(awaited).await;
         }
@@ -63,33 +64,36 @@ impl Notifications {
     }
 
     /// Publishes a message during this call, so that messages keep the order of the calls. The future returns the number
-    /// of subscribers that have got it, on this node and on the peers that answer in time.
+    /// of subscribers that have got it, on this node and on the peers that answer in time. If `trace` is set, each peer that gets the message
+    /// has a span below it.
     pub fn publish<'a>(
         &'a self,
         channel: &'a Topic,
         message: Bytes,
+        trace: Option<&SpanScope>,
     ) -> impl Future<Output = u64> + Send + use<'a> {
         self.context.metrics.messages_published.inc();
         let notice = Kind::Publish(Publication {
             channel: Some(channel.into()),
             message,
         });
-        self.count(notice, |peer| peer.topics.wants(channel))
+        self.count(notice, |peer| peer.topics.wants(channel), trace)
     }
 
     /// The number of subscribers in the cluster that a message on this channel would reach.
     pub async fn reach(&self, channel: &Topic) -> u64 {
-        self.count(Kind::Reach(channel.into()), |_| true).await
+        self.count(Kind::Reach(channel.into()), |_| true, None)
+            .await
     }
 
     /// The number of subscribers of a topic in the cluster.
     pub async fn subscribers(&self, topic: &Topic) -> u64 {
-        self.count(Kind::Count(topic.into()), |_| true).await
+        self.count(Kind::Count(topic.into()), |_| true, None).await
     }
 
     /// The topics in the cluster that have the kind of `filter`, and match its name as a pattern.
     pub async fn topic_names(&self, filter: &Topic) -> BTreeSet<Bytes> {
-        let (own, awaited) = self.ask_all(Kind::List(filter.into()), |_| true);
+        let (own, awaited) = self.ask_all(Kind::List(filter.into()), |_| true, None);
         let receipts = self.await_receipts(awaited).await.into_iter();
         receipts.chain([own]).flat_map(|it| it.names).collect()
     }
@@ -103,8 +107,9 @@ impl Notifications {
         &self,
         notice: Kind,
         is_wanted: F,
+        trace: Option<&SpanScope>,
     ) -> impl Future<Output = u64> + Send + use<'_, F> {
-        let (own, awaited) = self.ask_all(notice, is_wanted);
+        let (own, awaited) = self.ask_all(notice, is_wanted, trace);
         async move {
             let receipts = self.await_receipts(awaited).await;
             own.subscribers + receipts.iter().map(|it| it.subscribers).sum::<u64>()
@@ -116,10 +121,11 @@ impl Notifications {
         &self,
         notice: Kind,
         is_wanted: impl Fn(&Peer) -> bool,
+        trace: Option<&SpanScope>,
     ) -> (Receipt, Vec<oneshot::Receiver<Receipt>>) {
         let state = &mut *self.state();
         self.meet_members(state);
-        let awaited = self.ask_peers(state, &notice, is_wanted);
+        let awaited = self.ask_peers(state, &notice, is_wanted, trace);
         (self.handle(state, self.context.own, notice), awaited)
     }
 
@@ -128,14 +134,25 @@ impl Notifications {
         state: &mut State,
         notice: &Kind,
         is_wanted: impl Fn(&Peer) -> bool,
+        trace: Option<&SpanScope>,
     ) -> Vec<oneshot::Receiver<Receipt>> {
         let mut awaited = Vec::new();
-        for peer in state.peers.values_mut().filter(|peer| is_wanted(peer)) {
+        for (node, peer) in state.peers.iter_mut().filter(|(_, peer)| is_wanted(peer)) {
             let on_receipt =
                 if peer.is_responsive(self.context.clock.monotonic(), self.settings.peer_wait) {
                     let (sender, receiver) = oneshot::channel();
                     awaited.push(receiver);
-                    OnReceipt::Send(sender)
+                    let span = trace.filter(|it| it.admit_part()).map(|scope| {
+                        let name = self
+                            .context
+                            .map
+                            .names
+                            .of(&self.context.view.borrow(), *node);
+                        let mut span = scope.child("peer.publish", SpanKind::Client);
+                        span.note([KeyValue::new("shard_cache.peer.name", name)]);
+                        span
+                    });
+                    OnReceipt::Send(sender, span)
                 } else {
                     OnReceipt::Ignore
                 };

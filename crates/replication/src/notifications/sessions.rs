@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     key::Database,
+    telemetry::traces::KeyValue,
     transport::LinkState,
     version::{Stamp, Version},
 };
@@ -253,7 +254,14 @@ impl Notifications {
         let is_current = peer.session == call.session;
         for (on_receipt, receipt) in call.on_receipts.into_iter().zip(response.receipts) {
             match on_receipt {
-                OnReceipt::Send(waiter) => drop(waiter.send(receipt)),
+                OnReceipt::Send(waiter, span) => {
+                    if let Some(mut span) = span {
+                        let subscribers = i64::try_from(receipt.subscribers).unwrap_or(i64::MAX);
+                        span.note([KeyValue::new("shard_cache.subscribers", subscribers)]);
+                        span.succeed();
+                    }
+                    drop(waiter.send(receipt));
+                }
                 OnReceipt::ConfirmWatch(key, number) if is_current && receipt.watching => {
                     state
                         .keys

@@ -117,7 +117,7 @@ impl<'a> Attempt<'a> {
             requests,
             group,
             plan,
-            transaction: coordinator.begin_transaction(options),
+            transaction: coordinator.begin_transaction(options, requests.trace.clone()),
             per_key: (!coordinator.supports_transactions()).then(|| coordinator.leases()),
             tracked: Vec::new(),
         }

@@ -223,7 +223,9 @@ impl Served {
                 .coordinator
                 .supports_transactions();
             let group = queues.take(id, if is_atomic { MEMBERS_MAX } else { 1 });
-            let Some(requests) = group.first().map(|it| it.requests.clone()) else {
+            // The shared rounds appear in the first trace.
+            let sampled = group.iter().find(|it| it.requests.trace.is_some());
+            let Some(requests) = sampled.or(group.first()).map(|it| it.requests.clone()) else {
                 continue;
             };
             match requests

@@ -11,13 +11,12 @@ use super::{
 };
 use crate::{
     coordinator::{CommandResult, Coordinator, Turn, transaction::TransactionOptions},
-    frontend::ApiError,
     resp::{
         execute::requests::{Requests, refused},
         push::pubsub,
         wire::{fault::Fault, reply::Reply},
     },
-    telemetry::{Api, Op},
+    telemetry::Op,
 };
 
 /// A node retries a transaction whose keys other clients keep changing for this long, and at least `ATTEMPTS_MIN` times. The
@@ -39,7 +38,6 @@ const STARVING_ATTEMPTS: u32 = 4;
 impl Requests {
     /// Executes a transaction that needs the values of several keys at once.
     pub(super) async fn transact_on_several_keys(&self, transaction: Transaction) -> Reply {
-        let guard = &self.route.guard;
         let mut unknown_scripts = Vec::new();
         for (place, item) in transaction.items.iter().enumerate() {
             if let Item::Script(script) = item
@@ -60,7 +58,7 @@ impl Requests {
             Some(results) => results,
             None => self.queue_transaction(member).await,
         };
-        pubsub::execute_all(guard, messages).await;
+        pubsub::execute_all(self, messages).await;
         reply
     }
 
@@ -157,7 +155,7 @@ impl Requests {
         };
         let mut outcome = Err(Unfinished::Conflict);
         {
-            let mut work = pin!(async {
+            let work = pin!(async {
                 let (_turn, attempt) = (turn, Attempt::new(self, group, plan, options));
                 match Box::pin(attempt.execute()).await {
                     Err(Unfinished::Refused(refusal)) => return Err(refusal),
@@ -165,21 +163,7 @@ impl Requests {
                 }
                 Ok(CommandResult::default())
             });
-            let mut span = guard.begin_command_span(op);
-            loop {
-                match guard
-                    .execute(Api::Resp, op, began.arrived, span.take(), work.as_mut())
-                    .await
-                {
-                    Ok(_) => break,
-                    Err(ApiError::Overloaded(overloaded))
-                        if guard.clock.monotonic() + overloaded.pushback() < deadline =>
-                    {
-                        guard.clock.sleep(overloaded.pushback()).await;
-                    }
-                    Err(refusal) => return Err(refusal.into()),
-                }
-            }
+            began.execute(op, deadline, work).await?;
         }
         outcome
     }

@@ -7,7 +7,6 @@ use crate::{
     coordinator::{
         Attempt, PROMPT_RECORD, Placement, RequestOptions, Unavailable,
         quorum::{Newest, OnNewer, WriteOutcome},
-        recorder::Recorder,
         rounds::{LEASE_PAUSE, PrepareResult, Tries},
     },
     intent::{Intent, Outcome, Outline, TransactionId},
@@ -110,9 +109,10 @@ impl Transaction<'_> {
         wanted: Projection,
     ) -> Result<Answer, Setback> {
         let (coordinator, options) = (self.coordinator, self.round_options());
-        let (recorder, lease) = (Recorder::off(coordinator), self.lease_of(round));
+        let lease = self.lease_of(round);
         let not_sent = |unavailable: Unavailable| Setback::Failed(unavailable.into());
         for attempts in 1.. {
+            let recorder = self.round_recorder();
             let placement = coordinator.placement(key).map_err(not_sent)?;
             let requirement = coordinator.prepare_requirement(&placement);
             (coordinator
@@ -190,7 +190,7 @@ impl Transaction<'_> {
         if !answer.has_value() || answer.record().is_some() {
             return Ok(());
         }
-        let (recorder, lease) = (Recorder::off(self.coordinator), self.lease_of(answer.round));
+        let (recorder, lease) = (self.round_recorder(), self.lease_of(answer.round));
         let attempt = Attempt {
             ballot: Some(&answer.ballot).filter(|_| answer.round != Round::Lease),
             lease: lease.as_ref(),
@@ -212,6 +212,7 @@ impl Transaction<'_> {
             &[&Update::KEEP],
             self.round_options(),
             how,
+            self.trace.as_ref(),
         ))
         .await
         {
@@ -231,7 +232,7 @@ impl Transaction<'_> {
         record: &Record,
         base: Option<&Record>,
     ) -> Result<(), Setback> {
-        let recorder = Recorder::off(self.coordinator);
+        let recorder = self.round_recorder();
         let attempt = Attempt::new(&promise.placement, key, self.round_options(), &recorder);
         let patch = base.and_then(|base| self.coordinator.patch(attempt, base, record));
         self.accept_as(key, promise, record, patch).await
@@ -247,7 +248,7 @@ impl Transaction<'_> {
         substitute: Option<Arc<Substitute>>,
     ) -> Result<(), Setback> {
         let (coordinator, options) = (self.coordinator, self.round_options());
-        let recorder = Recorder::off(coordinator);
+        let recorder = self.round_recorder();
         let attempt = Attempt {
             substitute: substitute.as_ref(),
             ..Attempt::new(&promise.placement, key, options, &recorder)

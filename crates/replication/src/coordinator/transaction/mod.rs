@@ -13,17 +13,18 @@ mod key_rounds;
 mod local;
 mod read;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 
 use self::key_rounds::Promise;
 use crate::{
-    coordinator::{Coordinator, Degrade, Hit, RequestError, RequestOptions},
+    coordinator::{Coordinator, Degrade, Hit, RequestError, RequestOptions, recorder::Recorder},
     intent::Content,
     key::Key,
     operation::Lease,
     store::{Holder, Record},
+    telemetry::traces::SpanScope,
     update::{NotUpdated, UpdateError},
     version::Version,
     workers::yield_to_ready_tasks,
@@ -165,6 +166,8 @@ pub struct Transaction<'a> {
     coordinator: &'a Coordinator,
     options: TransactionOptions,
     lease: Lease,
+    /// The parent of the spans of the rounds, if the transaction is sampled.
+    trace: Option<Arc<SpanScope>>,
     /// The keys whose leases may not have ended.
     leased: Vec<Key>,
     /// Whether owners have rejected an intent for lack of memory.
@@ -177,7 +180,11 @@ impl Coordinator {
     /// Begins an attempt. Unless all members [support transactions](Self::supports_transactions), it may only read without
     /// leases.
     #[must_use]
-    pub fn begin_transaction(&self, options: TransactionOptions) -> Transaction<'_> {
+    pub fn begin_transaction(
+        &self,
+        options: TransactionOptions,
+        trace: Option<Arc<SpanScope>>,
+    ) -> Transaction<'_> {
         let holder = Holder {
             id: self.next_version(),
             millis: LEASE_MILLIS << options.conflicts.min(LEASE_DOUBLINGS_MAX),
@@ -189,6 +196,7 @@ impl Coordinator {
                 holder,
                 is_released: false,
             },
+            trace,
             leased: Vec::new(),
             is_out_of_memory: false,
             rewritten: Vec::new(),
@@ -201,6 +209,10 @@ impl Transaction<'_> {
         for key in self.leased.drain(..) {
             self.coordinator.release(&key, self.lease);
         }
+    }
+
+    fn round_recorder(&self) -> Recorder<'_> {
+        Recorder::of_round(self.coordinator, self.trace.as_ref())
     }
 
     /// The options of a round that begins now.

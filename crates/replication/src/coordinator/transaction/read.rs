@@ -108,7 +108,7 @@ impl Transaction<'_> {
             degrade: self.options.degrade,
             ..self.round_options()
         };
-        let recorder = Recorder::off(self.coordinator);
+        let recorder = self.round_recorder();
         match self.coordinator.read(key, plan, options, &recorder).await {
             Ok(done) => Ok(done),
             Err(error) if error == UNSETTLED => Err(Setback::Conflict),

@@ -84,6 +84,12 @@ impl Tracer {
         })))
     }
 
+    /// Whether any request can be sampled.
+    #[inline]
+    pub const fn is_on(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Begins the server span of a client request. `None` if the request is not sampled. `state` returns the
     /// `tracestate` of the request, and is only called for sampled requests.
     pub fn begin_request(

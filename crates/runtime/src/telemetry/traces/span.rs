@@ -1,6 +1,13 @@
 //! Spans in progress, and the scopes in which their children are created.
 
-use std::{borrow::Cow, str::FromStr as _, sync::Arc};
+use std::{
+    borrow::Cow,
+    str::FromStr as _,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
+};
 
 use opentelemetry::{
     Context, KeyValue, SpanId, TraceFlags, TraceId,
@@ -13,12 +20,17 @@ use crate::{clock::Monotonic, trace::TraceParent};
 
 /// The `error.type` of a span that was dropped without an outcome.
 const CANCELLED: &str = "cancelled";
+/// Maximum number of parts of a span's work that get spans of their own, such as the reads of an MGET or the rounds of a
+/// transaction. The attribute `shard_cache.parts_omitted` counts the others.
+const PARTS_MAX: u32 = 64;
 
 /// The trace context of a span, together with the state of the tracer. Used to create child spans, and to add the
 /// span's ids to log lines.
 pub struct SpanScope {
     recorder: Arc<Recorder>,
     own: TraceParent,
+    /// Number of calls of [`Self::admit_part`].
+    parts: AtomicU32,
 }
 
 /// A finished span whose times the caller has recorded.
@@ -57,7 +69,16 @@ pub struct Span {
 
 impl SpanScope {
     pub(super) const fn new(recorder: Arc<Recorder>, own: TraceParent) -> Self {
-        Self { recorder, own }
+        Self {
+            recorder,
+            own,
+            parts: AtomicU32::new(0),
+        }
+    }
+
+    /// Counts a part of the span's work. Returns whether the part may create spans.
+    pub fn admit_part(&self) -> bool {
+        self.parts.fetch_add(1, Ordering::Relaxed) < PARTS_MAX
     }
 
     /// Begins a child span in the same node.
@@ -237,6 +258,11 @@ impl Span {
 
 impl Drop for Span {
     fn drop(&mut self) {
+        let parts = self.scope.parts.load(Ordering::Relaxed);
+        if parts > PARTS_MAX {
+            let omitted = i64::from(parts - PARTS_MAX);
+            self.note([KeyValue::new("shard_cache.parts_omitted", omitted)]);
+        }
         let finished = FinishedSpan {
             span_id: self.scope.own.span_id,
             name: self.name,
