@@ -56,7 +56,7 @@ use super::{
 };
 use crate::{
     clock::Monotonic,
-    coordinator::{BATCH_SETS_MAX, Set},
+    coordinator::{BATCH_KEYS_MAX, Set},
     frontend::{
         Reservation,
         idle::Entry,
@@ -505,7 +505,7 @@ impl Connection {
         {
             return false;
         }
-        let most = self.window.available().min(BATCH_SETS_MAX);
+        let most = self.window.available().min(BATCH_KEYS_MAX);
         for next in self.pending.iter().take(most) {
             if next.span.is_some()
                 || !self.window.admits(next.step.access_set())

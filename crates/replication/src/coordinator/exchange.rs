@@ -21,7 +21,7 @@ use crate::{
 /// byte. It holds the owner's index in the configuration. In a batch, its remaining bits hold the index of the Set.
 const POSITION_BITS: u32 = 3;
 /// Maximum number of Sets in a batch. More would not fit into the position byte of a token.
-pub const BATCH_SETS_MAX: usize = 1 << (u8::BITS - POSITION_BITS);
+pub const BATCH_KEYS_MAX: usize = 1 << (u8::BITS - POSITION_BITS);
 
 /// The operations of one attempt and the owners' replies to them.
 #[derive(Debug)]
@@ -263,6 +263,6 @@ impl BatchExchange {
 
 /// The position byte of a token in a batch. It combines the index of the write with the position of the owner.
 pub(super) fn batch_position(write: usize, position: u8) -> u8 {
-    // `write` is less than BATCH_SETS_MAX, so the result fits into a byte.
+    // `write` is less than BATCH_KEYS_MAX, so the result fits into a byte.
     u8::try_from(write << POSITION_BITS).unwrap_or(u8::MAX) | position
 }

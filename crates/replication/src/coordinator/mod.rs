@@ -64,7 +64,7 @@ use shard_cache_membership::{identity::NodeId, view::View};
 use tokio::sync::{Semaphore, watch};
 
 pub use batch::Set;
-pub use exchange::BATCH_SETS_MAX;
+pub use exchange::BATCH_KEYS_MAX;
 pub use explanation::Explanation;
 pub use hot_keys::HotKey;
 pub use in_flight::InFlightRequests;

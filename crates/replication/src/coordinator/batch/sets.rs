@@ -12,7 +12,7 @@ use crate::{
     coordinator::{
         Coordinator,
         exchange::{
-            BATCH_SETS_MAX, BatchExchange, Exchange, Hinting, WriteExchange, batch_position,
+            BATCH_KEYS_MAX, BatchExchange, Exchange, Hinting, WriteExchange, batch_position,
         },
         in_flight::ExchangeHandle,
         pending::{Schedule, WakeReason},
@@ -105,7 +105,7 @@ impl Coordinator {
         arrived.as_millis() >= u128::from(self.batching_paused_until_millis.load(Ordering::Relaxed))
     }
 
-    /// Executes at most [`BATCH_SETS_MAX`] Sets of different keys. Returns their results in order. If the future is
+    /// Executes at most [`BATCH_KEYS_MAX`] Sets of different keys. Returns their results in order. If the future is
     /// dropped, any of them may still be applied.
     pub async fn set_batch(
         &self,
@@ -113,7 +113,7 @@ impl Coordinator {
         options: RequestOptions,
     ) -> Vec<Result<CommandResult, RequestError>> {
         debug_assert!(
-            sets.len() <= BATCH_SETS_MAX,
+            sets.len() <= BATCH_KEYS_MAX,
             "more Sets than a token can number"
         );
         for set in &sets {
