@@ -61,6 +61,11 @@ impl ClientRequest {
             back: Duration::from_micros(100),
         }
     }
+
+    /// Whether a read is part of a batch. The workload draws `there` at random, so this holds for half of its reads.
+    pub(crate) const fn is_batched(&self) -> bool {
+        self.there.subsec_micros() % 2 == 1
+    }
 }
 
 /// Format of a key's values.

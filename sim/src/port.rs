@@ -91,7 +91,10 @@ async fn get(api: &CacheApi, ask: &ClientRequest) -> Result<RecordedResponse, St
         degrade: ask.degrade == Degrade::Accept,
         explain: false,
     };
-    let response: pb::GetResponse = call(api, ask, &request).await?;
+    let response: pb::GetResponse = match ask.is_batched() {
+        true => call_in_batch(api, ask, request).await?,
+        false => call(api, ask, &request).await?,
+    };
     let found = response.data.map(|data| match data {
         pb::get_response::Data::Value(text) => text.into(),
         pb::get_response::Data::ValueBytes(bytes) => bytes,
@@ -225,11 +228,40 @@ where
     R: From<M::Response> + Message + Default,
 {
     let request = M::decode(Bytes::from(request.encode_to_vec())).map_err(malformed)?;
+    let response = R::from(api.execute(&metadata(ask)?, request).await?);
+    R::decode(Bytes::from(response.encode_to_vec())).map_err(malformed)
+}
+
+/// Reads a key with `GetMany`, between two keys that no client writes.
+async fn call_in_batch(
+    api: &CacheApi,
+    ask: &ClientRequest,
+    request: pb::GetRequest,
+) -> Result<pb::GetResponse, Status> {
+    use pb::get_result::Result::{Failure, Response};
+
+    let request = pb::GetManyRequest {
+        keys: vec![
+            format!("before-{}", ask.key),
+            request.key,
+            format!("after-{}", ask.key),
+        ],
+        consistency: request.consistency,
+        degrade: request.degrade,
+    };
+    let results = api.get_many(&metadata(ask)?, request).await?.results;
+    match results.into_iter().nth(1).and_then(|it| it.result) {
+        Some(Response(response)) => Ok(response),
+        Some(Failure(failure)) => Err(Status::new(failure.code.into(), failure.message)),
+        None => Err(malformed("the response has too few results")),
+    }
+}
+
+fn metadata(ask: &ClientRequest) -> Result<MetadataMap, Status> {
     let timeout = format!("{}u", ask.budget.as_micros());
     let mut metadata = MetadataMap::new();
     metadata.insert("grpc-timeout", timeout.parse().map_err(malformed)?);
-    let response = R::from(api.execute(&metadata, request).await?);
-    R::decode(Bytes::from(response.encode_to_vec())).map_err(malformed)
+    Ok(metadata)
 }
 
 /// The outcome that a client can infer from an error status: failed, or unknown.

@@ -2,13 +2,14 @@
 //!
 //! Every request is measured from its arrival to its end, including requests that the client cancels.
 
+mod batches;
+mod inline;
 mod logged;
-mod pipelined;
 mod refusals;
 mod traced;
 mod value_sizes;
 
-pub(crate) use pipelined::InlineRequests;
+pub(crate) use inline::InlineRequests;
 pub use refusals::Refusals;
 pub(crate) use traced::within_span;
 
@@ -26,7 +27,6 @@ use crate::{
         traces::{Span, Tracer},
     },
     wal::Wal,
-    workers::yield_to_ready_tasks,
 };
 
 use super::{
@@ -95,9 +95,7 @@ impl RequestGuard {
         let work = within_span(recorder.span.as_deref(), work);
         let (mut outcome, needed) = logged::run(&self.wal, op, work).await;
         if !self.wal.is_written(needed) {
-            // The other requests of this thread append first, so that they share one write.
-            yield_to_ready_tasks().await;
-            outcome = self.wal.write(outcome).into_inner();
+            self.write_log().await;
         }
         if self.wal.is_behind()
             && outcome.is_ok()
@@ -160,7 +158,7 @@ impl RequestGuard {
     }
 
     /// The options of a request for which the client has set none.
-    fn default_options(&self, arrived: Monotonic) -> Result<RequestOptions, ApiError> {
+    pub(crate) fn default_options(&self, arrived: Monotonic) -> Result<RequestOptions, ApiError> {
         Ok(RequestOptions {
             consistency: Consistency::Quorum,
             degrade: self.limits.degrade,
@@ -258,6 +256,12 @@ impl<'a> Recorder<'a> {
     /// Records the failure of one of several requests.
     fn fail_one(&mut self, code: Code) {
         self.finish(1, code);
+        self.count -= 1;
+    }
+
+    /// Leaves out one of several requests. It will be executed and recorded on its own.
+    fn withdraw_one(&mut self) {
+        self.guard.metrics.requests_in_flight.get(self.api).dec();
         self.count -= 1;
     }
 

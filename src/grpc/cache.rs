@@ -35,7 +35,7 @@ use crate::{
     },
     security::Access,
     store::Form,
-    telemetry::{Api, Op},
+    telemetry::{Api, Op, traces::Span},
 };
 
 #[derive(Clone)]
@@ -89,28 +89,47 @@ impl CacheApi {
     }
 
     /// Executes a request on one key before its deadline.
-    pub(super) async fn execute_for<M: KeyMessage>(
+    pub(super) fn execute_for<M: KeyMessage>(
         &self,
         metadata: &MetadataMap,
         arrived: Monotonic,
         deadline: Result<Monotonic, ApiError>,
         message: M,
+    ) -> impl Future<Output = Result<M::Response, ExplainedError>> {
+        let span = self.guard.begin_span(M::METHOD, M::OP, metadata.as_ref());
+        self.execute_request::<M>(span, arrived, move || {
+            self.request_of(message, arrived, deadline?)
+        })
+    }
+
+    /// Validates a message, and checks the client's permission for its key.
+    fn request_of<M: KeyMessage>(
+        &self,
+        message: M,
+        arrived: Monotonic,
+        deadline: Monotonic,
+    ) -> Result<Request, ApiError> {
+        let request = message.request(Window { arrived, deadline }, &self.guard.limits)?;
+        self.guard.check_key(&self.access, M::OP, &request.key)?;
+        Ok(request)
+    }
+
+    /// Executes a request. Calls `request` only if the node admits it.
+    async fn execute_request<M: KeyMessage>(
+        &self,
+        span: Option<Box<Span>>,
+        arrived: Monotonic,
+        request: impl FnOnce() -> Result<Request, ApiError>,
     ) -> Result<M::Response, ExplainedError> {
-        let Self { guard, access } = self;
-        let span = guard.begin_span(M::METHOD, M::OP, metadata.as_ref());
+        let guard = &self.guard;
         let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
         let mut explanation = None;
         let explanation_out = &mut explanation;
         let result = {
             let work = pin!(async move {
-                let execution = guard.coordinate({
-                    let window = Window {
-                        arrived,
-                        deadline: deadline?,
-                    };
-                    let request = message.request(window, &guard.limits)?;
-                    guard.check_key(access, M::OP, &request.key)?;
-                    Request { trace, ..request }
+                let execution = guard.coordinate(Request {
+                    trace,
+                    ..request()?
                 });
                 let outcome = execution.await;
                 *explanation_out = outcome.explain;
@@ -163,6 +182,18 @@ impl CacheApi {
             }
             Ok(answer?)
         }
+    }
+
+    /// Executes `GetMany`.
+    ///
+    /// # Errors
+    /// The call as a whole is invalid. The response has the errors of single keys.
+    pub async fn get_many(
+        &self,
+        metadata: &MetadataMap,
+        request: pb::GetManyRequest,
+    ) -> Result<pb::GetManyResponse, Status> {
+        Ok(batch::get(self, metadata, request).await?)
     }
 }
 
@@ -294,8 +325,7 @@ impl CacheApi {
                 // `with_room` reserves memory for the response in the transit budget (the memory limit for large
                 // requests and responses).
                 let caller = Arc::clone(&call.caller);
-                let answer =
-                    |request| async move { Ok(batch::get(self, metadata, request).await?) };
+                let answer = |request| self.get_many(metadata, request);
                 let answer = match call.messages(batch).single().await {
                     Ok(received) => {
                         with_room(&caller, received, Message::encoded_len, answer).await

@@ -3,7 +3,7 @@
 use std::{future::poll_fn, pin::Pin, task::Poll};
 
 use super::RequestGuard;
-use crate::{coordinator::RequestError, telemetry::Op, wal::Wal};
+use crate::{coordinator::RequestError, telemetry::Op, wal::Wal, workers::yield_to_ready_tasks};
 
 /// Runs a request. Also returns the appended bytes of the log on which its reply depends.
 ///
@@ -30,6 +30,12 @@ pub(super) fn run<'a, T>(
 }
 
 impl RequestGuard {
+    /// Writes all that has been appended. The other requests of this thread append first, so that they share one write.
+    pub(super) async fn write_log(&self) {
+        yield_to_ready_tasks().await;
+        self.wal.write(()).into_inner();
+    }
+
     /// Waits until `needed` appended bytes are synced, if the reply to this operation requires it. Fails after the request
     /// timeout.
     pub(super) async fn await_disk(&self, op: Op, needed: u64) -> Result<(), RequestError> {

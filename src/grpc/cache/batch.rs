@@ -3,7 +3,7 @@
 //! Admission control, the coordinator and the metrics treat each item as a request of its own, with its own result. All
 //! items have the deadline of the call. The items are executed in groups of up to [`CONCURRENT_ITEMS`], in the order of
 //! the batch. The coordinator queues the operations for all items of a group before it sends any of them, so that each
-//! owner receives its part of the group in one message.
+//! owner receives its part of the group in one message. Reads also share admission and exchanges.
 //!
 //! The size of a group limits the memory that a call uses, and the time for which it delays other requests on its
 //! thread. If a batch writes a key more than once, the last item wins.
@@ -14,7 +14,11 @@ use shard_cache_proto::cache as pb;
 use tonic::metadata::MetadataMap;
 
 use super::{CacheApi, KeyMessage};
-use crate::frontend::{ApiError, Invalid, Limits};
+use crate::{
+    clock::Monotonic,
+    frontend::{ApiError, Invalid, Limits, convert},
+    telemetry::{Api, Op},
+};
 
 /// Maximum number of items of a batch that are executed concurrently.
 const CONCURRENT_ITEMS: usize = 64;
@@ -39,16 +43,16 @@ pub(super) async fn get(
             results.extend(keys.by_ref().map(|_| Failure(response_full(max))));
             break;
         }
-        let some = keys.by_ref().take(CONCURRENT_ITEMS).map(|key| {
-            let one = pb::GetRequest {
+        let some = keys
+            .by_ref()
+            .take(CONCURRENT_ITEMS)
+            .map(|key| pb::GetRequest {
                 key,
                 consistency,
                 degrade,
                 explain: false,
-            };
-            api.execute_for(metadata, api.now(), Ok(deadline), one)
-        });
-        for answer in join_all(some).await {
+            });
+        for answer in execute_group(api, metadata, deadline, some).await {
             let answer = answer.map(pb::GetResponse::from);
             let bytes = answer.as_ref().map_or(0, pb::GetResponse::encoded_len);
             results.push(match answer {
@@ -60,7 +64,7 @@ pub(super) async fn get(
                     size += bytes;
                     Response(response)
                 }
-                Err(refused) => Failure(refused.error.into()),
+                Err(error) => Failure(error.into()),
             });
         }
     }
@@ -159,11 +163,57 @@ async fn each<M: KeyMessage, R>(
     let mut results = Vec::with_capacity(messages.len());
     while messages.len() > 0 {
         let some = messages.by_ref().take(CONCURRENT_ITEMS);
-        let some = some.map(|one| api.execute_for(metadata, api.now(), Ok(deadline), one));
-        let answers = join_all(some).await.into_iter();
-        results.extend(answers.map(|it| result(it.map_err(|refused| refused.error.into()))));
+        let answers = execute_group(api, metadata, deadline, some).await;
+        results.extend(answers.into_iter().map(|it| result(it.map_err(Into::into))));
     }
     Ok(results)
+}
+
+/// Executes items concurrently, and returns their results in order. Reads form batches, unless they are sampled for tracing.
+async fn execute_group<M: KeyMessage>(
+    api: &CacheApi,
+    metadata: &MetadataMap,
+    deadline: Monotonic,
+    messages: impl Iterator<Item = M>,
+) -> Vec<Result<M::Response, ApiError>> {
+    let (guard, arrived) = (api.guard(), api.now());
+    let items = Vec::from_iter(messages.map(|message| {
+        let span = guard.begin_span(M::METHOD, M::OP, metadata.as_ref());
+        let request = api.request_of(message, arrived, deadline);
+        let is_batched = matches!(M::OP, Op::Get | Op::Exists) && span.is_none() && request.is_ok();
+        (span, request, is_batched)
+    }));
+    let batched = items
+        .iter()
+        .filter(|it| it.2)
+        .filter_map(|it| it.1.as_ref().ok());
+    let keys = Vec::from_iter(batched.clone().map(|request| request.key.clone()));
+    // All items have the same options.
+    let options = batched.map(|request| request.options).next();
+    let results = match options {
+        Some(options) => guard.read_batches((Api::Grpc, M::OP), &keys, options).await,
+        None => Vec::new(),
+    };
+    let (mut results, mut singles) = (results.into_iter(), Vec::new());
+    let answers = Vec::from_iter(items.into_iter().map(|(span, request, is_batched)| {
+        let Some(result) = is_batched.then(|| results.next()?).flatten() else {
+            singles.push(api.execute_request::<M>(span, arrived, || request));
+            return None;
+        };
+        Some(result.map_err(ApiError::from).and_then(|done| {
+            (done.hit.iter())
+                .try_for_each(|it| convert::check_readable(&it.value, &guard.limits))?;
+            Ok(M::response(done, None))
+        }))
+    }));
+    let mut singles = join_all(singles)
+        .await
+        .into_iter()
+        .map(|it| it.map_err(|refused| refused.error));
+    answers
+        .into_iter()
+        .filter_map(|it| it.or_else(|| singles.next()))
+        .collect()
 }
 
 fn check(limits: &Limits, count: usize, size: usize) -> Result<(), Invalid> {

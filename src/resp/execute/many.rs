@@ -1,7 +1,7 @@
 //! Commands on several keys: MGET, MSET, DEL and EXISTS.
 //!
-//! MSET and DEL are transactions, unless `server.resp.isolation` is `per_key`. Otherwise each key is a separate request. The
-//! requests are executed in groups of `CONCURRENT_MAX`, one group after the other. Each group has its own deadline. If a
+//! MSET and DEL are transactions, unless `server.resp.isolation` is `per_key`. Otherwise each key is a separate request, and
+//! reads form batches. The requests are executed in groups of `CONCURRENT_MAX`, one group after the other. Each group has its own deadline. If a
 //! transaction may have run between the reads of an MGET or EXISTS, the node checks their versions again.
 
 use std::{collections::HashMap, time::Duration};
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     config::Isolation,
-    coordinator::{Command, CommandResult, Degrade, Detail, Ttl},
+    coordinator::{Command, CommandResult, Degrade, Detail, RequestOptions, Ttl},
     frontend::ApiError,
     key::{Database, Key},
     resp::{
@@ -25,7 +25,7 @@ use crate::{
         },
         wire::reply::{OK, Reply, RestOfValues},
     },
-    telemetry::Op,
+    telemetry::{Api, Op},
     version::Version,
 };
 
@@ -194,17 +194,21 @@ impl Requests {
             .iter()
             .zip(snapshot.states)
             .filter_map(|(item, state)| match item {
-                Item::Plain(key, ..) => Some((key, state)),
+                Item::Plain(key, ..) => Some((key.clone(), state)),
                 _ => None,
             });
-        let read: Vec<(&Key, _)> = read.collect();
+        let (read, states): (Vec<Key>, Vec<_>) = read.unzip();
         let mut is_unchanged = true;
-        for some in read.chunks(CONCURRENT_MAX) {
+        for (keys, states) in read
+            .chunks(CONCURRENT_MAX)
+            .zip(states.chunks(CONCURRENT_MAX))
+        {
             let deadline = self.next_turn().deadline(Op::Get).ok()?;
-            let checks = some
-                .iter()
-                .map(|(key, state)| guard.coordinator.is_unchanged(key, *state, deadline));
-            is_unchanged = is_unchanged && !join_all(checks).await.contains(&false);
+            is_unchanged = is_unchanged
+                && guard
+                    .coordinator
+                    .are_unchanged(keys, states, deadline)
+                    .await;
         }
         if is_unchanged {
             return None;
@@ -224,22 +228,33 @@ impl Requests {
 
     async fn count_existing(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
         let detail = self.detail_for(names.len());
-        let commands = names.iter().map(|name| (name.clone(), Command::Exists));
-        let outcomes = self.each(database, commands, detail).await;
-        if detail == Detail::WithTransactions && outcomes.iter().all(Result::is_ok) {
-            let mut snapshot = Snapshot::default();
-            outcomes
-                .iter()
-                .flatten()
-                .for_each(|done| snapshot.add(done));
-            if let Some(reply) = self
-                .correct((database, Keys::Exist(names)), snapshot, caller)
+        let mut snapshot = Snapshot::default();
+        for some in names.chunks(CONCURRENT_MAX) {
+            for outcome in self
+                .next_turn()
+                .read_each(database, some, (Command::Exists, detail))
                 .await
             {
-                return reply;
+                match outcome {
+                    Ok(done) => snapshot.add(&done),
+                    Err(refusal) => return refused(&refusal),
+                }
             }
         }
-        found(outcomes)
+        let count = Reply::count(
+            snapshot
+                .states
+                .iter()
+                .filter(|(_, has_value)| *has_value)
+                .count(),
+        );
+        match detail {
+            Detail::WithTransactions => self
+                .correct((database, Keys::Exist(names)), snapshot, caller)
+                .await
+                .unwrap_or(count),
+            _ => count,
+        }
     }
 
     /// Returns the values. If one request fails, returns only its error, because clients would take an error in the
@@ -295,13 +310,17 @@ impl Requests {
         (detail, snapshot): (Detail, &mut Snapshot),
     ) -> Result<Vec<Reply>, ApiError> {
         let Route { guard, transit, .. } = &*self.route;
-        let (mut values, mut bytes) = (Vec::new(), 0);
+        let (mut values, mut bytes) = (Vec::with_capacity(names.len().min(CONCURRENT_MAX)), 0);
+        snapshot.states.reserve(values.capacity());
         for some in names.chunks(CONCURRENT_MAX) {
             if bytes > guard.limits.max_batch_bytes {
                 break;
             }
-            let some = some.iter().map(|name| (name.clone(), Command::Get));
-            for outcome in self.next_turn().each(database, some, detail).await {
+            for outcome in self
+                .next_turn()
+                .read_each(database, some, (Command::Get, detail))
+                .await
+            {
                 let done = outcome?;
                 snapshot.add(&done);
                 let value = value_or_null(Form::Value.reply(done));
@@ -329,6 +348,47 @@ impl Requests {
             Ok(_) => OK,
             Err(reply) => reply,
         }
+    }
+
+    /// Executes a Get or an Exists for at most `CONCURRENT_MAX` keys, and returns the results in the same order.
+    async fn read_each(
+        &self,
+        database: Database,
+        names: &[Bytes],
+        (command, detail): (Command, Detail),
+    ) -> Vec<Outcome> {
+        let Route { guard, tracked, .. } = &*self.route;
+        let mut keys = Vec::with_capacity(names.len());
+        keys.extend(
+            names
+                .iter()
+                .map_while(|name| key_of(&guard.limits, database, name.clone()).ok()),
+        );
+        let may_batch = keys.len() == names.len() && tracked.is_none() && self.trace.is_none();
+        let (true, Ok(options)) = (may_batch, guard.default_options(self.arrived)) else {
+            let commands = names.iter().map(|name| (name.clone(), command.clone()));
+            return Box::pin(self.each(database, commands, detail)).await;
+        };
+        let options = RequestOptions { detail, ..options };
+        let results = guard
+            .read_batches((Api::Resp, command.op()), &keys, options)
+            .await;
+        if results.iter().all(Option::is_some) {
+            return results
+                .into_iter()
+                .map_while(|it| Some(it?.map_err(Into::into)))
+                .collect();
+        }
+        let outcomes = keys.into_iter().zip(results).map(|(key, result)| {
+            let command = command.clone();
+            async move {
+                match result {
+                    Some(result) => Ok(result?),
+                    None => self.ask_for((key, command), detail).await,
+                }
+            }
+        });
+        join_all(outcomes).await
     }
 
     /// Executes a request for each key, and returns the results in the same order.
@@ -388,7 +448,7 @@ fn deduplicate<T>(given: impl Iterator<Item = (Bytes, T)>) -> Vec<(Bytes, T)> {
     all
 }
 
-/// Returns the number of keys that have a value (EXISTS), or had one before they were deleted (DEL).
+/// Returns the number of keys that had a value before they were deleted.
 fn found(outcomes: Vec<Outcome>) -> Reply {
     match merge(outcomes) {
         Ok(done) => Reply::count(done.iter().filter(|done| done.found).count()),

@@ -5,8 +5,9 @@
 //! an owner has dropped ghosts, it only knows a *mark*, which is the highest version that it may have forgotten.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
-use super::{OWNERS_MAX, OwnerAnswer, OwnerReply, OwnerSet, QuorumRequirement};
+use super::{OwnerAnswer, OwnerReply, OwnerSet, QuorumRequirement};
 use crate::{
     operation::{Failure, ReadReply, RecordReply},
     ring::slot::Vote,
@@ -73,6 +74,17 @@ impl Newest {
     }
 }
 
+/// Among answers with the same version, a read prefers the later variants.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Ghost,
+    Version,
+    /// The version of a value that is known to be large.
+    LargeValue,
+    Record,
+    Gone,
+}
+
 /// The owners' answers to one read.
 #[derive(Clone, Debug)]
 pub struct ReadTally {
@@ -81,19 +93,24 @@ pub struct ReadTally {
     /// Owners that were asked only for the record's version, without its value.
     for_version: OwnerSet,
     stalled: OwnerSet,
-    replies: [Option<ReadReply>; OWNERS_MAX],
+    /// By position. The default replication factor needs no allocation.
+    replies: SmallVec<[Option<ReadReply>; 3]>,
 }
 
 impl ReadTally {
     /// Creates a tally in which no owner has been asked yet.
     #[must_use]
-    pub const fn new(requirement: QuorumRequirement) -> Self {
+    #[inline]
+    pub fn new(requirement: QuorumRequirement) -> Self {
         Self {
             requirement,
             queried: OwnerSet::NONE,
             for_version: OwnerSet::NONE,
             stalled: OwnerSet::NONE,
-            replies: [const { None }; OWNERS_MAX],
+            replies: match usize::from(requirement.owners) {
+                ..=3 => SmallVec::from_buf([None, None, None]),
+                owners => SmallVec::from_elem(None, owners),
+            },
         }
     }
 
@@ -216,77 +233,126 @@ impl ReadTally {
         self.answered() < self.requirement.required || !self.is_rule_met()
     }
 
+    #[must_use]
+    pub const fn requirement(&self) -> QuorumRequirement {
+        self.requirement
+    }
+
     /// The newest record among the answers so far.
     #[must_use]
     pub fn newest(&self) -> Newest {
-        let newest = self.newest_known();
-        match newest.version() {
-            Some(version) if self.is_unsure_about(version) => Newest::Unsure,
-            Some(_) | None => newest,
+        match self.newest_position() {
+            Ok(position) => self.newest_in(position, self.replies[usize::from(position)].clone()),
+            Err(newest) => newest,
         }
     }
 
-    /// Whether `newest`, the result of [`Self::newest`], is a miss although an owner that has not answered may have a value
-    /// that a later read returns.
+    /// Like [`Self::newest`], but moves the record instead of cloning it.
     #[must_use]
-    pub fn may_be_evicted(&self, newest: &Newest) -> bool {
-        match newest {
-            Newest::Value { .. } => false,
-            Newest::Ghost(_) | Newest::Unsure => self.requirement.owners > 1,
-            Newest::Nothing | Newest::Gone(_) => {
-                let mut replies = self.replies.iter().flatten();
-                self.requirement.owners > 1
-                    && replies.any(|reply| mark_of(reply) > newest.version())
+    pub fn into_newest(mut self) -> Newest {
+        match self.newest_position() {
+            Ok(position) => {
+                let reply = self.replies[usize::from(position)].take();
+                self.newest_in(position, reply)
             }
+            Err(newest) => newest,
         }
     }
 
-    fn newest_known(&self) -> Newest {
-        let mut newest = Newest::Nothing;
+    /// The version of [`Self::newest`].
+    #[must_use]
+    pub fn newest_version(&self) -> Option<Version> {
+        let (version, ..) = self.best_answer()?;
+        (!self.is_unsure_about(version)).then_some(version)
+    }
+
+    /// Whether [`Self::newest`] is a miss although an owner that has not answered may have a value that a later read
+    /// returns.
+    #[must_use]
+    pub fn may_be_evicted(&self) -> bool {
+        let has_mark_above = |version| {
+            self.replies
+                .iter()
+                .flatten()
+                .any(|it| mark_of(it) > version)
+        };
+        self.requirement.owners > 1
+            && match self.best_answer() {
+                None => has_mark_above(None),
+                Some((version, ..)) if self.is_unsure_about(version) => true,
+                Some((_, Rank::Ghost, _)) => true,
+                Some((version, Rank::Gone, _)) => has_mark_above(Some(version)),
+                Some((_, Rank::Version | Rank::LargeValue | Rank::Record, _)) => false,
+            }
+    }
+
+    /// The position of the answer with the newest record. If there is none that counts, the result of the read.
+    fn newest_position(&self) -> Result<u8, Newest> {
+        match self.best_answer() {
+            None => Err(Newest::Nothing),
+            Some((version, ..)) if self.is_unsure_about(version) => Err(Newest::Unsure),
+            Some((.., position)) => Ok(position),
+        }
+    }
+
+    /// The version, rank and position of the first answer with the highest version and rank.
+    fn best_answer(&self) -> Option<(Version, Rank, u8)> {
+        let mut best = None;
         for (position, reply) in (0u8..).zip(&self.replies) {
-            let candidate = match reply {
-                Some(ReadReply::Holds {
-                    held: RecordReply::Whole(record),
-                    ..
-                }) => Newest::Value {
-                    version: record.version,
-                    record: Some(record.clone()),
-                    holder: position,
-                    is_large: false,
-                    function_reply: None,
-                },
-                Some(ReadReply::Holds {
-                    held: RecordReply::Version(version),
-                    ..
-                }) => Newest::Value {
-                    version: *version,
-                    record: None,
-                    holder: position,
-                    is_large: !self.for_version.contains(position),
-                    function_reply: None,
-                },
-                Some(ReadReply::Holds {
-                    held: RecordReply::Evaluated(version, reply),
-                    ..
-                }) => Newest::Value {
-                    version: *version,
-                    record: None,
-                    holder: position,
-                    is_large: true,
-                    function_reply: Some(Box::new(reply.clone())),
+            let (version, rank) = match reply {
+                Some(ReadReply::Holds { held, .. }) => match held {
+                    RecordReply::Whole(record) => (record.version, Rank::Record),
+                    RecordReply::Version(version) if self.for_version.contains(position) => {
+                        (*version, Rank::Version)
+                    }
+                    RecordReply::Version(version) | RecordReply::Evaluated(version, _) => {
+                        (*version, Rank::LargeValue)
+                    }
                 },
                 Some(ReadReply::Miss { absence, .. }) => match absence {
-                    Absence::Gone(version) => Newest::Gone(*version),
-                    Absence::Ghost(version) => Newest::Ghost(*version),
+                    Absence::Gone(version) => (*version, Rank::Gone),
+                    Absence::Ghost(version) => (*version, Rank::Ghost),
                     Absence::Untraced | Absence::Unsure(_) => continue,
                 },
                 Some(ReadReply::Newer(_) | ReadReply::Failed(_)) | None => continue,
             };
-            if Self::is_preferred(&candidate, &newest) {
-                newest = candidate;
+            if best.is_none_or(|(newest, highest, _)| (version, rank) > (newest, highest)) {
+                best = Some((version, rank, position));
             }
         }
-        newest
+        best
+    }
+
+    /// What the answer of the owner at `holder` says about the key.
+    fn newest_in(&self, holder: u8, reply: Option<ReadReply>) -> Newest {
+        match reply {
+            Some(ReadReply::Holds { held, .. }) => {
+                let version = held.version();
+                let (record, is_large, function_reply) = match held {
+                    RecordReply::Whole(record) => (Some(record), false, None),
+                    RecordReply::Version(_) => (None, !self.for_version.contains(holder), None),
+                    RecordReply::Evaluated(_, reply) => (None, true, Some(Box::new(reply))),
+                };
+                Newest::Value {
+                    version,
+                    record,
+                    holder,
+                    is_large,
+                    function_reply,
+                }
+            }
+            Some(ReadReply::Miss {
+                absence: Absence::Gone(version),
+                ..
+            }) => Newest::Gone(version),
+            Some(ReadReply::Miss {
+                absence: Absence::Ghost(version),
+                ..
+            }) => Newest::Ghost(version),
+            Some(ReadReply::Miss { .. } | ReadReply::Newer(_) | ReadReply::Failed(_)) | None => {
+                Newest::Nothing
+            }
+        }
     }
 
     /// Whether an owner without a record of the key may have had a newer version than the other owners returned.
@@ -297,9 +363,8 @@ impl ReadTally {
             .flatten()
             .any(|it| mark_of(it).is_some())
             && self
-                .newest_known()
-                .version()
-                .is_some_and(|version| self.is_unsure_about(version))
+                .best_answer()
+                .is_some_and(|(version, ..)| self.is_unsure_about(version))
     }
 
     /// Whether `version`, the newest one that owners returned, may be outdated.
@@ -373,29 +438,6 @@ impl ReadTally {
             Some(ReadReply::Failed(failure)) => OwnerReply::bare((*failure).into()),
             None => OwnerReply::bare(OwnerAnswer::Pending),
         }
-    }
-
-    /// Whether `candidate` should replace `current` as the newest answer. The higher version wins. For equal versions,
-    /// the order of preference is: a deletion, a complete record, a version whose value is known to be large, any other
-    /// version, a ghost.
-    fn is_preferred(candidate: &Newest, current: &Newest) -> bool {
-        let rank = |newest: &Newest| {
-            let weight = match newest {
-                Newest::Nothing | Newest::Unsure => 0,
-                Newest::Ghost(_) => 1,
-                Newest::Value {
-                    record: None,
-                    is_large,
-                    ..
-                } => 2 + u8::from(*is_large),
-                Newest::Value {
-                    record: Some(_), ..
-                } => 4,
-                Newest::Gone(_) => 5,
-            };
-            (newest.version(), weight)
-        };
-        rank(candidate) > rank(current)
     }
 
     /// Returns four counts of owners: answered with a record or a miss, asked and not late yet, asked and late, and not

@@ -535,7 +535,7 @@ fn only_ghosts_and_marks_leave_a_miss_open_to_a_value_on_another_owner() {
         let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1]);
         tally.record_reply(0, absent(absence));
         tally.record_reply(1, MISS);
-        let found = tally.may_be_evicted(&tally.newest());
+        let found = tally.may_be_evicted();
         assert_eq!(found, may_be_evicted, "{absence:?}");
     }
 }

@@ -18,16 +18,17 @@ use crate::{
 /// Number of low bits in a token's position byte that select the owner.
 ///
 /// Each operation contains a token, which matches the reply to its exchange. The position byte is the token's lowest
-/// byte. It holds the owner's index in the configuration. In a batch, its remaining bits hold the index of the Set.
+/// byte. It holds the owner's index in the configuration. In a batch, its remaining bits hold the index of the key.
 const POSITION_BITS: u32 = 3;
-/// Maximum number of Sets in a batch. More would not fit into the position byte of a token.
+/// Maximum number of keys in a batch. More would not fit into the position byte of a token.
 pub const BATCH_KEYS_MAX: usize = 1 << (u8::BITS - POSITION_BITS);
 
 /// The operations of one attempt and the owners' replies to them.
 #[derive(Debug)]
 pub(super) enum Exchange {
     Write(WriteExchange),
-    Batch(BatchExchange),
+    WriteBatch(WriteBatch),
+    ReadBatch(ReadBatch),
     /// A read. Boxed, because it has space for the replies of all owners.
     Read(Box<ReadExchange>),
     /// Atomic updates that this node has queued, or forwarded to another node. Holds their results, or `None` until
@@ -85,7 +86,11 @@ impl pending::Exchange for Exchange {
                         .record_reply(position, write.tally.reply(position, write.record.version));
                 }
             }
-            Self::Batch(batch) => batch.record_reply(position, to_write(reply)),
+            Self::WriteBatch(batch) => batch.record_reply(position, to_write(reply)),
+            Self::ReadBatch(batch) => {
+                let (read, position) = split_place(position);
+                batch.change(read, |tally| tally.record_reply(position, to_read(reply)));
+            }
             Self::Read(read) => {
                 read.tally.record_reply(position, to_read(reply));
                 if let Some(requests) = &mut read.requests {
@@ -111,21 +116,28 @@ impl pending::Exchange for Exchange {
         match self {
             Self::Read(read) => read.tally.stall(position),
             Self::Write(write) => write.tally.stall(),
-            Self::Batch(batch) => batch.change(position, WriteTally::stall),
+            Self::WriteBatch(batch) => batch.change(position, WriteTally::stall),
+            Self::ReadBatch(batch) => {
+                let (read, position) = split_place(position);
+                batch.change(read, |tally| tally.stall(position));
+            }
             Self::Updates(_) => {}
         }
     }
 
     fn hedge(&mut self) {
-        if let Self::Read(read) = self {
-            read.hedge_due = true;
+        match self {
+            Self::Read(read) => read.hedge_due = true,
+            Self::ReadBatch(batch) => batch.hedge_due = true,
+            Self::Write(_) | Self::WriteBatch(_) | Self::Updates(_) => {}
         }
     }
 
     fn is_actionable(&self) -> bool {
         match self {
             Self::Write(write) => write.tally.outcome() != WriteOutcome::Open,
-            Self::Batch(batch) => batch.open == 0,
+            Self::WriteBatch(batch) => batch.open == 0,
+            Self::ReadBatch(batch) => batch.hedge_due || batch.wanting > 0 || batch.open == 0,
             Self::Read(read) => read.hedge_due || read.tally.outcome() != ReadOutcome::Open,
             Self::Updates(results) => results.is_some(),
         }
@@ -134,24 +146,24 @@ impl pending::Exchange for Exchange {
     fn is_finished(&self) -> bool {
         match self {
             Self::Write(write) => write.tally.open() == 0,
-            Self::Batch(batch) => batch.unanswered == 0,
-            Self::Read(_) | Self::Updates(_) => false,
+            Self::WriteBatch(batch) => batch.unanswered == 0,
+            Self::Read(_) | Self::ReadBatch(_) | Self::Updates(_) => false,
         }
     }
 
     fn outlives_caller(&self) -> bool {
         match self {
-            Self::Write(_) | Self::Batch(_) => true,
-            Self::Read(_) | Self::Updates(_) => false,
+            Self::Write(_) | Self::WriteBatch(_) => true,
+            Self::Read(_) | Self::ReadBatch(_) | Self::Updates(_) => false,
         }
     }
 
     fn needs_follow_up(&self) -> bool {
         match self {
             Self::Write(write) => write.requests.is_some() || write.has_hint_targets(),
-            Self::Batch(batch) => batch.writes.iter().any(WriteExchange::has_hint_targets),
+            Self::WriteBatch(batch) => batch.writes.iter().any(WriteExchange::has_hint_targets),
             Self::Read(read) => read.requests.is_some(),
-            Self::Updates(_) => false,
+            Self::ReadBatch(_) | Self::Updates(_) => false,
         }
     }
 }
@@ -161,7 +173,7 @@ impl Exchange {
         match self {
             Self::Write(write) => write.requests.as_deref(),
             Self::Read(read) => read.requests.as_deref(),
-            Self::Batch(_) | Self::Updates(_) => None,
+            Self::WriteBatch(_) | Self::ReadBatch(_) | Self::Updates(_) => None,
         }
     }
 
@@ -218,7 +230,7 @@ impl WriteExchange {
 
 /// One attempt to store several records, each on the owners of its key.
 #[derive(Debug)]
-pub(super) struct BatchExchange {
+pub(super) struct WriteBatch {
     pub(super) writes: Vec<WriteExchange>,
     /// Number of writes without an outcome.
     open: usize,
@@ -226,7 +238,7 @@ pub(super) struct BatchExchange {
     unanswered: usize,
 }
 
-impl BatchExchange {
+impl WriteBatch {
     pub(super) fn new(writes: Vec<WriteExchange>) -> Self {
         let replies = writes.iter().map(|write| usize::from(write.tally.open()));
         Self {
@@ -237,14 +249,14 @@ impl BatchExchange {
     }
 
     pub(super) fn record_reply(&mut self, place: u8, reply: WriteReply) {
-        let position = place & ((1 << POSITION_BITS) - 1);
+        let (_, position) = split_place(place);
         self.change(place, |tally| tally.record_reply(position, reply));
     }
 
     /// Changes the tally of the write with this position byte.
     #[inline]
     fn change(&mut self, place: u8, change: impl FnOnce(&mut WriteTally)) {
-        let Some(write) = self.writes.get_mut(usize::from(place >> POSITION_BITS)) else {
+        let Some(write) = self.writes.get_mut(split_place(place).0) else {
             return;
         };
         let count = |tally: &WriteTally| {
@@ -261,8 +273,67 @@ impl BatchExchange {
     }
 }
 
-/// The position byte of a token in a batch. It combines the index of the write with the position of the owner.
-pub(super) fn batch_position(write: usize, position: u8) -> u8 {
-    // `write` is less than BATCH_KEYS_MAX, so the result fits into a byte.
-    u8::try_from(write << POSITION_BITS).unwrap_or(u8::MAX) | position
+/// One attempt to read several keys, each from its owners.
+#[derive(Debug)]
+pub(super) struct ReadBatch {
+    /// The tally of each read, with its current outcome.
+    pub(super) reads: Vec<(ReadTally, ReadOutcome)>,
+    /// Number of reads that wait for answers.
+    pub(super) open: usize,
+    /// Number of reads that must ask further owners.
+    pub(super) wanting: usize,
+    /// As [`ReadExchange::hedge_due`].
+    pub(super) hedge_due: bool,
+}
+
+impl ReadBatch {
+    pub(super) fn with_capacity(reads: usize) -> Self {
+        Self {
+            reads: Vec::with_capacity(reads),
+            open: 0,
+            wanting: 0,
+            hedge_due: false,
+        }
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, tally: ReadTally) {
+        let outcome = tally.outcome();
+        self.open += usize::from(outcome == ReadOutcome::Open);
+        self.wanting += usize::from(matches!(outcome, ReadOutcome::QueryMore { .. }));
+        self.reads.push((tally, outcome));
+    }
+
+    /// Changes the tally of the read with this index.
+    #[inline]
+    pub(super) fn change(&mut self, read: usize, change: impl FnOnce(&mut ReadTally)) {
+        let Some((tally, outcome)) = self.reads.get_mut(read) else {
+            return;
+        };
+        change(tally);
+        let count = |it| {
+            (
+                usize::from(it == ReadOutcome::Open),
+                usize::from(matches!(it, ReadOutcome::QueryMore { .. })),
+            )
+        };
+        let before = count(std::mem::replace(outcome, tally.outcome()));
+        let after = count(*outcome);
+        self.open = self.open + after.0 - before.0;
+        self.wanting = self.wanting + after.1 - before.1;
+    }
+}
+
+/// The position byte of a token in a batch. It combines the index of the key with the position of the owner.
+pub(super) fn batch_position(key: usize, position: u8) -> u8 {
+    // `key` is less than BATCH_KEYS_MAX, so the result fits into a byte.
+    u8::try_from(key << POSITION_BITS).unwrap_or(u8::MAX) | position
+}
+
+/// The inverse of [`batch_position`].
+fn split_place(place: u8) -> (usize, u8) {
+    (
+        usize::from(place >> POSITION_BITS),
+        place & ((1 << POSITION_BITS) - 1),
+    )
 }

@@ -10,7 +10,7 @@ use std::{
 use crate::{
     clock::{Clock, Monotonic},
     coordinator::{
-        exchange::{Exchange, ReadExchange, UpdateReplies, WriteExchange},
+        exchange::{Exchange, ReadBatch, ReadExchange, UpdateReplies, WriteExchange},
         explanation::{Hint, ReplicaRequest},
         pending::{PendingTable, Schedule, Token, WakeReason},
         quorum::OwnerSet,
@@ -110,13 +110,15 @@ impl InFlightRequests {
     fn follow_up(&self, exchange: &Exchange) -> OwnerSet {
         let kept = match exchange {
             Exchange::Write(write) => self.keep_hints(write),
-            Exchange::Batch(batch) => {
+            Exchange::WriteBatch(batch) => {
                 batch.writes.iter().for_each(|write| {
                     self.keep_hints(write);
                 });
                 OwnerSet::default()
             }
-            Exchange::Read(_) | Exchange::Updates(_) => OwnerSet::default(),
+            Exchange::Read(_) | Exchange::ReadBatch(_) | Exchange::Updates(_) => {
+                OwnerSet::default()
+            }
         };
         if let Some(requests) = exchange.requests() {
             requests.end(kept);
@@ -280,21 +282,31 @@ impl ExchangeHandle<'_> {
     pub(super) fn write<R>(&self, access: impl FnOnce(&mut WriteExchange) -> R) -> Option<R> {
         self.inspect(|exchange| match exchange {
             Exchange::Write(write) => Some(access(write)),
-            Exchange::Batch(_) | Exchange::Read(_) | Exchange::Updates(_) => None,
+            _ => None,
         })
     }
 
-    pub(super) fn batch<R>(&self, access: impl FnOnce(&mut [WriteExchange]) -> R) -> Option<R> {
+    pub(super) fn write_batch<R>(
+        &self,
+        access: impl FnOnce(&mut [WriteExchange]) -> R,
+    ) -> Option<R> {
         self.inspect(|exchange| match exchange {
-            Exchange::Batch(batch) => Some(access(&mut batch.writes)),
-            Exchange::Write(_) | Exchange::Read(_) | Exchange::Updates(_) => None,
+            Exchange::WriteBatch(batch) => Some(access(&mut batch.writes)),
+            _ => None,
         })
     }
 
     pub(super) fn read<R>(&self, access: impl FnOnce(&mut ReadExchange) -> R) -> Option<R> {
         self.inspect(|exchange| match exchange {
             Exchange::Read(read) => Some(access(read)),
-            Exchange::Write(_) | Exchange::Batch(_) | Exchange::Updates(_) => None,
+            _ => None,
+        })
+    }
+
+    pub(super) fn read_batch<R>(&self, access: impl FnOnce(&mut ReadBatch) -> R) -> Option<R> {
+        self.inspect(|exchange| match exchange {
+            Exchange::ReadBatch(batch) => Some(access(batch)),
+            _ => None,
         })
     }
 
@@ -302,7 +314,7 @@ impl ExchangeHandle<'_> {
     pub(super) fn update_results(&self) -> Option<UpdateReplies> {
         self.inspect(|exchange| match exchange {
             Exchange::Updates(results) => results.take(),
-            Exchange::Write(_) | Exchange::Batch(_) | Exchange::Read(_) => None,
+            _ => None,
         })
     }
 }

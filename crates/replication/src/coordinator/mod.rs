@@ -14,7 +14,7 @@
 //! - `write`, `read`: the two kinds of request. `preference`: the order in which they contact owners. `hedge`: the
 //!   delay and the limit of hedged reads.
 //! - `single_owner`: reads and writes of keys that only this node owns.
-//! - `batch`: several Sets that share one exchange.
+//! - `batch`: several reads or Sets that share one exchange.
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
 //! - `transaction`: atomic changes of several keys. `decisions`: their decision records. `intents`: requests that find an
 //!   intent. `turns`: orders the transactions of several nodes on a contended key.
@@ -63,7 +63,7 @@ pub use shard_cache_core::quorum;
 use shard_cache_membership::{identity::NodeId, view::View};
 use tokio::sync::{Semaphore, watch};
 
-pub use batch::Set;
+pub use batch::{BatchedRead, Set};
 pub use exchange::BATCH_KEYS_MAX;
 pub use explanation::Explanation;
 pub use hot_keys::HotKey;

@@ -5,7 +5,12 @@
 //! before it returns, so that no later read returns an older version. This is the second phase of a read in Attiya,
 //! Bar-Noy and Dolev, "Sharing memory robustly in message-passing systems", J. ACM 1995.
 
-use std::{ops::ControlFlow, sync::Arc, time::Duration};
+use std::{
+    iter::{once, repeat},
+    ops::ControlFlow,
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::sync::SemaphorePermit;
 
@@ -51,13 +56,30 @@ pub(super) struct ReadSummary {
 
 impl ReadSummary {
     pub(super) fn of(tally: &ReadTally) -> Self {
-        let newest = tally.newest();
         Self {
-            holders: newest.version().map_or(0, |version| tally.holders(version)),
+            newest: tally.newest(),
+            ..Self::without_record(tally)
+        }
+    }
+
+    /// Like [`Self::of`], but moves the record instead of cloning it.
+    pub(super) fn take(tally: ReadTally) -> Self {
+        let summary = Self::without_record(&tally);
+        Self {
+            newest: tally.into_newest(),
+            ..summary
+        }
+    }
+
+    fn without_record(tally: &ReadTally) -> Self {
+        Self {
+            newest: Newest::Nothing,
+            holders: tally
+                .newest_version()
+                .map_or(0, |version| tally.holders(version)),
             answered: tally.answered(),
             is_degraded: tally.is_degraded(),
-            may_be_evicted: tally.may_be_evicted(&newest),
-            newest,
+            may_be_evicted: tally.may_be_evicted(),
         }
     }
 }
@@ -152,7 +174,7 @@ impl Coordinator {
             }
             return Ok(done);
         }
-        self.hedges.earn();
+        self.hedges.earn(1);
         let (mut attempts, mut superseded, mut waits) = (0, 0, 0);
         let mut is_near_transaction = false;
         loop {
@@ -183,15 +205,18 @@ impl Coordinator {
                 QuorumResult::Answered(replies) => {
                     let answered = replies.answered;
                     // Boxed because it is rare: it would enlarge the future of every read.
-                    let resolving = match self.reply_of(attempt, projection, replies) {
-                        Ok(done) => {
-                            return Ok(CommandResult {
-                                is_near_transaction,
-                                ..done
-                            });
-                        }
-                        Err(replies) => Box::pin(self.resolve(attempt, projection, replies)),
-                    };
+                    let resolving =
+                        match self.reply_of((&placement, options), projection, replies, || {
+                            self.clock.wall_millis()
+                        }) {
+                            Ok(done) => {
+                                return Ok(CommandResult {
+                                    is_near_transaction,
+                                    ..done
+                                });
+                            }
+                            Err(replies) => Box::pin(self.resolve(attempt, projection, replies)),
+                        };
                     let resolution = resolving.await?;
                     if attempts == 1 && !matches!(resolution, Resolution::Answer(_)) {
                         options = self.after_fetch(key, options);
@@ -271,11 +296,12 @@ impl Coordinator {
 
     /// Builds the response from the owners' answers. If a fetch or a write-back is needed first, returns the answers as
     /// `Err`, to be passed to `resolve`.
-    fn reply_of(
+    pub(super) fn reply_of(
         &self,
-        attempt: Attempt<'_>,
+        (placement, options): (&Placement, RequestOptions),
         projection: Projection,
         replies: ReadSummary,
+        wall_millis: impl FnOnce() -> u64,
     ) -> Result<CommandResult, ReadSummary> {
         let (newest, degraded) = (&replies.newest, replies.is_degraded);
         let may_be_evicted = replies.may_be_evicted;
@@ -286,9 +312,6 @@ impl Coordinator {
                 ..CommandResult::default()
             });
         };
-        let Attempt {
-            placement, options, ..
-        } = attempt;
         if !degraded && self.must_write_back(placement, replies.holders, options) {
             return Err(replies);
         }
@@ -298,7 +321,7 @@ impl Coordinator {
                 record: Some(record),
                 ..
             } => {
-                let hit = self.hit(record, self.clock.wall_millis());
+                let hit = self.hit(record, wall_millis());
                 (hit.is_some(), hit)
             }
             Newest::Value {
@@ -533,16 +556,7 @@ impl Coordinator {
         now: Now,
     ) -> Result<ExchangeHandle<'_>, Unavailable> {
         let first = preference.first(requirement.required);
-        let mut tally = ReadTally::new(requirement);
-        if let Some((holder, rest)) = first.split_first() {
-            if projection == Projection::Version {
-                tally.request_version(*holder);
-            } else {
-                tally.ask(*holder);
-            }
-            rest.iter()
-                .for_each(|position| tally.request_version(*position));
-        }
+        let tally = first_tally(requirement, first, projection);
         let exchange = Exchange::Read(Box::new(ReadExchange {
             tally,
             hedge_due: false,
@@ -562,13 +576,8 @@ impl Coordinator {
         };
         let handle = self.in_flight.begin(exchange, schedule)?;
         attempt.recorder.enter(Stage::Quorum);
-        for (order, position) in first.iter().enumerate() {
-            let projection = if order == 0 {
-                projection
-            } else {
-                Projection::Version
-            };
-            self.submit_read(&handle, attempt, *position, projection, (true, now));
+        for (position, projection) in first_requests(first, projection) {
+            self.submit_read(&handle, attempt, position, projection, (true, now));
         }
         Ok(handle)
     }
@@ -589,7 +598,9 @@ impl Coordinator {
                 WakeReason::Actionable => {
                     self.next_step(read, (attempt, requirement), preference, &mut is_hedging)
                 }
-                WakeReason::Expired => ControlFlow::Break(at_deadline(&read.tally, requirement)),
+                WakeReason::Expired => {
+                    ControlFlow::Break(at_deadline(&read.tally).map(QuorumResult::Answered))
+                }
             });
             let next = match step {
                 Some(ControlFlow::Continue(next)) => next,
@@ -624,7 +635,7 @@ impl Coordinator {
     ) -> ControlFlow<Result<QuorumResult, RequestError>, Vec<u8>> {
         let tally = &mut read.tally;
         if std::mem::take(&mut read.hedge_due) && tally.outcome() == ReadOutcome::Open {
-            if self.hedges.spend() {
+            if self.hedges.spend(1) {
                 tally.stall_all_open();
                 *is_hedging = true;
                 self.metrics.hedges.get(HedgeOutcome::Sent).inc();
@@ -822,15 +833,38 @@ impl Coordinator {
     }
 }
 
+/// What a read first asks of the most preferred owners: `projection` of the first one, and the version of the others.
+pub(super) fn first_requests(
+    first: &[u8],
+    projection: Projection,
+) -> impl Iterator<Item = (u8, Projection)> {
+    let projections = once(projection).chain(repeat(Projection::Version));
+    first.iter().copied().zip(projections)
+}
+
+/// The tally of a read that has made its [`first_requests`].
+#[inline]
+pub(super) fn first_tally(
+    requirement: QuorumRequirement,
+    first: &[u8],
+    projection: Projection,
+) -> ReadTally {
+    let mut tally = ReadTally::new(requirement);
+    for (position, projection) in first_requests(first, projection) {
+        match projection {
+            Projection::Version => tally.request_version(position),
+            Projection::Record | Projection::RecordUpTo(_) => tally.ask(position),
+        }
+    }
+    tally
+}
+
 /// The result of a read whose deadline has passed. If the client accepts a degraded result and enough owners have
 /// answered for one, returns the answers so far. Otherwise returns a timeout.
-fn at_deadline(
-    tally: &ReadTally,
-    requirement: QuorumRequirement,
-) -> Result<QuorumResult, RequestError> {
-    let replies = ReadSummary::of(tally);
+pub(super) fn at_deadline(tally: &ReadTally) -> Result<ReadSummary, RequestError> {
+    let (replies, requirement) = (ReadSummary::of(tally), tally.requirement());
     if requirement.least < requirement.required && replies.answered >= requirement.least {
-        Ok(QuorumResult::Answered(replies))
+        Ok(replies)
     } else {
         Err(read_timeout(replies.answered, requirement))
     }

@@ -1,5 +1,129 @@
-//! Requests on different keys that share one exchange.
+//! Requests on different keys that share one *exchange*: the operations of one attempt and the owners' replies to them.
+//! The coordinator reads its clocks and the state of each link once for all of them, and sends each peer its operations
+//! in one message. A request that needs more than this attempt continues on its own.
 
+mod reads;
 mod sets;
 
+use shard_cache_membership::identity::NodeId;
+use smallvec::SmallVec;
+
+pub use reads::BatchedRead;
 pub use sets::Set;
+
+use crate::{
+    clock::{Monotonic, Now},
+    coordinator::{
+        Coordinator, Placement, exchange::batch_position, in_flight::ExchangeHandle,
+        preference::Preference,
+    },
+    operation::{Failure, Kind, Operation, OperationReply},
+    transport::{Completions as _, PeerHealth},
+};
+
+/// Collects the operations of a batch, and sends them.
+struct Dispatch<'a> {
+    coordinator: &'a Coordinator,
+    now: Now,
+    deadline: Monotonic,
+    /// Number of keys, which is the initial capacity of each group.
+    keys: usize,
+    health: SmallVec<[(NodeId, PeerHealth); 4]>,
+    groups: SmallVec<[(Destination, Vec<Operation>); 4]>,
+}
+
+/// An owner, and whether a quorum probably needs its answers.
+type Destination = (NodeId, bool);
+
+impl<'a> Dispatch<'a> {
+    fn new(coordinator: &'a Coordinator, keys: usize, deadline: Monotonic) -> Self {
+        Self {
+            coordinator,
+            now: coordinator.clock.now(),
+            deadline,
+            keys,
+            health: SmallVec::new(),
+            groups: SmallVec::new(),
+        }
+    }
+
+    fn preference(&mut self, placement: &Placement) -> Preference {
+        Preference::new(placement, self.coordinator.own, |peer| {
+            if let Some((_, health)) = self.health.iter().find(|(known, _)| *known == peer) {
+                return *health;
+            }
+            let health = (self.coordinator.transport).peer_health(peer, self.now.monotonic);
+            self.health.push((peer, health));
+            health
+        })
+    }
+
+    /// An operation of the key with the index `key`, for the owner at `position`. Until the operation is sent, its token is
+    /// only the position byte.
+    #[inline]
+    fn operation(
+        &self,
+        (key, position): (usize, u8),
+        placement: &Placement,
+        kind: Kind,
+    ) -> Operation {
+        Operation {
+            token: batch_position(key, position).into(),
+            slot: placement.slot,
+            configuration: placement.configuration.id(),
+            deadline: self.deadline,
+            trace: None,
+            kind,
+        }
+    }
+
+    /// If `is_awaited` is false, a busy link may delay the operation.
+    #[inline]
+    fn add(&mut self, owner: NodeId, is_awaited: bool, operation: Operation) {
+        let group = (owner, is_awaited || owner == self.coordinator.own);
+        let place = self.groups.iter().position(|(known, _)| *known == group);
+        let place = place.unwrap_or_else(|| {
+            self.groups.push((group, Vec::with_capacity(self.keys)));
+            self.groups.len() - 1
+        });
+        self.groups[place].1.push(operation);
+    }
+
+    fn send(mut self, handle: &ExchangeHandle<'_>) {
+        let Coordinator {
+            own,
+            transport,
+            in_flight,
+            ..
+        } = self.coordinator;
+        // Peers come first, so that they work while this node executes its own operations. Operations that a link may delay
+        // precede the others of their peer, so that both travel in one message.
+        self.groups
+            .sort_unstable_by_key(|((owner, is_awaited), _)| (owner == own, *owner, *is_awaited));
+        let not_sent = |token| (token, OperationReply::Failed(Failure::NotSent));
+        for ((owner, is_awaited), mut operations) in self.groups {
+            for operation in &mut operations {
+                operation.token = handle.token(operation.token as u8);
+            }
+            let replies: Vec<_> = if owner == *own {
+                let execute = |operation: Operation| match (
+                    operation.token,
+                    transport.execute_own(&operation, self.now),
+                ) {
+                    (token, Some(reply)) => Some((token, reply)),
+                    (token, None) => transport
+                        .submit(owner, operation, self.now, true)
+                        .err()
+                        .map(|_| not_sent(token)),
+                };
+                let mut replies = Vec::with_capacity(operations.len());
+                replies.extend(operations.into_iter().filter_map(execute));
+                replies
+            } else {
+                let tokens = transport.submit_together(owner, operations, self.now, is_awaited);
+                tokens.into_iter().map(not_sent).collect()
+            };
+            in_flight.complete_together(replies);
+        }
+    }
+}

@@ -1,32 +1,26 @@
-//! Several Sets of different keys that share one *exchange*: the operations of one attempt and the owners' replies to
-//! them. The coordinator reads its clocks and the state of each link once for all of them, and sends each peer its
-//! operations in one message. If a Set needs another attempt, it is retried individually.
+//! Batches of Sets. If a Set needs another attempt, it is retried individually.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::join_all;
-use shard_cache_membership::identity::NodeId;
 
+use super::Dispatch;
 use crate::{
-    clock::{Monotonic, Now},
+    clock::Monotonic,
     coordinator::{
         Coordinator,
-        exchange::{
-            BATCH_KEYS_MAX, BatchExchange, Exchange, Hinting, WriteExchange, batch_position,
-        },
+        exchange::{BATCH_KEYS_MAX, Exchange, Hinting, WriteBatch, WriteExchange},
         in_flight::ExchangeHandle,
         pending::{Schedule, WakeReason},
-        preference::Preference,
-        quorum::{OnNewer, OwnerSet, QuorumRequirement, WriteOutcome, WriteTally},
+        quorum::{OnNewer, QuorumRequirement, WriteOutcome, WriteTally},
         recorder::Recorder,
         request::{CommandResult, RequestError, RequestOptions, Ttl, Unavailable},
         write::{AttemptResult, unacknowledged},
     },
     key::Key,
-    operation::{Failure, Kind, Operation, OperationReply, Origin},
+    operation::{Kind, Origin},
     store::{Body, Record, Value},
     telemetry::{Op, OperationOutcome},
-    transport::{Completions as _, PeerHealth},
     version::Version,
 };
 
@@ -122,7 +116,7 @@ impl Coordinator {
         let attempts: Vec<_> = match self.begin_batch(&sets, options) {
             Some(handle) => {
                 let woken = handle.wait().await;
-                let attempts = handle.batch(|writes| {
+                let attempts = handle.write_batch(|writes| {
                     let writes = writes.iter_mut();
                     writes.map(|it| FirstAttempt::of(it, woken)).collect()
                 });
@@ -229,103 +223,43 @@ impl Coordinator {
     /// Sends all records to their owners. If a slot has no owners yet or too few reachable ones, sends nothing and
     /// returns `None`.
     fn begin_batch(&self, sets: &[Set], options: RequestOptions) -> Option<ExchangeHandle<'_>> {
-        let now = self.clock.now();
-        let mut outlooks: Vec<(NodeId, PeerHealth)> = Vec::new();
-        let mut peer_health = |peer| match outlooks.iter().find(|(known, _)| *known == peer) {
-            Some((_, peer_health)) => *peer_health,
-            None => {
-                let peer_health = self.transport.peer_health(peer, now.monotonic);
-                outlooks.push((peer, peer_health));
-                peer_health
-            }
-        };
-        let (mut writes, mut awaited) = (
-            Vec::with_capacity(sets.len()),
-            Vec::with_capacity(sets.len()),
-        );
-        for set in sets {
+        let mut dispatch = Dispatch::new(self, sets.len(), options.deadline);
+        let mut writes = Vec::with_capacity(sets.len());
+        for (index, set) in sets.iter().enumerate() {
             let placement = self.placement(&set.key).ok()?;
             let requirement = self.write_requirement(&placement, options);
-            let preference = Preference::new(&placement, self.own, &mut peer_health);
+            let preference = dispatch.preference(&placement);
             if preference.reachable < requirement.least {
                 return None;
             }
-            awaited.push(preference.prompt_copies(requirement));
+            let awaited = preference.prompt_copies(requirement);
             let body = Body::Value(set.value.clone());
+            let record =
+                self.new_record(body, self.effective_ttl(set.ttl), dispatch.now.wall_millis);
+            for (position, owner) in (0u8..).zip(placement.configuration.owners()) {
+                let write = Kind::Write {
+                    key: set.key.clone(),
+                    record: record.clone(),
+                    origin: Origin::Client,
+                    substitute: None,
+                };
+                let operation = dispatch.operation((index, position), &placement, write);
+                dispatch.add(owner.node_id, awaited.contains(position), operation);
+            }
             writes.push(WriteExchange {
                 tally: WriteTally::new(requirement, OnNewer::Restamp),
                 key: set.key.clone(),
-                record: self.new_record(body, self.effective_ttl(set.ttl), now.wall_millis),
+                record,
                 slot: placement.slot,
                 configuration: placement.configuration,
                 hinting: Hinting::Enabled,
                 requests: None,
             });
         }
-        let exchange = Exchange::Batch(BatchExchange::new(writes));
+        let exchange = Exchange::WriteBatch(WriteBatch::new(writes));
         let schedule = Schedule::until(options.deadline);
         let handle = self.in_flight.begin(exchange, schedule).ok()?;
-        self.send_batch(&handle, &awaited, options, now);
+        dispatch.send(&handle);
         Some(handle)
-    }
-
-    /// Sends the records to peers first, so that they work while this node stores its own copies.
-    fn send_batch(
-        &self,
-        handle: &ExchangeHandle<'_>,
-        awaited: &[OwnerSet],
-        options: RequestOptions,
-        now: Now,
-    ) {
-        // Groups the operations by peer, and by whether a quorum probably needs them. A busy link may delay operations
-        // that are not needed. They are queued first, so that they travel in the same message as the peer's needed
-        // operations, which are sent without delay.
-        let mut batches: BTreeMap<(NodeId, bool), Vec<Operation>> = BTreeMap::new();
-        let mut own = Vec::new();
-        handle.batch(|writes| {
-            for (number, (write, awaited)) in writes.iter().zip(awaited).enumerate() {
-                for (position, owner) in (0u8..).zip(write.configuration.owners()) {
-                    let operation = Operation {
-                        token: handle.token(batch_position(number, position)),
-                        slot: write.slot,
-                        configuration: write.configuration.id(),
-                        deadline: options.deadline,
-                        trace: None,
-                        kind: Kind::Write {
-                            key: write.key.clone(),
-                            record: write.record.clone(),
-                            origin: Origin::Client,
-                            substitute: None,
-                        },
-                    };
-                    if owner.node_id == self.own {
-                        own.push(operation);
-                    } else {
-                        let batch = (owner.node_id, awaited.contains(position));
-                        batches.entry(batch).or_default().push(operation);
-                    }
-                }
-            }
-        });
-        for ((peer, is_awaited), operations) in batches {
-            let transport = &self.transport;
-            for token in transport.submit_together(peer, operations, now, is_awaited) {
-                let reply = OperationReply::Failed(Failure::NotSent);
-                self.in_flight.complete(token, reply);
-            }
-        }
-        let mut replies = Vec::with_capacity(own.len());
-        for operation in own {
-            let token = operation.token;
-            match self.transport.execute_own(&operation, now) {
-                Some(reply) => replies.push((token, reply)),
-                None if self
-                    .transport
-                    .submit(self.own, operation, now, true)
-                    .is_ok() => {}
-                None => replies.push((token, OperationReply::Failed(Failure::NotSent))),
-            }
-        }
-        self.in_flight.complete_together(replies);
     }
 }

@@ -1,7 +1,7 @@
-//! Batched Sets have the same results as single ones.
+//! Batched Sets and reads have the same results as single ones.
 
 use super::*;
-use crate::store::Body;
+use crate::{store::Body, telemetry::HedgeOutcome};
 
 const BEHAVIOURS: [Behaviour; 4] = [
     Behaviour::Answers,
@@ -46,6 +46,46 @@ impl TestCluster {
             results.push(outcome.result);
         }
         results
+    }
+
+    /// Reads all keys in one batch.
+    async fn read_batch(&self, op: Op, detail: Detail) -> Vec<BatchedRead> {
+        let (keys, options) = (
+            Vec::from_iter(keys()),
+            RequestOptions {
+                detail,
+                ..self.options(MILLIS)
+            },
+        );
+        self.run(self.coordinator.read_batch(op, &keys, options))
+            .await
+    }
+
+    /// Gives each key but the last one its name as its value.
+    async fn set_to_names(&self) {
+        let sets = keys().take(4).map(|key| Set {
+            value: Value::Flat {
+                bytes: key.bytes().clone(),
+                form: Form::Text,
+            },
+            key,
+            ttl: Ttl::Never,
+        });
+        let results = self
+            .run(
+                self.coordinator
+                    .set_batch(sets.collect(), self.options(MILLIS)),
+            )
+            .await;
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
+    }
+
+    fn hedge_after(&self, hedge_after: Option<Duration>) {
+        self.coordinator.tune(Tuning {
+            default_ttl: None,
+            hedge_after,
+            hedge_ratio: 1.0,
+        });
     }
 
     /// For each key, which nodes hold this value.
@@ -169,4 +209,124 @@ async fn a_dropped_batch_still_leaves_hints() {
     assert_eq!(world.hint_count(), 0);
     world.settle().await;
     assert_eq!(world.hint_count(), 10, "two owners of each key");
+}
+
+#[tokio::test]
+async fn batched_and_single_reads_have_the_same_results() {
+    let summary = |result: &Result<CommandResult, RequestError>| {
+        let of = |done: &CommandResult| {
+            (
+                done.found,
+                done.version,
+                done.hit.clone().map(|it| it.value),
+            )
+        };
+        result.as_ref().map(of).map_err(Clone::clone)
+    };
+    for (first, second) in BEHAVIOURS
+        .into_iter()
+        .flat_map(|first| BEHAVIOURS.map(|it| (first, it)))
+    {
+        for command in [Command::Get, Command::Exists] {
+            let world = TestCluster::new();
+            world.hedge_after(Some(Duration::from_millis(5)));
+            world.set_to_names().await;
+            world.set_behaviour(1, first);
+            world.set_behaviour(2, second);
+            let batched = world.read_batch(command.op(), Detail::ResultOnly).await;
+            for (key, batched) in keys().zip(batched) {
+                let (command, options) = (command.clone(), world.options(MILLIS));
+                let request = Request {
+                    key,
+                    command,
+                    options,
+                    trace: None,
+                };
+                let single = world.run(world.coordinator.execute(request)).await.result;
+                match batched {
+                    Some(batched) => assert_eq!(
+                        summary(&batched),
+                        summary(&single),
+                        "{first:?} and {second:?}"
+                    ),
+                    None => assert!(single.is_err(), "{first:?} and {second:?}"),
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_batch_hedges_only_the_reads_that_are_late() {
+    let world = TestCluster::new();
+    world.set_to_names().await;
+    let hedges = || {
+        world
+            .coordinator
+            .metrics
+            .hedges
+            .get(HedgeOutcome::Sent)
+            .get()
+    };
+    let mut timeouts = 0;
+    for silent in [1, 2] {
+        world.set_behaviour(3 - silent, Behaviour::Answers);
+        world.set_behaviour(silent, Behaviour::Silent);
+        world.hedge_after(None);
+        let results = world.read_batch(Op::Get, Detail::ResultOnly).await;
+        timeouts += results.iter().flatten().filter(|it| it.is_err()).count() as u64;
+        world.hedge_after(Some(Duration::from_millis(5)));
+        let results = world.read_batch(Op::Get, Detail::ResultOnly).await;
+        assert!(
+            results.iter().all(|it| matches!(it, Some(Ok(_)))),
+            "{results:?}"
+        );
+        assert_eq!(hedges(), timeouts);
+    }
+    assert_eq!(timeouts, 5, "each key prefers one of the two peers");
+}
+
+#[tokio::test]
+async fn a_read_that_needs_a_write_back_leaves_the_batch() {
+    let world = TestCluster::new();
+    world.set_to_names().await;
+    let key = keys().nth(2).expect("there are five");
+    let newer = record(&world.clock, 300, "newer");
+    world.nodes[0]
+        .store
+        .write(&key, newer, world.clock.wall_millis());
+    let results = world.read_batch(Op::Get, Detail::ResultOnly).await;
+    let found = results.into_iter().map(|it| Some(it?.unwrap().found));
+    assert_eq!(
+        Vec::from_iter(found),
+        [Some(true), Some(true), None, Some(true), Some(false)]
+    );
+    let lookups = world
+        .coordinator
+        .metrics
+        .lookups
+        .get(crate::telemetry::Lookup::Hit);
+    assert_eq!(lookups.get(), 3);
+}
+
+#[tokio::test]
+async fn a_batch_reports_transactions_that_any_asked_owner_reports() {
+    // A new store counts as recently changed, until three epochs of a second have passed.
+    let age = |world: &TestCluster, node: usize| {
+        for seconds in 1..=3 {
+            world.nodes[node]
+                .store
+                .expire(world.clock.wall_millis() + seconds * 1000, usize::MAX);
+        }
+    };
+    for (aged, is_near) in [(&[1, 2][..], true), (&[0], true), (&[0, 1, 2], false)] {
+        let world = TestCluster::new();
+        world.set_to_names().await;
+        aged.iter().for_each(|node| age(&world, *node));
+        let results = world.read_batch(Op::Get, Detail::WithTransactions).await;
+        let reported = results
+            .into_iter()
+            .map(|it| Some(it?.unwrap().is_near_transaction));
+        assert_eq!(Vec::from_iter(reported), [Some(is_near); 5], "{aged:?}");
+    }
 }

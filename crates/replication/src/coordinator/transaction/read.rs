@@ -1,5 +1,7 @@
 //! The first round of a transaction: it reads the keys, and usually leases them.
 
+use futures_util::future::join_all;
+
 use super::{
     KeyRead, Locking, Need, Observed, Setback, Transaction, WAVE_KEYS_MAX, all_of, in_waves,
     key_rounds::{Answer, Round},
@@ -7,7 +9,7 @@ use super::{
 use crate::{
     clock::Monotonic,
     coordinator::{
-        CommandResult, Coordinator, PROMPT_RECORD, RequestError, RequestOptions,
+        BATCH_KEYS_MAX, CommandResult, Coordinator, PROMPT_RECORD, RequestError, RequestOptions,
         read::{ReadPlan, SettlePolicy, UNSETTLED},
         recorder::Recorder,
     },
@@ -21,14 +23,35 @@ use crate::{
 const READ_BYTES: usize = FLAT_BYTES_MAX / 16;
 
 impl Coordinator {
-    /// Whether a key still has the newest version and the presence of a value that a quorum read has found.
-    pub async fn is_unchanged(
+    /// Whether keys still have the newest versions and the presence of values that quorum reads have found.
+    pub async fn are_unchanged(
         &self,
-        key: &Key,
-        (version, has_value): (Option<Version>, bool),
+        keys: &[Key],
+        states: &[(Option<Version>, bool)],
         deadline: Monotonic,
     ) -> bool {
         let options = RequestOptions::quorum(self.clock.monotonic(), deadline);
+        let batches = keys
+            .chunks(BATCH_KEYS_MAX)
+            .map(|it| self.read_together(it, Projection::Version, options));
+        let results = join_all(batches).await.into_iter().flatten();
+        let mut singles = Vec::new();
+        for ((key, state), result) in keys.iter().zip(states).zip(results) {
+            match result {
+                Some(Ok(done)) if is_same(*state, (done.version, done.found)) => {}
+                Some(_) => return false,
+                None => singles.push(self.is_unchanged(key, *state, options)),
+            }
+        }
+        !join_all(singles).await.contains(&false)
+    }
+
+    async fn is_unchanged(
+        &self,
+        key: &Key,
+        (version, has_value): (Option<Version>, bool),
+        options: RequestOptions,
+    ) -> bool {
         let plan = ReadPlan {
             settling: SettlePolicy::Never,
             ..ReadPlan::of(Projection::Version)

@@ -1,20 +1,15 @@
-//! Two fast paths for consecutive requests of one connection. On both paths, the requests share one admission permit
-//! and one measurement of their duration.
-//!
-//! - Inline execution, if this node is the only owner of the keys. The requests complete without waiting for other
-//!   nodes.
-//! - Batches of Sets. They are sent to the owners together, and share one deadline.
+//! Executes consecutive requests of one connection *inline*, if this node is the only owner of their keys. They complete
+//! without waiting, and share one admission permit and one measurement of their duration.
 //!
 //! Some requests take the *full path* instead, on which [`RequestGuard::execute`] executes each one separately. These
 //! are requests that are invalid, not admitted as a group, sampled for tracing, or logged at level debug.
 
 use std::time::Duration;
 
-use super::{Recorder, RequestGuard, Requests};
+use super::{RequestGuard, Requests};
 use crate::{
     clock::Monotonic,
-    coordinator::{Command, CommandResult, Set, SingleOwner},
-    frontend::ApiError,
+    coordinator::{Command, CommandResult, SingleOwner},
     key::Key,
     overload::Permit,
     store::Value,
@@ -68,47 +63,9 @@ impl RequestGuard {
         })
     }
 
-    /// Whether Sets that arrived at `arrived` may be executed as a batch.
-    ///
-    /// False at log level debug, where each request is logged. Also false for `BATCHING_PAUSE` after a batch with
-    /// failures and while the disk is behind, because a slow or failing Set would delay the results of its whole batch.
-    pub(crate) fn may_batch(&self, arrived: Monotonic) -> bool {
-        !tracing::enabled!(tracing::Level::DEBUG)
-            && !self.wal.is_behind()
-            && !self.has_events()
-            && self.coordinator.may_batch(arrived)
-    }
-
     /// Whether a value may be set on a fast path. The full path reports errors, and takes its time for a tree.
     pub(crate) fn is_small(&self, value: &Value) -> bool {
         value.tree().is_none() && value.size() <= self.limits.smallest_value_limit()
-    }
-
-    /// Executes a batch. Returns the results in the order of `sets`. The caller must write the write-ahead log before it
-    /// sends them.
-    ///
-    /// # Errors
-    /// Returns `sets` unexecuted if the node cannot admit them as a group. The caller must then execute each Set
-    /// separately.
-    pub(crate) async fn set_batch(
-        &self,
-        api: Api,
-        arrived: Monotonic,
-        sets: Vec<Set>,
-    ) -> Result<Vec<Result<CommandResult, ApiError>>, Vec<Set>> {
-        let group = Requests::Group { places: sets.len() };
-        let (Ok(options), Ok(_permit)) = (self.default_options(arrived), self.admit(group)) else {
-            return Err(sets);
-        };
-        let count = sets.len() as u64;
-        let mut recorder = Recorder::begin(self, (api, Op::Set), arrived, count, None);
-        let results = self.coordinator.set_batch(sets, options).await;
-        recorder.code = Code::Ok;
-        let results = results.into_iter().map(|result| {
-            let result = result.map_err(ApiError::from);
-            result.inspect_err(|error| recorder.fail_one(error.statuses().label))
-        });
-        Ok(results.collect())
     }
 }
 

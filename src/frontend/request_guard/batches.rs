@@ -1,0 +1,115 @@
+//! Batches of reads and of Sets. The requests of a batch share one admission permit, one deadline and one measurement of
+//! their duration. The metrics count each of them.
+
+use std::pin::pin;
+
+use futures_util::future::join_all;
+
+use super::{Recorder, RequestGuard, Requests, logged};
+use crate::{
+    clock::Monotonic,
+    coordinator::{BATCH_KEYS_MAX, BatchedRead, CommandResult, RequestOptions, Set},
+    frontend::ApiError,
+    key::Key,
+    telemetry::{Api, Code, Op},
+};
+
+impl RequestGuard {
+    /// Executes `Op::Get` or `Op::Exists` for keys in concurrent batches, and returns the results in order. The caller must
+    /// execute each read without a result separately.
+    pub(crate) async fn read_batches(
+        &self,
+        labels: (Api, Op),
+        keys: &[Key],
+        options: RequestOptions,
+    ) -> Vec<BatchedRead> {
+        self.coordinator.prefetch(keys.iter());
+        if keys.len() <= BATCH_KEYS_MAX {
+            return self.read_batch(labels, keys, options).await;
+        }
+        let batches = keys
+            .chunks(BATCH_KEYS_MAX)
+            .map(|it| self.read_batch(labels, it, options));
+        join_all(batches).await.into_iter().flatten().collect()
+    }
+
+    /// Like [`Self::read_batches`], for at most [`BATCH_KEYS_MAX`] keys that the caller has prefetched.
+    ///
+    /// No read has a result if the node cannot admit them as a group, or at log level debug, where each request is logged.
+    pub(crate) async fn read_batch(
+        &self,
+        (api, op): (Api, Op),
+        keys: &[Key],
+        options: RequestOptions,
+    ) -> Vec<BatchedRead> {
+        let group = Requests::Group { places: keys.len() };
+        let (false, Ok(_permit)) = (tracing::enabled!(tracing::Level::DEBUG), self.admit(group))
+        else {
+            return vec![None; keys.len()];
+        };
+        let mut recorder =
+            Recorder::begin(self, (api, op), options.arrived, keys.len() as u64, None);
+        let reads = pin!(self.coordinator.read_batch(op, keys, options));
+        let (mut results, needed) = logged::run(&self.wal, op, reads).await;
+        if !self.wal.is_written(needed) {
+            self.write_log().await;
+        }
+        if self.wal.is_behind()
+            && let Err(timeout) = Box::pin(self.await_disk(op, needed)).await
+        {
+            results
+                .iter_mut()
+                .flatten()
+                .for_each(|it| *it = Err(timeout.clone()));
+        }
+        recorder.code = Code::Ok;
+        for result in &results {
+            match result {
+                Some(Ok(_)) => {}
+                Some(Err(error)) => {
+                    recorder.fail_one(ApiError::from(error.clone()).statuses().label)
+                }
+                None => recorder.withdraw_one(),
+            }
+        }
+        results
+    }
+
+    /// Whether Sets that arrived at `arrived` may be executed as a batch.
+    ///
+    /// False at log level debug, where each request is logged. Also false for `BATCHING_PAUSE` after a batch with
+    /// failures and while the disk is behind, because a slow or failing Set would delay the results of its whole batch.
+    pub(crate) fn may_batch(&self, arrived: Monotonic) -> bool {
+        !tracing::enabled!(tracing::Level::DEBUG)
+            && !self.wal.is_behind()
+            && !self.has_events()
+            && self.coordinator.may_batch(arrived)
+    }
+
+    /// Executes a batch. Returns the results in the order of `sets`. The caller must write the write-ahead log before it
+    /// sends them.
+    ///
+    /// # Errors
+    /// Returns `sets` unexecuted if the node cannot admit them as a group. The caller must then execute each Set
+    /// separately.
+    pub(crate) async fn set_batch(
+        &self,
+        api: Api,
+        arrived: Monotonic,
+        sets: Vec<Set>,
+    ) -> Result<Vec<Result<CommandResult, ApiError>>, Vec<Set>> {
+        let group = Requests::Group { places: sets.len() };
+        let (Ok(options), Ok(_permit)) = (self.default_options(arrived), self.admit(group)) else {
+            return Err(sets);
+        };
+        let count = sets.len() as u64;
+        let mut recorder = Recorder::begin(self, (api, Op::Set), arrived, count, None);
+        let results = self.coordinator.set_batch(sets, options).await;
+        recorder.code = Code::Ok;
+        let results = results.into_iter().map(|result| {
+            let result = result.map_err(ApiError::from);
+            result.inspect_err(|error| recorder.fail_one(error.statuses().label))
+        });
+        Ok(results.collect())
+    }
+}
