@@ -1,6 +1,6 @@
 //! A client connection. It executes pipelined commands and sends the replies in the order of the commands.
 //!
-//! [`window`] limits the number of commands in flight. [`unread`] limits the memory for a client that
+//! [`window`] limits the number of commands in flight, and [`queue`] forms batches of them. [`unread`] limits the memory for a client that
 //! sends commands without reading the replies. The node first executes such commands and buffers the replies. When the
 //! replies reach their memory limit, it buffers the commands instead, and executes them when the client reads.
 //!
@@ -13,6 +13,7 @@ mod inline;
 mod order;
 mod outbox;
 mod pushes;
+mod queue;
 mod session;
 mod timing;
 mod transfer;
@@ -31,7 +32,13 @@ use bytes::BytesMut;
 use tokio::io::AsyncWriteExt as _;
 use tokio_util::sync::CancellationToken;
 
-use self::{outbox::Outbox, session::Session, transfer::Transfer, window::Window};
+use self::{
+    outbox::Outbox,
+    queue::QueuedCommand,
+    session::Session,
+    transfer::Transfer,
+    window::{Place, Window},
+};
 use super::{
     Port,
     clients::{PortKind, Socket},
@@ -56,7 +63,6 @@ use super::{
 };
 use crate::{
     clock::Monotonic,
-    coordinator::{BATCH_KEYS_MAX, Set},
     frontend::{
         Reservation,
         idle::Entry,
@@ -112,9 +118,11 @@ pub(super) struct Connection {
     /// Number of consecutive commands that failed because the cluster was unavailable or the node overloaded.
     failures: u32,
     session: Session,
-    /// Commands that are parsed and have not started.
+    /// Commands that are parsed and have not entered the window.
     pending: VecDeque<PendingCommand>,
     window: Window,
+    /// Commands of the window that have not started, in their order.
+    queued: Vec<QueuedCommand>,
     /// Whether the next command has had to wait for an earlier write with another command.
     has_waited: bool,
     /// Counts and times the commands of `pending` and `window`.
@@ -228,6 +236,7 @@ impl Connection {
             session,
             pending: VecDeque::new(),
             window: Window::default(),
+            queued: Vec::new(),
             has_waited: false,
             timer: CommandTimer::default(),
             out: Outbox::default(),
@@ -300,12 +309,8 @@ impl Connection {
         loop {
             self.resume_timer();
             self.window.poll(context);
-            while !self.out.is_full()
-                && let Some((protocol, reply)) = self.window.pop_reply()
-            {
-                if let Some(event) = self.push_reply(protocol, reply) {
-                    return Poll::Ready(Ok(event));
-                }
+            if let Some(event) = self.push_replies() {
+                return Poll::Ready(Ok(event));
             }
             self.note_finished();
             if let Some(event) = self.start_commands(context) {
@@ -380,6 +385,23 @@ impl Connection {
     /// Starts commands that have arrived, until one must wait for a command in flight or the reply buffer is full.
     /// Returns an event if values for the next reply must still be read.
     fn start_commands(&mut self, context: &mut Context<'_>) -> Option<Event> {
+        loop {
+            let event = self.admit_commands(context);
+            if event.is_some() || self.queued.is_empty() {
+                return event;
+            }
+            self.start_queued(context);
+            // Commands may have finished at once.
+            let in_flight = self.window.len();
+            let event = self.push_replies();
+            if event.is_some() || self.window.len() == in_flight {
+                return event;
+            }
+        }
+    }
+
+    /// Moves pending commands into the window. Each one starts or is queued.
+    fn admit_commands(&mut self, context: &mut Context<'_>) -> Option<Event> {
         let mut is_new_batch = !self.pending.is_empty();
         while !self.out.is_full() {
             if self.pending.is_empty() {
@@ -405,13 +427,13 @@ impl Connection {
                 self.has_waited = true;
                 return None;
             }
-            if self.start_transaction() || self.set_batch(order) || self.change_batch() {
-                self.window.poll(context);
-                while let Some((protocol, reply)) = self.window.pop_reply() {
-                    if let Some(event) = self.push_reply(protocol, reply) {
-                        return Some(event);
-                    }
+            if self.start_transaction(context) || self.change_batch(context) {
+                match self.push_replies() {
+                    None => continue,
+                    event => return event,
                 }
+            }
+            if self.enqueue(order) {
                 continue;
             }
             let access = self.pending.front()?.step.access_set();
@@ -422,33 +444,22 @@ impl Connection {
             if is_timed_alone {
                 self.note_finished();
             }
-            let PendingCommand {
-                step,
-                span,
-                protocol,
-                reservation,
-                ..
-            } = self.pending.pop_front()?;
-            let reply = match step {
-                Step::Answer(reply) => self.window.push(protocol, reply),
-                Step::Block(blocked) => return self.begin_blocking(protocol, blocked, span),
+            let next = self.pending.pop_front()?;
+            let event = match next.step {
+                Step::Answer(reply) => (self.window.push(next.protocol, reply))
+                    .and_then(|it| self.push_reply(next.protocol, it)),
+                Step::Block(blocked) => {
+                    return self.begin_blocking(next.protocol, blocked, next.span);
+                }
                 step => {
-                    let (requests, place) = (self.requests(), (access, protocol));
-                    let reply = match span {
-                        None => self
-                            .window
-                            .start(place, reservation, step.run(requests), context),
-                        Some(span) => {
-                            let work = requests.traced(span, |requests| step.run(requests));
-                            self.window.start(place, reservation, work, context)
-                        }
-                    };
+                    let place = self.window.enter(access, next.protocol, next.reservation);
                     self.window.note_order(order);
-                    reply
+                    self.start(place, step, next.span, context);
+                    self.push_replies()
                 }
             };
-            if let Some(event) = reply.and_then(|reply| self.push_reply(protocol, reply)) {
-                return Some(event);
+            if event.is_some() {
+                return event;
             }
             if is_timed_alone {
                 self.note_finished();
@@ -457,20 +468,33 @@ impl Connection {
         None
     }
 
+    /// Starts a command that has entered the window.
+    fn start(
+        &mut self,
+        place: Place,
+        step: Step,
+        span: Option<Box<Span>>,
+        context: &mut Context<'_>,
+    ) {
+        let requests = self.requests();
+        match span {
+            None => self.window.start(place, step.run(requests), context),
+            Some(span) => {
+                self.window
+                    .start(place, requests.traced(span, |it| step.run(it)), context)
+            }
+        }
+    }
+
     /// Starts consecutive commands on one key as one atomic update, which applies them in order. Returns `false` if
     /// there are fewer than two.
-    fn change_batch(&mut self) -> bool {
-        let Some(PendingCommand { step, .. }) = self.pending.front() else {
-            return false;
-        };
-        if !self.window.admits(step.access_set()) {
-            return false;
-        }
+    fn change_batch(&mut self, context: &mut Context<'_>) -> bool {
         let Some((key, caller, calls)) = changes_of_one_key(&self.pending) else {
             return false;
         };
         let calls = calls.take(self.window.available());
-        if calls.clone().nth(1).is_none() {
+        let may_start = |first: &PendingCommand| self.window.admits(first.step.access_set());
+        if calls.clone().nth(1).is_none() || !self.pending.front().is_some_and(may_start) {
             return false;
         }
         let orders = self
@@ -485,51 +509,14 @@ impl Connection {
         let key = key.clone();
         let function = KeyFunction::of(calls.cloned(), Replies::Pipeline, caller);
         let commands = self.pending.drain(..function.calls.len());
-        let commands =
-            commands.map(|next| (next.step.access_set(), next.protocol, next.reservation));
-        let commands = commands.collect();
+        let places = commands.map(|it| {
+            self.window
+                .enter(it.step.access_set(), it.protocol, it.reservation)
+        });
+        let places = places.collect();
+        self.window.note_order(order);
         let work = self.requests().change_pipeline(key, function);
-        self.window.start_batch(commands, work);
-        self.window.note_order(order);
-        true
-    }
-
-    /// Starts consecutive SET commands on different keys as a batch. Returns `false` if they must start one by one.
-    fn set_batch(&mut self, order: Order) -> bool {
-        let guard = &self.port.guard;
-        let mut sets: Vec<Set> = Vec::new();
-        let first = self.pending.iter().take(2);
-        if first.filter(|next| next.step.is_set()).count() < 2
-            || order == Order::Always
-            || !guard.may_batch(self.arrived)
-        {
-            return false;
-        }
-        let most = self.window.available().min(BATCH_KEYS_MAX);
-        for next in self.pending.iter().take(most) {
-            if next.span.is_some()
-                || !self.window.admits(next.step.access_set())
-                || sets
-                    .iter()
-                    .any(|set| next.step.first_key() == Some(&set.key))
-            {
-                break;
-            }
-            let Some(set) = next.step.set().filter(|it| guard.is_small(&it.value)) else {
-                break;
-            };
-            sets.push(set);
-        }
-        if sets.is_empty() {
-            return false;
-        }
-        let commands = self.pending.drain(..sets.len());
-        let commands =
-            commands.map(|next| (next.step.access_set(), next.protocol, next.reservation));
-        let commands = commands.collect();
-        let work = self.requests().set_batch(sets);
-        self.window.start_batch(commands, work);
-        self.window.note_order(order);
+        self.window.start_batch(places, work, context);
         true
     }
 
@@ -611,6 +598,18 @@ impl Connection {
         self.timer.add_other();
         self.arguments.clear();
         Some(step)
+    }
+
+    /// Buffers the replies of the window's first commands, as far as they have finished and fit.
+    fn push_replies(&mut self) -> Option<Event> {
+        while !self.out.is_full()
+            && let Some((protocol, reply)) = self.window.pop_reply()
+        {
+            if let Some(event) = self.push_reply(protocol, reply) {
+                return Some(event);
+            }
+        }
+        None
     }
 
     /// Buffers a reply. Returns an event if a value for the reply must still be read: one that was dropped for lack of

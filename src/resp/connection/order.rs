@@ -1,6 +1,8 @@
 //! Keeps the writes of a pipeline in their order. A write waits for earlier writes that use another command. If many commands
 //! would have to wait, the node commits them as one transaction instead.
 
+use std::task::Context;
+
 use super::{Connection, PendingCommand};
 use crate::resp::execute::{
     access_set::{AccessSet, Order},
@@ -22,11 +24,11 @@ impl Connection {
     /// Starts the next commands as one transaction, if the first one has had to wait and many others would. Returns whether
     /// it did.
     #[inline]
-    pub(super) fn start_transaction(&mut self) -> bool {
-        std::mem::take(&mut self.has_waited) && self.start_if_cheaper()
+    pub(super) fn start_transaction(&mut self, context: &mut Context<'_>) -> bool {
+        std::mem::take(&mut self.has_waited) && self.start_if_cheaper(context)
     }
 
-    fn start_if_cheaper(&mut self) -> bool {
+    fn start_if_cheaper(&mut self, context: &mut Context<'_>) -> bool {
         let (coordinator, protocol) = (&self.port.guard.coordinator, self.session.protocol);
         let fits = |next: &&PendingCommand| {
             next.step.is_on_one_key()
@@ -58,16 +60,19 @@ impl Connection {
         if !(is_local && waits > 0 || waits >= WAITS_MIN && count <= waits * RUN_COMMANDS_MAX) {
             return false;
         }
-        let commands = self
-            .pending
-            .drain(..count)
-            .map(|next| (next.step, (AccessSet::Many, protocol, next.reservation)));
-        let (steps, commands): (Vec<Step>, _) = commands.unzip();
+        let commands = self.pending.drain(..count).map(|next| {
+            (
+                next.step,
+                self.window
+                    .enter(AccessSet::Many, protocol, next.reservation),
+            )
+        });
+        let (steps, places): (Vec<Step>, _) = commands.unzip();
         let work = self
             .requests()
             .transact_pipeline(steps, self.session.next_caller());
-        self.window.start_batch(commands, work);
         self.window.note_order(Order::Always);
+        self.window.start_batch(places, work, context);
         true
     }
 }

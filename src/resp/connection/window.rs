@@ -12,6 +12,7 @@ use std::{
 use tokio_util::sync::ReusableBoxFuture;
 
 use crate::{
+    coordinator::BATCH_KEYS_MAX,
     frontend::{Reservation, transit::SMALL_BYTES},
     resp::{
         execute::access_set::{AccessSet, Order},
@@ -22,33 +23,41 @@ use crate::{
 /// Maximum number of commands in flight per connection. At the limit, the node stops reading from the socket, and TCP
 /// applies backpressure to the client.
 const COMMANDS_MAX: usize = 128;
+/// A full window admits commands again when it has at most this many, so that they can form a whole batch.
+const COMMANDS_RESUMED_MAX: usize = COMMANDS_MAX - BATCH_KEYS_MAX;
 /// Maximum number of heap allocations that a connection keeps for the futures of later commands.
 const SPARE_MAX: usize = 16;
 
 type ReplyFuture = ReusableBoxFuture<'static, Reply>;
 
-enum State {
-    Running(ReplyFuture),
-    /// The first command of a running *batch*: consecutive commands that one future executes. The future returns an
-    /// array with one reply for each command.
-    RunningBatch(ReplyFuture),
-    /// Another command of a running batch.
-    InBatch,
-    Done(Reply),
-}
+/// Identifies a command: the number of commands that have entered the window before it.
+pub(in crate::resp) type Place = usize;
 
 struct Command {
-    access: AccessSet,
     protocol: Protocol,
-    state: State,
+    /// `None` until the command has finished.
+    reply: Option<Reply>,
     /// Memory that large arguments have reserved in the node's budget for data in transit (`frontend::transit`).
     reservation: Reservation,
+}
+
+/// The commands that one future executes.
+enum Members {
+    One(Place),
+    /// The future returns an array with one reply for each command.
+    Batch(Vec<Place>),
 }
 
 #[derive(Default)]
 pub(in crate::resp) struct Window {
     commands: VecDeque<Command>,
-    running: usize,
+    /// What each command may still access. A finished command accesses nothing, unless its reply is [`Reply::Deferred`]: its
+    /// value was dropped for lack of memory, and is read again when the reply is written.
+    accesses: VecDeque<AccessSet>,
+    /// The place of the first command.
+    first: Place,
+    running: VecDeque<(Members, ReplyFuture)>,
+    is_full: bool,
     /// The order of the last command that has one, and the number of commands up to it. All running commands with an order
     /// have this one.
     order: Order,
@@ -67,98 +76,93 @@ impl Window {
         self.commands.len()
     }
 
+    /// Number of commands that may enter.
+    pub(in crate::resp) fn available(&self) -> usize {
+        if self.is_full {
+            0
+        } else {
+            COMMANDS_MAX - self.commands.len()
+        }
+    }
+
     /// Whether a command or its reply holds memory of the `frontend::transit` budget, which values above `SMALL_BYTES`
     /// must reserve.
     pub(in crate::resp) fn holds_reservation(&self) -> bool {
         self.commands.iter().any(|command| {
-            let has_large =
-                matches!(&command.state, State::Done(reply) if reply.value_bytes() > SMALL_BYTES);
+            let has_large = command
+                .reply
+                .as_ref()
+                .is_some_and(|it| it.value_bytes() > SMALL_BYTES);
             has_large || !command.reservation.is_empty()
         })
     }
 
     /// Whether a command may start now.
     pub(in crate::resp) fn admits(&self, access: AccessSet) -> bool {
-        let mut running = self.commands.iter().filter(|it| it.may_access_key());
-        self.commands.len() < COMMANDS_MAX && !running.any(|it| it.access.conflicts_with(access))
+        !self.is_full && self.last_conflict(access).is_none()
+    }
+
+    /// The last command for which a new command with this access must wait, and its access.
+    pub(in crate::resp) fn last_conflict(&self, access: AccessSet) -> Option<(Place, AccessSet)> {
+        self.conflict_before(self.commands.len(), access)
+    }
+
+    /// The last earlier command for which a command in the window must wait.
+    pub(in crate::resp) fn blocker_of(&self, place: Place) -> Option<Place> {
+        let index = self.index(place);
+        Some(self.conflict_before(index, self.accesses[index])?.0)
+    }
+
+    fn conflict_before(&self, end: usize, access: AccessSet) -> Option<(Place, AccessSet)> {
+        let index = self
+            .accesses
+            .range(..end)
+            .rposition(|it| it.conflicts_with(access))?;
+        Some((self.first.wrapping_add(index), self.accesses[index]))
+    }
+
+    /// Whether the command at this place may still access a key.
+    pub(in crate::resp) fn is_active(&self, place: Place) -> bool {
+        self.accesses
+            .get(self.index(place))
+            .is_some_and(|it| *it != AccessSet::Empty)
+    }
+
+    const fn index(&self, place: Place) -> usize {
+        place.wrapping_sub(self.first)
     }
 
     /// Whether a command with this order must wait for a command in flight.
     #[inline]
     pub(in crate::resp) fn holds_up(&self, order: Order) -> bool {
-        order.follows(self.order)
-            && self
-                .commands
-                .iter()
-                .take(self.ordered)
-                .any(Command::may_access_key)
+        let mut ordered = self.accesses.iter().take(self.ordered);
+        order.follows(self.order) && ordered.any(|it| *it != AccessSet::Empty)
     }
 
-    /// Notes the order of the command that has just started.
+    /// Notes the order of the command that has just entered.
     pub(in crate::resp) fn note_order(&mut self, order: Order) {
         if order != Order::Free {
             (self.order, self.ordered) = (order, self.commands.len());
         }
     }
 
-    /// Starts a command. Returns the reply if the command finishes at once and no earlier one is in flight.
-    pub(in crate::resp) fn start(
+    /// Adds a command. Later commands wait for it as if it were running. The caller must start it with [`Self::start`] or
+    /// [`Self::start_batch`].
+    pub(in crate::resp) fn enter(
         &mut self,
-        (access, protocol): (AccessSet, Protocol),
+        access: AccessSet,
+        protocol: Protocol,
         reservation: Reservation,
-        work: impl Future<Output = Reply> + Send + 'static,
-        context: &mut Context<'_>,
-    ) -> Option<Reply> {
-        let mut work = match self.spare.pop() {
-            Some(mut spare) => {
-                spare.set(work);
-                spare
-            }
-            None => ReusableBoxFuture::new(work),
-        };
-        let state = match work.poll(context) {
-            Poll::Ready(reply) => {
-                self.recycle(work);
-                if self.commands.is_empty() {
-                    return Some(reply);
-                }
-                State::Done(reply)
-            }
-            Poll::Pending => {
-                self.running += 1;
-                State::Running(work)
-            }
-        };
+    ) -> Place {
+        let place = self.first.wrapping_add(self.commands.len());
         self.commands.push_back(Command {
-            access,
             protocol,
-            state,
+            reply: None,
             reservation,
         });
-        None
-    }
-
-    /// Number of commands that may start before `COMMANDS_MAX` is reached.
-    pub(in crate::resp) fn available(&self) -> usize {
-        COMMANDS_MAX - self.commands.len()
-    }
-
-    /// Starts commands that are executed as a batch. `work` returns an array with one reply for each command.
-    pub(in crate::resp) fn start_batch(
-        &mut self,
-        commands: Vec<(AccessSet, Protocol, Reservation)>,
-        work: impl Future<Output = Reply> + Send + 'static,
-    ) {
-        let mut state = State::RunningBatch(ReusableBoxFuture::new(work));
-        self.running += 1;
-        for (access, protocol, reservation) in commands {
-            self.commands.push_back(Command {
-                access,
-                protocol,
-                state: std::mem::replace(&mut state, State::InBatch),
-                reservation,
-            });
-        }
+        self.accesses.push_back(access);
+        self.is_full = self.commands.len() >= COMMANDS_MAX;
+        place
     }
 
     /// Adds a command whose reply is already known. Returns the reply if no earlier command is in flight.
@@ -166,83 +170,101 @@ impl Window {
         if self.commands.is_empty() {
             return Some(reply);
         }
-        self.commands.push_back(Command {
-            access: AccessSet::Empty,
-            protocol,
-            state: State::Done(reply),
-            reservation: Reservation::EMPTY,
-        });
+        let place = self.enter(AccessSet::Empty, protocol, Reservation::EMPTY);
+        self.finish(place, reply);
         None
     }
 
-    /// Polls all commands in flight.
-    pub(in crate::resp) fn poll(&mut self, context: &mut Context<'_>) {
-        if self.running == 0 {
-            return;
-        }
-        let mut finished = Vec::new();
-        let mut commands = self.commands.iter_mut().peekable();
-        while let Some(command) = commands.next() {
-            let (State::Running(work) | State::RunningBatch(work)) = &mut command.state else {
-                continue;
-            };
-            let Poll::Ready(reply) = work.poll(context) else {
-                continue;
-            };
-            self.running -= 1;
-            match (std::mem::replace(&mut command.state, State::InBatch), reply) {
-                (State::RunningBatch(_), Reply::Array(replies)) => {
-                    let mut replies = replies.into_iter();
-                    let mut next = || State::Done(replies.next().unwrap_or(Reply::Null));
-                    command.state = next();
-                    while let Some(member) = commands.next_if(|next| next.is_in_batch()) {
-                        member.state = next();
-                    }
-                }
-                (before, reply) => {
-                    command.state = State::Done(reply);
-                    if let State::Running(work) = before {
-                        finished.push(work);
-                    }
-                }
+    pub(in crate::resp) fn start(
+        &mut self,
+        place: Place,
+        work: impl Future<Output = Reply> + Send + 'static,
+        context: &mut Context<'_>,
+    ) {
+        let work = match self.spare.pop() {
+            Some(mut spare) => {
+                spare.set(work);
+                spare
             }
-        }
-        finished.into_iter().for_each(|work| self.recycle(work));
+            None => ReusableBoxFuture::new(work),
+        };
+        self.run(Members::One(place), work, context);
     }
 
-    /// Keeps the allocation of a finished future for reuse.
-    fn recycle(&mut self, finished: ReplyFuture) {
-        if self.spare.len() < SPARE_MAX {
-            self.spare.push(finished);
+    /// Starts commands that one future executes. `work` returns an array with one reply for each command.
+    pub(in crate::resp) fn start_batch(
+        &mut self,
+        places: Vec<Place>,
+        work: impl Future<Output = Reply> + Send + 'static,
+        context: &mut Context<'_>,
+    ) {
+        self.run(
+            Members::Batch(places),
+            ReusableBoxFuture::new(work),
+            context,
+        );
+    }
+
+    fn run(&mut self, members: Members, mut work: ReplyFuture, context: &mut Context<'_>) {
+        match work.poll(context) {
+            Poll::Ready(reply) => self.finish_all((members, work), reply),
+            Poll::Pending => self.running.push_back((members, work)),
         }
+    }
+
+    /// Polls all running commands.
+    pub(in crate::resp) fn poll(&mut self, context: &mut Context<'_>) {
+        let mut next = 0;
+        while let Some((_, work)) = self.running.get_mut(next) {
+            match work.poll(context) {
+                Poll::Ready(reply) => {
+                    if let Some(finished) = self.running.remove(next) {
+                        self.finish_all(finished, reply);
+                    }
+                }
+                Poll::Pending => next += 1,
+            }
+        }
+    }
+
+    fn finish_all(&mut self, (members, work): (Members, ReplyFuture), reply: Reply) {
+        match (members, reply) {
+            (Members::One(place), reply) => {
+                self.finish(place, reply);
+                if self.spare.len() < SPARE_MAX {
+                    self.spare.push(work);
+                }
+            }
+            (Members::Batch(places), Reply::Array(replies)) => {
+                let mut replies = replies.into_iter();
+                for place in places {
+                    self.finish(place, replies.next().unwrap_or(Reply::Null));
+                }
+            }
+            (Members::Batch(places), reply) => places
+                .into_iter()
+                .for_each(|it| self.finish(it, reply.clone())),
+        }
+    }
+
+    fn finish(&mut self, place: Place, reply: Reply) {
+        let index = self.index(place);
+        if !matches!(reply, Reply::Deferred(_)) {
+            self.accesses[index] = AccessSet::Empty;
+        }
+        self.commands[index].reply = Some(reply);
     }
 
     /// Removes the first command and returns its reply. `None` if that command has not finished: later replies wait for
     /// it (head-of-line blocking).
     pub(in crate::resp) fn pop_reply(&mut self) -> Option<(Protocol, Reply)> {
-        self.commands.front().filter(|first| !first.is_running())?;
+        let reply = self.commands.front_mut()?.reply.take()?;
         let command = self.commands.pop_front()?;
+        self.accesses.pop_front();
+        self.first = self.first.wrapping_add(1);
         self.ordered = self.ordered.saturating_sub(1);
-        match command.state {
-            State::Done(reply) => Some((command.protocol, reply)),
-            State::Running(_) | State::RunningBatch(_) | State::InBatch => None,
-        }
-    }
-}
-
-impl Command {
-    const fn is_running(&self) -> bool {
-        !matches!(self.state, State::Done(_))
-    }
-
-    /// Whether the command may still access its key. This includes a finished read with a [`Reply::Deferred`]: its
-    /// value was dropped for lack of memory, and is read again when the reply is written.
-    const fn may_access_key(&self) -> bool {
-        matches!(self.state, State::Done(Reply::Deferred(_))) || self.is_running()
-    }
-
-    const fn is_in_batch(&self) -> bool {
-        matches!(self.state, State::InBatch)
+        self.is_full &= self.commands.len() > COMMANDS_RESUMED_MAX;
+        Some((command.protocol, reply))
     }
 }
 
@@ -260,20 +282,25 @@ mod tests {
         AccessSet::Key { hash, is_write }
     }
 
+    fn enter(window: &mut Window, access: AccessSet) -> Place {
+        window.enter(access, Protocol::Resp2, Reservation::EMPTY)
+    }
+
     #[test]
     fn replies_are_in_the_order_of_the_commands() {
         let mut window = Window::default();
         let context = &mut Context::from_waker(Waker::noop());
         let (sender, receiver) = oneshot::channel();
-        let slow = async move { receiver.await.unwrap_or(Reply::Null) };
-        let resp2 = |access| (access, Protocol::Resp2);
-        let started = window.start(resp2(key(1, true)), Reservation::EMPTY, slow, context);
-        assert_eq!(started, None);
+        let slow = enter(&mut window, key(1, true));
+        window.start(
+            slow,
+            async move { receiver.await.unwrap_or(Reply::Null) },
+            context,
+        );
         assert!(!window.admits(key(1, false)) && !window.admits(AccessSet::Many));
         assert!(window.admits(key(2, true)) && window.admits(AccessSet::Empty));
-        let fast = std::future::ready(Reply::Integer(2));
-        let started = window.start(resp2(key(2, false)), Reservation::EMPTY, fast, context);
-        assert_eq!(started, None);
+        let fast = enter(&mut window, key(2, false));
+        window.start(fast, std::future::ready(Reply::Integer(2)), context);
         assert_eq!(window.push(Protocol::Resp3, Reply::Integer(3)), None);
         window.poll(context);
         assert_eq!(window.pop_reply(), None);
@@ -293,15 +320,15 @@ mod tests {
         let mut window = Window::default();
         let context = &mut Context::from_waker(Waker::noop());
         let (sender, receiver) = oneshot::channel();
+        let first = enter(&mut window, key(1, true));
+        assert_eq!(window.push(Protocol::Resp2, Reply::Integer(2)), None);
+        let third = enter(&mut window, key(2, true));
         let both = async move { receiver.await.unwrap_or(Reply::Null) };
-        let command = |hash| (key(hash, true), Protocol::Resp2, Reservation::EMPTY);
-        window.start_batch(vec![command(1), command(2)], both);
-        assert_eq!(window.push(Protocol::Resp2, Reply::Integer(3)), None);
-        window.poll(context);
+        window.start_batch(vec![first, third], both, context);
         assert_eq!(window.pop_reply(), None);
         assert!(!window.admits(key(1, false)) && !window.admits(key(2, false)));
         assert!(window.admits(key(3, true)));
-        let replies = vec![Reply::Integer(1), Reply::Integer(2)];
+        let replies = vec![Reply::Integer(1), Reply::Integer(3)];
         sender.send(Reply::Array(replies)).unwrap();
         window.poll(context);
         for expected in 1..=3 {
@@ -311,28 +338,45 @@ mod tests {
             );
         }
         assert!(window.is_empty());
-        let one = std::future::ready(Reply::Array(vec![Reply::Null]));
-        window.start_batch(vec![command(1)], one);
-        window.poll(context);
-        assert_eq!(window.pop_reply(), Some((Protocol::Resp2, Reply::Null)));
     }
 
     #[test]
-    fn a_write_waits_for_an_earlier_deferred_read() {
+    fn a_write_waits_for_all_earlier_reads_until_none_is_deferred() {
         let mut window = Window::default();
         let context = &mut Context::from_waker(Waker::noop());
-        let read = |hash| ((key(hash, false), Protocol::Resp2), Reservation::EMPTY);
-        let (first, reservation) = read(1);
-        let started = window.start(first, reservation, std::future::pending(), context);
-        assert_eq!(started, None);
-        let (second, reservation) = read(2);
+        let [first, second, write] = [false, false, true].map(|it| enter(&mut window, key(2, it)));
+        assert_eq!(
+            (window.blocker_of(second), window.blocker_of(write)),
+            (None, Some(second))
+        );
+        window.start(second, std::future::ready(Reply::Null), context);
         let deferred = Reply::Deferred(Box::new((
             Key::new(Bytes::from_static(b"large")),
             1_000_000,
         )));
-        let started = window.start(second, reservation, std::future::ready(deferred), context);
-        assert_eq!(started, None);
-        assert!(window.admits(key(2, false)) && !window.admits(key(2, true)));
+        window.start(first, std::future::ready(deferred), context);
+        assert!(window.is_active(first) && !window.is_active(second));
+        assert_eq!(window.blocker_of(write), Some(first));
+        assert!(window.pop_reply().is_some());
+        assert_eq!(
+            (window.is_active(first), window.blocker_of(write)),
+            (false, None)
+        );
+    }
+
+    #[test]
+    fn a_full_window_reopens_with_room_for_a_batch() {
+        let mut window = Window::default();
+        let context = &mut Context::from_waker(Waker::noop());
+        while window.admits(AccessSet::Empty) {
+            let place = enter(&mut window, AccessSet::Empty);
+            window.start(place, std::future::ready(Reply::Null), context);
+        }
+        assert_eq!(window.len(), COMMANDS_MAX);
+        while window.available() == 0 {
+            assert!(window.pop_reply().is_some());
+        }
+        assert_eq!(window.available(), BATCH_KEYS_MAX);
     }
 
     #[test]

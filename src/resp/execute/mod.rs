@@ -1,7 +1,7 @@
 //! Executes commands on the cluster.
 //!
 //! - `step`: a command that is ready to be executed. `access_set`: which steps must wait for each other.
-//!   `pipelines`: commits commands of a pipeline together.
+//!   `batches`: executes commands of a pipeline together. `pipelines`: commits commands of a pipeline together.
 //! - `requests`, `many`, `cluster`, `about`: commands on one key, on several keys, on the cluster, and about the node.
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
@@ -11,6 +11,7 @@
 
 pub(super) mod about;
 pub(super) mod access_set;
+mod batches;
 pub(super) mod blocking;
 mod cluster;
 pub(super) mod many;

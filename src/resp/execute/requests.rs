@@ -6,7 +6,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 
 use crate::{
     clock::{BoxFuture, Monotonic},
@@ -14,7 +13,7 @@ use crate::{
     config::Isolation,
     coordinator::{
         Command, CommandResult, Consistency, Degrade, Detail, Hit, Request, RequestError,
-        RequestOptions, Set, Ttl, Unavailable,
+        RequestOptions, Ttl, Unavailable,
     },
     frontend::{
         ApiError, Invalid, Limits, RequestGuard, Transit, convert,
@@ -313,28 +312,6 @@ impl Requests {
             Ok(guard.coordinate(request).await.result?)
         });
         self.execute(op, deadline, work).await
-    }
-
-    /// Executes unconditional SET commands on different keys that arrived together. Returns an array with the reply to
-    /// each.
-    pub(in crate::resp) async fn set_batch(self, sets: Vec<Set>) -> Reply {
-        let set = self.route.guard.set_batch(Api::Resp, self.arrived, sets);
-        let results = match set.await {
-            Ok(results) => results,
-            Err(sets) => Box::pin(self.set_each(sets)).await,
-        };
-        let replies = results.into_iter().map(|result| match result {
-            Ok(done) => Form::Ok.reply(done),
-            Err(refusal) => refused(&refusal),
-        });
-        Reply::Array(replies.collect())
-    }
-
-    async fn set_each(&self, sets: Vec<Set>) -> Vec<Result<CommandResult, ApiError>> {
-        let asked = sets
-            .into_iter()
-            .map(|Set { key, value, ttl }| self.ask(key, Command::Set { value, ttl }));
-        join_all(asked).await
     }
 
     /// Deletes a key with an atomic update, and returns whether it had a value. A plain `Command::Delete` could not

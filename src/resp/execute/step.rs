@@ -12,7 +12,7 @@ use super::{
 use crate::{
     clock::BoxFuture,
     config::Isolation,
-    coordinator::{Command, Set},
+    coordinator::Command,
     frontend::ApiError,
     key::{Database, Key},
     resp::{
@@ -110,19 +110,12 @@ impl Step {
         }
     }
 
-    pub(in crate::resp) const fn is_set(&self) -> bool {
-        matches!(self, Self::Plain(_, Command::Set { .. }, _))
-    }
-
-    /// The key, value and time to live if this step is an unconditional SET.
-    pub(in crate::resp) fn set(&self) -> Option<Set> {
+    /// Whether later commands on other keys may start while this step waits for its key.
+    pub(in crate::resp) fn may_be_overtaken(&self) -> bool {
         match self {
-            Self::Plain(key, Command::Set { value, ttl }, _) => Some(Set {
-                key: key.clone(),
-                value: value.clone(),
-                ttl: *ttl,
-            }),
-            _ => None,
+            Self::Plain(_, command, _) => !command.op().is_write(),
+            Self::Call(_, call, _) => !call.is_write || call.is_expiry(),
+            _ => false,
         }
     }
 
@@ -247,7 +240,7 @@ impl Requests {
 
     /// Executes one request. Reserves memory for a large value in the reply. If no memory is available, the connection
     /// reads the value again after it has written all earlier replies.
-    async fn plain(&self, (key, command): (Key, Command), form: Form) -> Reply {
+    pub(super) async fn plain(&self, (key, command): (Key, Command), form: Form) -> Reply {
         let again = matches!(command, Command::Get).then(|| key.clone());
         let reply = match self.ask(key, command).await {
             Ok(done) => form.reply(done),

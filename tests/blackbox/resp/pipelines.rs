@@ -1,4 +1,4 @@
-//! Pipelines whose responses are read late or never.
+//! Pipelines: commands that overtake each other, and responses that are read late or never.
 
 use std::{
     sync::{
@@ -159,4 +159,56 @@ async fn the_timeout_of_a_command_starts_when_it_is_executed() {
     }
     let responses = bulk(&value).repeat(40) + ":1\r\n:2\r\n:3\r\n:4\r\n:5\r\n:2\r\n";
     connection.expect("", &responses[1..]).await;
+}
+
+#[tokio::test]
+async fn a_command_that_waits_for_its_key_does_not_hold_up_other_keys() {
+    const KEYS: usize = 500;
+    let cluster = Cluster::start(3, Options::default()).await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    let (mut sent, mut expected) = (String::new(), String::new());
+    for key in 0..KEYS {
+        sent += &format!("GET {key}\r\nEXISTS {key}\r\n");
+        expected += "$-1\r\n:0\r\n";
+    }
+    for key in 0..KEYS {
+        sent += &format!("SET {key} {key}\r\nGET {key}\r\nEXISTS {key}\r\n");
+        expected += &format!("+OK\r\n{}:1\r\n", bulk(&key.to_string()));
+    }
+    let messages = async || {
+        cluster[0]
+            .figure("shardcache_link_batches_total", &[("direction", "sent")])
+            .await
+    };
+    let before = messages().await;
+    connection.expect(sent, expected).await;
+    // One round trip for each key would take more messages than there are keys.
+    let messages = messages().await - before;
+    assert!(messages < KEYS as u64, "{messages} messages");
+}
+
+#[tokio::test]
+async fn commands_on_one_key_keep_their_order_while_others_overtake_them() {
+    let cluster = Cluster::start(5, Options::default()).await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    // A value above 64 KiB leaves its batch if this node has no copy.
+    let values = [
+        "small".to_owned(),
+        "medium".repeat(1_000),
+        "large".repeat(14_000),
+    ];
+    let (mut sent, mut expected) = (String::new(), String::new());
+    for round in 0..90 {
+        let (key, value) = (format!("key-{}", round % 20), &values[round % 3]);
+        sent += &command(&["SET", &key, value]);
+        sent += &format!(
+            "GET {key}\r\nSTRLEN {key}\r\nEXPIRE {key} 0\r\nGET {key}\r\nEXISTS {key}\r\n"
+        );
+        expected += &format!(
+            "+OK\r\n{}:{}\r\n:1\r\n$-1\r\n:0\r\n",
+            bulk(value),
+            value.len()
+        );
+    }
+    connection.expect(sent, expected).await;
 }

@@ -1,0 +1,145 @@
+//! Commands that have entered the window and have not started. They wait there for two reasons:
+//!
+//! - GET, EXISTS and SET wait until the connection has admitted all commands that it can. They then start as batches.
+//! - A read or an expiry command waits for earlier commands on its key. Commands on other keys overtake it.
+
+use std::task::Context;
+
+use super::{Connection, PendingCommand, window::Place};
+use crate::{
+    coordinator::{BATCH_KEYS_MAX, Command, Set},
+    resp::execute::{
+        access_set::{AccessSet, Order},
+        step::Step,
+    },
+    telemetry::{Op, traces::Span},
+};
+
+pub(super) struct QueuedCommand {
+    place: Place,
+    step: Step,
+    span: Option<Box<Span>>,
+    /// The kind of batch that the command can join.
+    batch: Option<Op>,
+    /// An earlier command for which it waits.
+    blocker: Option<Place>,
+}
+
+impl Connection {
+    /// Queues the next command if it can join a batch or may be overtaken. Returns whether it did.
+    pub(super) fn enqueue(&mut self, order: Order) -> bool {
+        let Some(next) = self
+            .pending
+            .front()
+            .filter(|_| order != Order::Always && self.window.available() > 0)
+        else {
+            return false;
+        };
+        let access @ AccessSet::Key { .. } = next.step.access_set() else {
+            return false;
+        };
+        let (batch, blocker) = match self.window.last_conflict(access) {
+            None if self.pending.len() + self.queued.len() == 1 => return false,
+            None => (self.batch_of(next), None),
+            Some((blocker, AccessSet::Key { .. })) if next.step.may_be_overtaken() => {
+                (self.batch_of(next), Some(blocker))
+            }
+            Some(_) => return false,
+        };
+        if batch.is_none() && blocker.is_none() {
+            return false;
+        }
+        let Some(next) = self.pending.pop_front() else {
+            return false;
+        };
+        self.queued.push(QueuedCommand {
+            place: self.window.enter(access, next.protocol, next.reservation),
+            step: next.step,
+            span: next.span,
+            batch,
+            blocker,
+        });
+        self.window.note_order(order);
+        true
+    }
+
+    fn batch_of(&self, next: &PendingCommand) -> Option<Op> {
+        let guard = &self.port.guard;
+        match &next.step {
+            _ if next.span.is_some() => None,
+            Step::Plain(_, Command::Get, _) => Some(Op::Get),
+            Step::Plain(_, Command::Exists, _) => Some(Op::Exists),
+            Step::Plain(_, Command::Set { value, .. }, _) => {
+                (guard.is_small(value) && guard.may_batch(self.arrived)).then_some(Op::Set)
+            }
+            _ => None,
+        }
+    }
+
+    /// Starts the queued commands that wait for no other command.
+    pub(super) fn start_queued(&mut self, context: &mut Context<'_>) {
+        while self.unblock_queued() {
+            for op in [Op::Set, Op::Get, Op::Exists] {
+                while self.start_batch(op, context) {}
+            }
+            let mut queued = std::mem::take(&mut self.queued);
+            for next in queued.extract_if(.., |it| it.blocker.is_none()) {
+                self.start(next.place, next.step, next.span, context);
+            }
+            self.queued = queued;
+        }
+    }
+
+    /// Updates the blockers. Returns whether a command has none.
+    fn unblock_queued(&mut self) -> bool {
+        let mut has_waited = false;
+        for next in &mut self.queued {
+            if next.blocker.is_some_and(|it| !self.window.is_active(it)) {
+                next.blocker = self.window.blocker_of(next.place);
+                has_waited = true;
+            }
+        }
+        if has_waited {
+            self.restart_deadline();
+        }
+        self.queued.iter().any(|it| it.blocker.is_none())
+    }
+
+    /// Starts a batch of this kind. Returns `false` if fewer than two commands can join it.
+    fn start_batch(&mut self, op: Op, context: &mut Context<'_>) -> bool {
+        let can_join = |it: &QueuedCommand| it.batch == Some(op) && it.blocker.is_none();
+        let count = self
+            .queued
+            .iter()
+            .filter(|it| can_join(it))
+            .take(BATCH_KEYS_MAX)
+            .count();
+        if count < 2 {
+            return false;
+        }
+        let (requests, mut places) = (self.requests(), Vec::with_capacity(count));
+        let members = self.queued.extract_if(.., |it| can_join(it)).take(count);
+        let steps = members.map(|it| {
+            places.push(it.place);
+            it.step
+        });
+        if op == Op::Set {
+            let mut sets = Vec::with_capacity(count);
+            sets.extend(steps.filter_map(|step| match step {
+                Step::Plain(key, Command::Set { value, ttl }, _) => Some(Set { key, value, ttl }),
+                _ => None,
+            }));
+            self.window
+                .start_batch(places, requests.set_batch(sets), context);
+        } else {
+            let mut keys = Vec::with_capacity(count);
+            keys.extend(steps.filter_map(|step| match step {
+                Step::Plain(key, ..) => Some(key),
+                _ => None,
+            }));
+            self.window
+                .start_batch(places, requests.read_batch(op, keys), context);
+        }
+        true
+    }
+}
