@@ -76,12 +76,22 @@ impl InlineRequests<'_> {
         if matches!(command, Command::Set { value, .. } if !self.guard.is_small(value)) {
             return None;
         }
-        self.run(command.op(), |owner| owner.execute(key, command))
+        self.run((command.op(), 1), |owner| owner.execute(key, command))
+    }
+
+    /// Executes `count` Gets.
+    #[inline]
+    pub(crate) fn get(
+        &mut self,
+        count: usize,
+        execute: impl FnOnce(&SingleOwner<'_>) -> Option<()>,
+    ) -> Option<()> {
+        self.run((Op::Get, count), execute)
     }
 
     /// Executes an atomic update of a key. `compute` derives the change from the key's current value.
     pub(crate) fn update(&mut self, key: &Key, compute: Compute<'_>) -> Option<()> {
-        self.run(Op::Update, |owner| owner.update(key, compute))
+        self.run((Op::Update, 1), |owner| owner.update(key, compute))
     }
 
     /// Changes the key's tree in place (see [`SingleOwner::edit`]). After `None`, try [`Self::update`].
@@ -91,24 +101,31 @@ impl InlineRequests<'_> {
         growth_bytes: usize,
         change: &mut dyn FnMut(Tree, Option<u64>, u64) -> Tree,
     ) -> Option<()> {
-        self.run(Op::Update, |owner| owner.edit(key, growth_bytes, change))
+        self.run((Op::Update, 1), |owner| {
+            owner.edit(key, growth_bytes, change)
+        })
     }
 
     pub(crate) fn transact<T>(
         &mut self,
         execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>,
     ) -> Option<T> {
-        self.run(Op::Update, execute)
+        self.run((Op::Update, 1), execute)
     }
 
     pub(crate) fn value_limits(&self) -> ValueLimits {
         self.guard.coordinator.value_limits()
     }
 
-    fn run<T>(&mut self, op: Op, execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>) -> Option<T> {
+    #[inline]
+    fn run<T>(
+        &mut self,
+        (op, count): (Op, usize),
+        execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>,
+    ) -> Option<T> {
         let position = OPS.iter().position(|it| *it == op)?;
         let done = execute(&self.single_owner)?;
-        self.counts[position] += 1;
+        self.counts[position] += count as u64;
         Some(done)
     }
 

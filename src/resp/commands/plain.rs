@@ -29,9 +29,9 @@ pub(in crate::resp) fn plain(command: &Arguments) -> Option<ParsedCommand> {
             Some(ParsedCommand::Each(Keys::Get(command.bytes_from(1))))
         }
         4 if is(b"mset") && count > 1 && !count.is_multiple_of(2) => {
-            let parts = command.bytes_from(1);
-            let pairs = parts.chunks_exact(2);
-            let pairs = pairs.map(|pair| (pair[0].clone(), pair[1].clone()));
+            let pairs = (1..count)
+                .step_by(2)
+                .map(|at| (command.bytes(at), command.bytes(at + 1)));
             Some(ParsedCommand::Each(Keys::Set(pairs.collect())))
         }
         6 if is(b"exists") && count == 2 => one(Plain::Exists),

@@ -10,11 +10,12 @@ use bytes::{Bytes, BytesMut};
 use super::session::Session;
 use crate::{
     coordinator::{RequestOptions, SingleOwner},
-    key::Key,
+    key::{Database, Key},
     resp::{
         Port,
         commands::{
             call::Call,
+            command::Keys,
             entry::{Caller, Entry},
         },
         execute::{
@@ -22,7 +23,10 @@ use crate::{
             step::Step,
             transactions::Transaction,
         },
-        wire::{parser::Arguments, reply::Reply},
+        wire::{
+            parser::Arguments,
+            reply::{OK, Reply},
+        },
     },
 };
 
@@ -84,6 +88,11 @@ impl InProcessClient {
         {
             return reply;
         }
+        if let Step::Each(database, keys, _) = &step
+            && let Some(reply) = self.many_inline(*database, keys)
+        {
+            return reply;
+        }
         let requests = Requests {
             route: Arc::clone(&self.route),
             arrived: self.route.guard.clock.monotonic(),
@@ -108,6 +117,29 @@ impl InProcessClient {
             entry.into_change()
         })?;
         reply
+    }
+
+    fn many_inline(&self, database: Database, keys: &Keys) -> Option<Reply> {
+        let owner = |name: &Bytes| self.single_owner(&Key::new(database.stored(name.clone())));
+        match keys {
+            Keys::Get(names) => {
+                let (owner, mut out) = (owner(names.first()?)?, BytesMut::new());
+                self.route.get_many_locally(
+                    &owner,
+                    (database, names),
+                    self.session.protocol,
+                    &mut out,
+                )?;
+                Some(Reply::Encoded(out.freeze()))
+            }
+            Keys::Set(pairs) => {
+                let owner = owner(&pairs.first()?.0)?;
+                self.route
+                    .set_many_locally(&owner, database, pairs)
+                    .map(|()| OK)
+            }
+            Keys::Delete(_) | Keys::Exist(_) => None,
+        }
     }
 
     fn transact_inline(&self, transaction: &Transaction) -> Option<Reply> {

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use bytes::BytesMut;
+
 use super::{Connection, Event, changes_of_one_key};
 use crate::{
     coordinator::Command,
@@ -15,12 +17,16 @@ use crate::{
             entry::{Caller, Context, Entry},
         },
         execute::{
+            local::write_values,
             many,
             requests::Route,
             step::Step,
             transactions::{Item, Transaction},
         },
-        wire::{fault::Fault, reply::Reply},
+        wire::{
+            fault::Fault,
+            reply::{OK, Protocol, Reply},
+        },
     },
     store::Value,
     telemetry::Api,
@@ -42,7 +48,7 @@ impl Connection {
                 named = Key::new(database.stored(pairs.first()?.0.clone()));
                 &named
             }
-            Step::Each(database, Keys::Delete(names), _) => {
+            Step::Each(database, Keys::Get(names) | Keys::Delete(names), _) => {
                 named = Key::new(database.stored(names.first()?.clone()));
                 &named
             }
@@ -64,6 +70,18 @@ impl Connection {
                 continue;
             }
             let next = self.pending.front_mut().filter(|it| it.span.is_none())?;
+            if write_reply(
+                &mut inline,
+                &route,
+                (&next.step, next.protocol),
+                self.out.buffer(),
+            )
+            .is_some()
+            {
+                self.pending.pop_front();
+                self.failures = 0;
+                continue;
+            }
             let reply = execute(&mut inline, &route, &mut next.step)?;
             let protocol = next.protocol;
             self.pending.pop_front();
@@ -72,6 +90,25 @@ impl Connection {
             }
         }
         None
+    }
+}
+
+/// Executes GET or MGET, and appends the reply to `out`.
+#[inline]
+fn write_reply(
+    inline: &mut InlineRequests<'_>,
+    route: &Route,
+    (step, protocol): (&Step, Protocol),
+    out: &mut BytesMut,
+) -> Option<()> {
+    match step {
+        Step::Plain(key, Command::Get, _) => inline.get(1, |owner| {
+            write_values(owner, std::slice::from_ref(key), protocol, out)
+        }),
+        Step::Each(database, Keys::Get(names), _) => inline.get(names.len(), |owner| {
+            route.get_many_locally(owner, (*database, names), protocol, out)
+        }),
+        _ => None,
     }
 }
 
@@ -129,6 +166,12 @@ fn execute_rare(inline: &mut InlineRequests<'_>, route: &Route, step: &mut Step)
             inline.transact(|owner| route.transact_inline(owner, transaction))
         }
         Step::Each(database, keys @ (Keys::Set(_) | Keys::Delete(_)), caller) => {
+            if let Keys::Set(pairs) = keys
+                && let Some(()) =
+                    inline.transact(|owner| route.set_many_locally(owner, *database, pairs))
+            {
+                return Some(OK);
+            }
             let transaction = Transaction::of_items(route.items_of(*database, keys).ok()?, *caller);
             match inline.transact(|owner| route.transact_inline(owner, &transaction))? {
                 Reply::Array(replies) => Some(many::reply_of(keys, replies)),

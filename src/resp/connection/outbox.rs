@@ -54,6 +54,11 @@ impl Outbox {
         }
     }
 
+    /// The buffer, for replies that need no reservation.
+    pub(in crate::resp) const fn buffer(&mut self) -> &mut BytesMut {
+        &mut self.current.bytes
+    }
+
     /// Adds a part of an encoded reply.
     pub(in crate::resp) fn push_raw(&mut self, part: &[u8]) {
         self.current.bytes.extend_from_slice(part);

@@ -3,6 +3,7 @@
 //! - `step`: a command that is ready to be executed. `access_set`: which steps must wait for each other.
 //!   `batches`: executes commands of a pipeline together. `pipelines`: commits commands of a pipeline together.
 //! - `requests`, `many`, `cluster`, `about`: commands on one key, on several keys, on the cluster, and about the node.
+//! - `local`: GET, MGET and MSET of keys that only this node owns.
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
 //!   `pending_keys`: the keys that a script has created or deleted.
@@ -14,6 +15,7 @@ pub(super) mod access_set;
 mod batches;
 pub(super) mod blocking;
 mod cluster;
+pub(super) mod local;
 pub(super) mod many;
 mod pending_keys;
 mod pipelines;

@@ -292,20 +292,30 @@ pub(in crate::resp) fn double(number: f64) -> String {
     }
 }
 
+#[inline]
 fn write_line(kind: u8, text: &[u8], out: &mut BytesMut) {
-    out.put_u8(kind);
-    out.put_slice(text);
-    out.put_slice(b"\r\n");
+    out.extend_from_slice(&[kind]);
+    out.extend_from_slice(text);
+    out.extend_from_slice(b"\r\n");
 }
 
-fn write_bytes(bytes: &[u8], out: &mut BytesMut) {
+#[inline]
+pub(in crate::resp) fn write_bytes(bytes: &[u8], out: &mut BytesMut) {
     write_length(b'$', bytes.len(), out);
-    out.put_slice(bytes);
-    out.put_slice(b"\r\n");
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
 }
 
+#[inline]
 pub(in crate::resp) fn write_length(kind: u8, length: usize, out: &mut BytesMut) {
-    write_number(kind, i64::try_from(length).unwrap_or(i64::MAX), out);
+    // Lines of a fixed size are copied without a call.
+    let digit = |unit: usize| b'0' + (length / unit % 10) as u8;
+    match length {
+        0..10 => out.extend_from_slice(&[kind, digit(1), b'\r', b'\n']),
+        10..100 => out.extend_from_slice(&[kind, digit(10), digit(1), b'\r', b'\n']),
+        100..1000 => out.extend_from_slice(&[kind, digit(100), digit(10), digit(1), b'\r', b'\n']),
+        _ => write_number(kind, i64::try_from(length).unwrap_or(i64::MAX), out),
+    }
 }
 
 fn write_number(kind: u8, number: i64, out: &mut BytesMut) {
@@ -315,6 +325,15 @@ fn write_number(kind: u8, number: i64, out: &mut BytesMut) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lengths_are_decimal() {
+        for length in 0..1100 {
+            let mut out = BytesMut::new();
+            write_length(b'$', length, &mut out);
+            assert_eq!(out, format!("${length}\r\n"));
+        }
+    }
 
     #[test]
     fn replies_are_encoded_for_the_protocol_version() {

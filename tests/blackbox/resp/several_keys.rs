@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 
 use super::Connection;
-use crate::harness::{Cluster, LaunchOptions};
+use crate::harness::{Cluster, LaunchOptions, Options};
 
 const ROUNDS: usize = 100;
 
@@ -123,4 +123,80 @@ fn number(reply: &str) -> usize {
         .strip_prefix(':')
         .and_then(|digits| digits.parse().ok());
     number.unwrap_or_else(|| panic!("{reply} is no number"))
+}
+
+#[tokio::test]
+async fn mget_and_mset_reply_alike_on_one_node_and_in_a_cluster() {
+    let (long, many) = ("x".repeat(5_000), "4k".repeat(2_000));
+    let bulk = |value: &str| format!("${}\r\n{value}\r\n", value.len());
+    for nodes in [1, 5] {
+        let cluster = Cluster::start(nodes, Options::default()).await;
+        let mut client = Connection::to(&cluster[0]).await;
+        for (sent, reply) in [
+            ("SET a 0 EX 100".to_owned(), "+OK\r\n".to_owned()),
+            (
+                format!("MSET a 1 b 2 long {long} many {many}"),
+                "+OK\r\n".to_owned(),
+            ),
+            ("TTL a".to_owned(), ":-1\r\n".to_owned()),
+            ("MSET b 3 c 4 b 5".to_owned(), "+OK\r\n".to_owned()),
+            ("HSET hash field value".to_owned(), ":1\r\n".to_owned()),
+            (
+                "MGET a none b a".to_owned(),
+                format!("*4\r\n{}$-1\r\n{}{}", bulk("1"), bulk("5"), bulk("1")),
+            ),
+            // Each of these leaves the shortest path after its first values.
+            (
+                "MGET a hash".to_owned(),
+                format!("*2\r\n{}$-1\r\n", bulk("1")),
+            ),
+            (
+                "MGET a long".to_owned(),
+                format!("*2\r\n{}{}", bulk("1"), bulk(&long)),
+            ),
+            (
+                format!("MGET{}", " many".repeat(70)),
+                format!("*70\r\n{}", bulk(&many).repeat(70)),
+            ),
+            (
+                format!("EXISTS{}", " a none".repeat(70)),
+                ":70\r\n".to_owned(),
+            ),
+        ] {
+            client.expect(sent + "\r\n", reply).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn mget_sees_no_part_of_an_mset_of_another_thread() {
+    const ROUNDS: usize = 5_000;
+    let cluster = Cluster::start(1, Options::default().setting("server.threads", 4)).await;
+    let keys = ["a", "b", "c", "d", "e", "f"];
+    let write = async |value: usize| {
+        let mut client = Connection::to(&cluster[0]).await;
+        let mset = format!(
+            "MSET{}\r\n",
+            keys.map(|it| format!(" {it} {value}")).concat()
+        );
+        for _ in 0..ROUNDS / 100 {
+            client.expect(mset.repeat(100), "+OK\r\n".repeat(100)).await;
+        }
+    };
+    write(0).await;
+    let read = async {
+        let mut client = Connection::to(&cluster[0]).await;
+        for _ in 0..ROUNDS / 100 {
+            let mget = format!("MGET {}\r\n", keys.join(" "));
+            client.expect(mget.repeat(100), "").await;
+            for _ in 0..100 {
+                client.expect("", "*6\r\n$1\r\n").await;
+                let first = client.next_line().await;
+                client
+                    .expect("", format!("$1\r\n{first}\r\n").repeat(5))
+                    .await;
+            }
+        }
+    };
+    tokio::join!(write(1), write(2), read);
 }

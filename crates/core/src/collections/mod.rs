@@ -81,7 +81,7 @@ pub trait Collection: Default {
 #[inline]
 pub fn kind_of(value: &Value) -> Option<Kind> {
     match value {
-        Value::Flat { bytes, .. } if bytes.first() == Some(&0xff) => {
+        Value::Flat { bytes, .. } if may_be_collection(bytes) => {
             let kinds = [
                 (&hash::LAYOUT, Kind::Hash),
                 (&set::LAYOUT, Kind::Set),
@@ -96,6 +96,13 @@ pub fn kind_of(value: &Value) -> Option<Kind> {
         Value::Flat { .. } => None,
         Value::Tree(tree) => kind_of_tree(tree.kind()),
     }
+}
+
+/// Whether a flat value may be a collection. Otherwise it is a string.
+#[inline]
+#[must_use]
+pub const fn may_be_collection(flat: &[u8]) -> bool {
+    matches!(flat, [0xff, ..])
 }
 
 const fn kind_of_tree(kind: TreeKind) -> Option<Kind> {

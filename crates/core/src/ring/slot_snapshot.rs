@@ -31,6 +31,8 @@ const CHUNK_SLOTS: usize = 64;
 pub struct SlotSnapshot {
     slots: u16,
     chunks: Box<[Arc<Chunk>]>,
+    /// Number of slots that this node [serves alone](Chunk::serves_alone).
+    served_alone: u16,
 }
 
 /// The configuration of a slot, and the role of this node in it.
@@ -129,6 +131,13 @@ impl Chunk {
         u8::try_from(position).unwrap_or(u8::MAX)
     }
 
+    /// Whether this node is the slot's only owner, is full, and has not closed the slot.
+    fn serves_alone(&self, position: usize) -> bool {
+        self.get(position).is_some_and(|(role, shared)| {
+            role.is_owner && role.is_full && !role.is_closed && shared.sole_owner.is_some()
+        })
+    }
+
     fn get(&self, position: usize) -> Option<(&Role, &SharedConfiguration)> {
         let held = self.slots[position].as_ref()?;
         let shared = self.configurations.get(usize::from(held.configuration))?;
@@ -142,6 +151,7 @@ impl SlotSnapshot {
         let empty = Self {
             slots,
             chunks: (0..chunks).map(|_| Arc::default()).collect(),
+            served_alone: 0,
         };
         empty.with(&(0..slots).map(Slot).collect(), access)
     }
@@ -151,14 +161,18 @@ impl SlotSnapshot {
         changed: &SlotSet,
         access: impl Fn(Slot) -> Option<SlotAccess>,
     ) -> Self {
-        let mut chunks = self.chunks.clone();
+        let (mut chunks, mut served_alone) = (self.chunks.clone(), self.served_alone);
         for slot in changed.iter().filter(|slot| slot.0 < self.slots) {
             let (chunk, position) = position_of(slot);
-            Arc::make_mut(&mut chunks[chunk]).set(position, access(slot));
+            let chunk = Arc::make_mut(&mut chunks[chunk]);
+            served_alone -= u16::from(chunk.serves_alone(position));
+            chunk.set(position, access(slot));
+            served_alone += u16::from(chunk.serves_alone(position));
         }
         Self {
             slots: self.slots,
             chunks,
+            served_alone,
         }
     }
 
@@ -197,8 +211,16 @@ impl SlotSnapshot {
             .is_some_and(|(role, _)| role.is_owner && role.is_full)
     }
 
+    /// Whether [`PublishedSlots::of_sole_owner`] has a result for every key. Requests then need not look up their slots.
+    pub const fn serves_all_alone(&self) -> bool {
+        self.slots > 0 && self.served_alone == self.slots
+    }
+
     /// Prefetches the entries of these slots into the CPU cache.
     pub fn prefetch(&self, slots: impl Iterator<Item = Slot>) {
+        if self.serves_all_alone() {
+            return;
+        }
         let roots = slots.filter_map(|slot| self.root(slot));
         std::hint::black_box(roots.fold(0, u64::wrapping_add));
     }
@@ -279,6 +301,11 @@ impl PublishedSlots {
         let can_answer = role.is_full && !role.is_closed;
         let is_sole_owner = can_answer && shared.sole_owner == Some(owner);
         is_sole_owner.then_some((slot, shared.id))
+    }
+
+    /// See [`SlotSnapshot::serves_all_alone`].
+    pub fn serves_all_alone(&self) -> bool {
+        self.snapshot.load().serves_all_alone()
     }
 
     /// Hash of the slot's root. Requests between nodes include this hash.
@@ -444,6 +471,7 @@ mod tests {
         );
         let opened = table.refresh(&closed, &SlotSet::new()).unwrap_or_default();
         assert!(is_open(&opened, 7));
+        assert!(opened.serves_all_alone() && !closed.serves_all_alone());
         assert!(table.refresh(&opened, &SlotSet::new()).is_none());
     }
 }

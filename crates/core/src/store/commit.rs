@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use super::{
     Eviction, Item, LoggedChange, Store,
     entry::{Entry, Probe, Separate},
+    locked::Locked,
     shard::{Shard, VersionOrder},
     totals::Amount,
 };
@@ -24,8 +25,8 @@ const RECLAIM_STEP_RECORDS: usize = 1024;
 /// A key of a transaction.
 pub struct LocalKey<'a> {
     pub key: &'a Key,
-    /// The newest version when the transaction read the key.
-    pub newest: Option<Version>,
+    /// The newest version when the transaction read the key. `None` if it overwrites the key without reading it.
+    pub newest: Option<Option<Version>>,
     /// `None` if the key stays as it is, and `Some(None)` if it is deleted.
     pub change: Option<Option<&'a Content>>,
     /// Whether the new value gets the exact expiry of the stored one, if there is one.
@@ -37,7 +38,7 @@ pub struct LocalKey<'a> {
 pub enum NotCommitted {
     /// A key has changed since it was read, or is leased.
     Conflict,
-    /// A key has a promise or refuses the version, or tombstones are at their limit.
+    /// A key has a promise or an intent, or refuses the version, or tombstones are at their limit.
     NeedsRounds,
     OutOfMemory,
 }
@@ -45,17 +46,6 @@ pub enum NotCommitted {
 /// A changed key, with its new value if it has one.
 type Change<'a> = (Probe<'a>, Option<Entry<'a>>);
 type Changes<'a> = SmallVec<[Change<'a>; 4]>;
-
-/// Locked shards with their indexes, in ascending order.
-struct Locked<G>(SmallVec<[(usize, G); 4]>);
-
-impl<G: DerefMut<Target = Shard>> Locked<G> {
-    fn of(&mut self, store: &Store, probe: &Probe<'_>) -> &mut Shard {
-        let home = store.home(probe.position.slot());
-        let place = self.0.partition_point(|(index, _)| *index < home);
-        &mut self.0[place].1
-    }
-}
 
 impl Store {
     /// Stores all changes with one version, if no key has changed since it was read. The keys must differ. `holder` is set
@@ -115,7 +105,11 @@ impl Store {
         let after = costs.fold(Amount::default(), |sum, cost| sum + cost);
         let mut may_exceed = false;
         loop {
-            let mut shards = self.lock_all(keys);
+            let probes = keys.iter().map(|it| self.probe(it.key));
+            let mut shards = self.lock_all(probes.clone());
+            if keys.iter().any(|it| it.newest.is_none()) {
+                shards.prefetch(self, probes);
+            }
             let mut before = Amount::default();
             for key in keys {
                 let probe = self.probe(key.key);
@@ -145,19 +139,6 @@ impl Store {
                 may_exceed = true;
             }
         }
-    }
-
-    fn lock_all(&self, keys: &[LocalKey<'_>]) -> Locked<impl DerefMut<Target = Shard> + use<'_>> {
-        const _: () = assert!(super::SHARDS_MAX <= u64::BITS as usize);
-        let home = |it: &LocalKey<'_>| self.home(self.probe(it.key).position.slot());
-        let mut homes = keys.iter().fold(0u64, |all, it| all | 1 << home(it));
-        let mut locked = SmallVec::new();
-        while homes != 0 {
-            let index = homes.trailing_zeros() as usize;
-            locked.push((index, lock(&self.shards[index])));
-            homes &= homes - 1;
-        }
-        Locked(locked)
     }
 
     /// Raises `room` to `need` by evicting from all shards in turn. Returns `false` if the policy frees too little.
@@ -216,7 +197,7 @@ fn check(
     (key, probe): (&LocalKey<'_>, &Probe<'_>),
     (version, holder): (Version, Option<Version>),
 ) -> Result<Amount, NotCommitted> {
-    if shard.newest(probe) != key.newest {
+    if key.newest.is_some_and(|read| shard.newest(probe) != read) {
         return Err(NotCommitted::Conflict);
     }
     if key.change.is_none() {
@@ -228,6 +209,7 @@ fn check(
         Err(NotCommitted::Conflict)
     } else if !matches!(state.version_order, VersionOrder::Higher)
         || shard.promise_of(probe).is_some()
+        || key.newest.is_none() && state.has_intent()
     {
         Err(NotCommitted::NeedsRounds)
     } else {

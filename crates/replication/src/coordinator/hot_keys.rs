@@ -60,6 +60,7 @@ impl HotKeys {
     /// Counts a request for the key if the request is in the sample. That is the case if the nanoseconds of its
     /// `deadline` are divisible by [`SAMPLE_INTERVAL`]. All other requests cost one division, and access no shared
     /// state.
+    #[inline]
     pub(super) fn note(&self, key: &Key, deadline: Monotonic, clock: &dyn Clock) {
         if deadline.subsec_nanos().is_multiple_of(SAMPLE_INTERVAL) {
             self.count(key, clock.monotonic());

@@ -3,7 +3,7 @@
 //! an exchange, if it needs a retry, is sampled for tracing, or is *explained* (the client has asked for a report of
 //! how it was executed).
 
-use std::{sync::RwLockReadGuard, time::Duration};
+use std::{cell::Cell, sync::RwLockReadGuard, time::Duration};
 
 use crate::{
     clock::Now,
@@ -21,11 +21,11 @@ use crate::{
         RecordReply, WriteReply,
     },
     ring::slot::{SlotConfiguration, Vote},
-    store::{Body, Edit, Record},
-    telemetry::{Op, OperationOutcome},
+    store::{Applied, Body, Edit, Record},
+    telemetry::{Lookup, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
     tree::Tree,
     update::Compute,
-    version::Version,
+    version::{DRIFT_MAX_MILLIS, Version},
 };
 
 /// Largest number of attempts to update a key without an exchange. After that, the update takes the general path. An
@@ -38,7 +38,39 @@ pub struct SingleOwner<'a> {
     pub(super) coordinator: &'a Coordinator,
     options: RequestOptions,
     now: Now,
+    owns_all: bool,
+    /// What the metrics have not counted yet.
+    hits: Cell<u64>,
+    misses: Cell<u64>,
+    writes: Cell<u64>,
     _changes_blocked: RwLockReadGuard<'a, ()>,
+}
+
+impl Drop for SingleOwner<'_> {
+    fn drop(&mut self) {
+        let Coordinator {
+            metrics,
+            own_requests,
+            ..
+        } = self.coordinator;
+        let (hits, misses) = (self.hits.get(), self.misses.get());
+        for (lookup, count) in [(Lookup::Hit, hits), (Lookup::Miss, misses)] {
+            if count > 0 {
+                metrics.lookups.get(lookup).inc_by(count);
+            }
+        }
+        for (op, count) in [
+            (ReplicaOp::Read, hits + misses),
+            (ReplicaOp::Write, self.writes.get()),
+        ] {
+            if count > 0 {
+                own_requests
+                    .ended
+                    .get((op, ReplicaOutcome::Ok))
+                    .inc_by(count);
+            }
+        }
+    }
 }
 
 /// A slot with this node as its only owner, and the time of the request.
@@ -68,10 +100,8 @@ impl SingleOwner<'_> {
             }
             Command::Exists => coordinator.read_at(local()?, key, Projection::Version, *options)?,
             Command::Set { value, ttl } => {
-                let local = local()?;
                 let (body, ttl) = (Body::Value(value.clone()), coordinator.effective_ttl(*ttl));
-                let record = coordinator.new_record(body, ttl, now.wall_millis);
-                coordinator.set_at(local, key, record, *options)?
+                self.set(key, &coordinator.new_record(body, ttl, now.wall_millis))?
             }
             Command::Evaluate(_) | Command::Delete | Command::Update { .. } => return None,
         };
@@ -79,16 +109,72 @@ impl SingleOwner<'_> {
         Some(done)
     }
 
+    #[inline]
+    fn set(&self, key: &Key, record: &Record) -> Option<CommandResult> {
+        let version = record.version;
+        if !self.owns(key) || self.is_ahead(version) {
+            return None;
+        }
+        let Applied::Stored { replaced } =
+            self.coordinator
+                .store
+                .write(key, record, version.stamp.millis())
+        else {
+            return None;
+        };
+        self.writes.set(self.writes.get() + 1);
+        Some(CommandResult {
+            found: replaced,
+            version: Some(version),
+            stored: 1,
+            ..CommandResult::default()
+        })
+    }
+
+    /// Reads keys at one instant, and lends the value of each to `visit`, in order. `visit` runs under locks of the store.
+    ///
+    /// Returns `None` if `visit` does, or if a key has other owners, has a large value or needs the general path. `visit` may
+    /// then have seen some of the keys.
+    #[inline]
+    pub fn read_borrowed(
+        &self,
+        keys: &[Key],
+        mut visit: impl FnMut(Option<&[u8]>) -> Option<()>,
+    ) -> Option<()> {
+        if !keys.iter().all(|key| self.owns(key)) {
+            return None;
+        }
+        let (coordinator, mut hits) = (self.coordinator, 0);
+        let now_millis = coordinator.hybrid.now(self.now.wall_millis).millis();
+        coordinator.store.read_borrowed(keys, now_millis, |found| {
+            if found.version.is_some_and(|it| self.is_ahead(it)) {
+                return None;
+            }
+            hits += u64::from(found.value.is_some());
+            visit(found.value)
+        })?;
+        self.hits.set(self.hits.get() + hits);
+        self.misses
+            .set(self.misses.get() + keys.len() as u64 - hits);
+        keys.iter().for_each(|key| self.note_key(key));
+        Some(())
+    }
+
+    /// Whether a version is too far ahead of this node's clock. The general path reports that.
+    pub(super) const fn is_ahead(&self, version: Version) -> bool {
+        version.stamp.millis() > self.now.wall_millis.saturating_add(DRIFT_MAX_MILLIS)
+    }
+
     /// Updates a key with a function of its value. Returns `None` if the key has other owners, or if the update needs
     /// the general path.
     pub fn update(&self, key: &Key, compute: Compute<'_>) -> Option<()> {
         let coordinator = self.coordinator;
-        let local = coordinator.local_slot_at(key, || self.now)?;
+        self.owns(key).then_some(())?;
         (0..ATTEMPTS_MAX).find(|_| {
             coordinator.transport.update_own(OwnUpdate {
                 key,
                 compute: &mut *compute,
-                version: coordinator.version_at(local.now.wall_millis),
+                version: coordinator.version_at(self.now.wall_millis),
                 limits: coordinator.updates.values,
             })
         })?;
@@ -105,9 +191,9 @@ impl SingleOwner<'_> {
         change: &mut dyn FnMut(Tree, Option<u64>, u64) -> Tree,
     ) -> Option<()> {
         let coordinator = self.coordinator;
-        let local = coordinator.local_slot_at(key, || self.now)?;
+        self.owns(key).then_some(())?;
         let edit = Edit {
-            version: &|| coordinator.version_at(local.now.wall_millis),
+            version: &|| coordinator.version_at(self.now.wall_millis),
             growth_bytes,
             change,
         };
@@ -122,8 +208,9 @@ impl SingleOwner<'_> {
     }
 
     /// Whether this node is the only owner of a key.
+    #[inline]
     pub(super) fn owns(&self, key: &Key) -> bool {
-        self.coordinator.local_slot_at(key, || self.now).is_some()
+        self.owns_all || self.coordinator.is_only_owner(key)
     }
 
     /// The time since this `SingleOwner` was created.
@@ -132,6 +219,7 @@ impl SingleOwner<'_> {
         now.saturating_sub(self.now.monotonic)
     }
 
+    #[inline]
     pub(super) fn note_key(&self, key: &Key) {
         let (hot_keys, clock) = (&self.coordinator.hot_keys, &*self.coordinator.clock);
         hot_keys.note(key, self.options.deadline, clock);
@@ -146,14 +234,22 @@ impl SingleOwner<'_> {
 
 impl Coordinator {
     /// Returns a `SingleOwner` that executes requests with these options. Returns `None` if `first`, the key of the
-    /// first request, has other owners.
+    /// first request, has other owners, or if the deadline has passed.
     pub fn single_owner(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
-        let now = self.local_slot_at(first, || self.clock.now())?.now;
-        Some(SingleOwner {
+        let slots = &self.map.snapshot;
+        if !slots.serves_all_alone() && !self.is_only_owner(first) {
+            return None;
+        }
+        let (now, changes_blocked) = (self.clock.now(), slots.block_changes());
+        (now.monotonic < options.deadline).then(|| SingleOwner {
             coordinator: self,
             options,
             now,
-            _changes_blocked: self.map.snapshot.block_changes(),
+            owns_all: slots.serves_all_alone(),
+            hits: Cell::new(0),
+            misses: Cell::new(0),
+            writes: Cell::new(0),
+            _changes_blocked: changes_blocked,
         })
     }
 

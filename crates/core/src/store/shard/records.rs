@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
 use super::{
     Amount, Position, Probe, Separate, Shard, digest,
     head::{DECISION, GHOST, Head, INTENT, NEVER, SEPARATE, TOMBSTONE},
@@ -9,7 +11,7 @@ use super::{
 };
 use crate::{
     key::{Slot, key_hash},
-    store::{Body, ENTRY_OVERHEAD_BYTES, Record, TOMBSTONE_OVERHEAD_BYTES},
+    store::{Body, ENTRY_OVERHEAD_BYTES, PREFETCHED_KEYS, Record, TOMBSTONE_OVERHEAD_BYTES},
     tree::Tree,
 };
 
@@ -43,9 +45,21 @@ impl Stored {
 
 /// Loads the first 160 bytes of a record into the CPU cache. Returns a byte that depends on the loads.
 #[inline(always)]
-pub(in crate::store) fn prefetch(record: &[u8]) -> u8 {
+pub(super) fn prefetch(record: &[u8]) -> u8 {
     let lines = [0, 64, 128, 159].iter();
     lines.fold(0, |sum, at| sum ^ record.get(*at).unwrap_or(&0))
+}
+
+/// Loads the index cells and the records of these positions into the CPU cache.
+#[inline]
+pub(in crate::store) fn prefetch_all(places: &[(&Shard, Position)]) {
+    // The address of a record depends on its cell. Loads overlap only if no search with its branches is between them.
+    let mut loaded = (places.iter()).fold(0, |sum, (shard, at)| sum ^ shard.prefetch_cells(*at));
+    let records = places.iter().map(|(shard, at)| shard.likely_record(*at));
+    for record in records.collect::<SmallVec<[_; PREFETCHED_KEYS]>>() {
+        loaded ^= prefetch(record);
+    }
+    std::hint::black_box(loaded);
 }
 
 /// What a shard has for a key.
@@ -225,7 +239,7 @@ impl Shard {
 
     /// Loads the state of a position's slot, and the cells near its home. Returns a byte that depends on the loads.
     #[inline]
-    pub(in crate::store) fn prefetch_cells(&self, position: Position) -> u8 {
+    fn prefetch_cells(&self, position: Position) -> u8 {
         let cells = self.index.cells_from(position);
         let near = cells.first().unwrap_or(&0) ^ cells.get(6).unwrap_or(&0);
         (near ^ self.fingerprint(position.slot()).digest) as u8
@@ -233,7 +247,7 @@ impl Shard {
 
     /// The bytes from the record that probably belongs to a position to the end of its page.
     #[inline]
-    pub(in crate::store) fn likely_record(&self, position: Position) -> &[u8] {
+    fn likely_record(&self, position: Position) -> &[u8] {
         let first = self.index.candidates(position).next();
         first.map_or(&[], |location| self.pages.bytes(location))
     }

@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use super::{Dependency, KeyRead, Observed, Rewritten, Transaction, TransactionKey};
 use crate::{
     coordinator::{CommandResult, Coordinator, SingleOwner},
+    intent::Content,
     key::Key,
     store::{LocalKey, Lookup, NotCommitted},
     version::Version,
@@ -50,6 +51,26 @@ impl SingleOwner<'_> {
         Some((observed, hit))
     }
 
+    /// Stores values of different keys without reading them, all or none. Returns `None` if that needs a transaction.
+    pub fn overwrite(&self, values: &[(Key, Content)]) -> Option<()> {
+        let version = self.coordinator.version_at(self.wall_millis());
+        if self.is_ahead(version) || !values.iter().all(|(key, _)| self.owns(key)) {
+            return None;
+        }
+        let local = values.iter().map(|(key, content)| LocalKey {
+            key,
+            newest: None,
+            change: Some(Some(content)),
+            keeps_expiry: false,
+        });
+        self.coordinator
+            .store
+            .commit(&Vec::from_iter(local), version, None)
+            .ok()?;
+        values.iter().for_each(|(key, _)| self.note_key(key));
+        Some(())
+    }
+
     /// Stores all changes or none, if all keys are still as they were read. Returns their version. `holder` is set if the
     /// transaction has leases.
     ///
@@ -65,7 +86,7 @@ impl SingleOwner<'_> {
             let change = it.change.as_ref();
             (self.owns(&it.key) && it.observed.promise.is_none()).then(|| LocalKey {
                 key: &it.key,
-                newest: it.observed.version,
+                newest: Some(it.observed.version),
                 change: change.map(|change| change.content.as_ref()),
                 keeps_expiry: change.is_some_and(|change| change.keeps_expiry),
             })

@@ -31,7 +31,7 @@ fn commit(
     let keys = [0, 1, 2].map(key);
     let local = keys.iter().zip(&contents).map(|(key, content)| LocalKey {
         key,
-        newest: newest.map(version),
+        newest: Some(newest.map(version)),
         change: Some(content.as_ref()),
         keeps_expiry: false,
     });

@@ -1,0 +1,104 @@
+//! GET, MGET and MSET of keys that only this node owns. If a function returns `None`, it has changed nothing, and the command
+//! takes the next more general path.
+
+use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
+
+use super::requests::{Route, key_of};
+use crate::{
+    collections::may_be_collection,
+    coordinator::SingleOwner,
+    frontend::transit::SMALL_BYTES,
+    key::{Database, Key},
+    resp::{
+        commands::entry::value_of,
+        wire::reply::{Protocol, Reply, write_bytes, write_length},
+    },
+};
+
+/// Maximum number of keys of a command. It locks their shards together.
+const KEYS_MAX: usize = 256;
+/// Number of keys that need no allocation.
+const USUAL_KEYS: usize = 32;
+/// Maximum size of a reply, in bytes. A larger one needs a reservation.
+const REPLY_BYTES_MAX: usize = 64 * 1024;
+
+/// Appends the values of keys to `out`, directly from the store.
+#[inline]
+pub(in crate::resp) fn write_values(
+    owner: &SingleOwner<'_>,
+    keys: &[Key],
+    protocol: Protocol,
+    out: &mut BytesMut,
+) -> Option<()> {
+    let start = out.len();
+    let read = owner.read_borrowed(keys, |value| {
+        match value {
+            None => Reply::Null.write(protocol, out),
+            Some(value)
+                if value.len() > SMALL_BYTES
+                    || may_be_collection(value)
+                    || out.len() - start > REPLY_BYTES_MAX =>
+            {
+                return None;
+            }
+            Some(value) => write_bytes(value, out),
+        }
+        Some(())
+    });
+    if read.is_none() {
+        out.truncate(start);
+    }
+    read
+}
+
+impl Route {
+    /// Executes MGET, and appends its reply to `out`.
+    pub(in crate::resp) fn get_many_locally(
+        &self,
+        owner: &SingleOwner<'_>,
+        (database, names): (Database, &[Bytes]),
+        protocol: Protocol,
+        out: &mut BytesMut,
+    ) -> Option<()> {
+        if names.len() > KEYS_MAX {
+            return None;
+        }
+        let mut keys = SmallVec::<[Key; USUAL_KEYS]>::with_capacity(names.len());
+        for name in names {
+            keys.push(key_of(&self.guard.limits, database, name.clone()).ok()?);
+        }
+        let start = out.len();
+        write_length(b'*', keys.len(), out);
+        let written = write_values(owner, &keys, protocol, out);
+        if written.is_none() {
+            out.truncate(start);
+        }
+        written
+    }
+
+    /// Executes MSET.
+    pub(in crate::resp) fn set_many_locally(
+        &self,
+        owner: &SingleOwner<'_>,
+        database: Database,
+        pairs: &[(Bytes, Bytes)],
+    ) -> Option<()> {
+        if pairs.len() > KEYS_MAX {
+            return None;
+        }
+        let mut values = Vec::with_capacity(pairs.len());
+        for (name, value) in pairs {
+            let key = key_of(&self.guard.limits, database, name.clone()).ok()?;
+            let value = Some(value_of(value.clone())).filter(|it| self.guard.is_small(it))?;
+            values.push((key, (value, None)));
+        }
+        let mut hashes: SmallVec<[u64; USUAL_KEYS]> =
+            values.iter().map(|(key, _)| key.hash()).collect();
+        hashes.sort_unstable();
+        if hashes.windows(2).any(|pair| pair[0] == pair[1]) {
+            return None;
+        }
+        owner.overwrite(&values)
+    }
+}
