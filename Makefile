@@ -205,9 +205,10 @@ sim-blackouts: ## Like `sim-disks`, and several machines lose power at once
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --blackouts --seeds 300 --minutes 2 --jobs 2 --twice-every 30
 
 LOAD ?=
-bench-load: build ## Compare clusters with redis, memcached, etcd and a minimal server, and write bench/RESULTS.md (LOAD="--quick")
+bench-load: build ## Compare clusters with Redis, Valkey, memcached, etcd and a minimal server, and write bench/RESULTS.md (LOAD="--quick")
 	$(CARGO) run --release --locked --package shard-cache-bench-load --bin shard-cache-bench-load -- \
-		$$(before=$$(bench/before) && echo "--before $$before") $(LOAD)
+		$$(before=$$(bench/before) && echo "--before $$before") \
+		$$(released=$$(bench/before 21aaf0c5) && echo "--released $$released") $(LOAD)
 
 NODES ?= 1000
 sim-scale: ## Simulate membership with a thousand nodes (NODES=250), and update the table in sim/scale.md
@@ -235,7 +236,7 @@ bench-memory: build ## Check memory per entry, the store's CPU time, and residen
 	exit $$failed
 
 TRACES ?=
-bench-hits: build ## Check misses at equal memory relative to redis and memcached, on seeded workloads or TRACES=DIR
+bench-hits: build ## Check misses at equal memory relative to Redis, Valkey and memcached, on seeded workloads or TRACES=DIR
 	@$(PYTHON) bench/hits $(if $(TRACES),--traces "$(TRACES)") $(OR_SKIPPED)
 
 bench-restart: build ## Check the time of a restart from a data directory, and what the directory costs in CPU time and latency

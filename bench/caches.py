@@ -1,4 +1,4 @@
-"""Starts one node, Redis or memcached on loopback, sends pipelined requests to it, and reads its resident memory."""
+"""Starts one node, Redis, Valkey or memcached on loopback, sends pipelined requests to it, and reads its resident memory."""
 
 import contextlib
 import dataclasses
@@ -19,7 +19,8 @@ from nodes import local_nodes
 MIB = 1 << 20
 KEY_BYTES = 32
 VALUE_BYTES_MAX = 512 << 10
-NODE, REDIS, MEMCACHED = "node", "redis", "memcached"
+NODE, REDIS, VALKEY, MEMCACHED = "node", "redis", "valkey", "memcached"
+PROGRAMS = {REDIS: "redis-server", VALKEY: "valkey-server", MEMCACHED: "memcached"}
 SKIPPED = 77
 TIMEOUT_SECONDS = 60
 # A window is the requests that are sent together. It ends at one of these limits, for requests and for values.
@@ -102,7 +103,7 @@ class Server:
             url = f"http://127.0.0.1:{self.http_port}/metrics"
             with urllib.request.urlopen(url, timeout=TIMEOUT_SECONDS) as response:
                 return number_after(b"\nshardcache_entries ", response.read())
-        if self.name == REDIS:
+        if self.name in (REDIS, VALKEY):
             return number_after(b":", self.exchange(b"DBSIZE\r\n"))
         return number_after(b"STAT curr_items ", self.exchange(b"stats\r\n"))
 
@@ -144,8 +145,12 @@ def split_by_bytes(window: Sequence[int], value_sizes: Sequence[int]) -> Iterato
 
 
 def are_installed() -> bool:
-    """Whether Redis and memcached are installed. Prints which one is not."""
-    missing = [program for program in ("redis-server", "memcached") if shutil.which(program) is None]
+    """Whether Redis, Valkey and memcached are on the PATH. Prints their versions, and which one is missing."""
+    missing = [program for program in PROGRAMS.values() if shutil.which(program) is None]
+    for program in PROGRAMS.values():
+        if program not in missing:
+            version = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout
+            print(version.split(" sha=")[0].strip(), file=sys.stderr)
     if missing:
         print(f"skipped: install {' and '.join(missing)}", file=sys.stderr)
     return not missing
@@ -177,11 +182,11 @@ def node(binary: str, limit_bytes: int) -> Iterator[Server]:
 
 @contextlib.contextmanager
 def other_server(name: str, limit_bytes: int) -> Iterator[Server]:
-    """Redis or memcached. The limit of memcached is rounded to MiB."""
+    """Redis, Valkey or memcached. The limit of memcached is rounded to MiB."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
-    if name == REDIS:
-        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--appendonly", "no",
+    if name in (REDIS, VALKEY):
+        command = [PROGRAMS[name], "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--appendonly", "no",
                    "--maxmemory", str(limit_bytes), "--maxmemory-policy", "allkeys-lru"]
     else:
         command = ["memcached", "-u", getpass.getuser(), "-l", "127.0.0.1", "-p", str(port), "-U", "0", "-t", "1",

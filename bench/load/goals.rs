@@ -4,6 +4,7 @@
 use serde::Serialize;
 
 use crate::{
+    common_commands,
     results::{Metric, Results, median},
     transactions,
 };
@@ -104,7 +105,7 @@ const fn command(name: &'static str, over: &'static str, under: &'static str, le
     }
 }
 
-const RATIOS: [Ratio; 47] = [
+const RATIOS: [Ratio; 39] = [
     Ratio {
         name: "CPU per quorum Set: etcd put / ours",
         shape: MULTIPLEXED,
@@ -166,42 +167,6 @@ const RATIOS: [Ratio; 47] = [
         source: rows("single get 64x64", "redis get 64x64", THROUGHPUT),
     },
     Ratio {
-        name: "single Set / redis SET, multiplexed",
-        shape: SIXTEEN_EACH,
-        goal: Goal::AtLeast(1.1),
-        source: rows("single set 6x96", "redis set 6x96", THROUGHPUT),
-    },
-    Ratio {
-        name: "single Get / redis GET, multiplexed",
-        shape: SIXTEEN_EACH,
-        goal: Goal::AtLeast(1.1),
-        source: rows("single get 6x96", "redis get 6x96", THROUGHPUT),
-    },
-    Ratio {
-        name: "single SET as redis / redis SET",
-        shape: ONE_EACH,
-        goal: Goal::AtLeast(0.9),
-        source: rows("single resp set 64x64", "redis set 64x64", THROUGHPUT),
-    },
-    Ratio {
-        name: "single GET as redis / redis GET",
-        shape: ONE_EACH,
-        goal: Goal::AtLeast(0.9),
-        source: rows("single resp get 64x64", "redis get 64x64", THROUGHPUT),
-    },
-    Ratio {
-        name: "single SET as redis / redis SET, pipelined",
-        shape: PIPELINED,
-        goal: Goal::AtLeast(1.4),
-        source: rows("single resp set 6x96", "redis set 6x96", THROUGHPUT),
-    },
-    Ratio {
-        name: "single GET as redis / redis GET, pipelined",
-        shape: PIPELINED,
-        goal: Goal::AtLeast(1.4),
-        source: rows("single resp get 6x96", "redis get 6x96", THROUGHPUT),
-    },
-    Ratio {
         name: "quorum SET as redis / redis SET+WAIT 1",
         shape: ONE_EACH,
         goal: Goal::AtLeast(1.5),
@@ -213,12 +178,6 @@ const RATIOS: [Ratio; 47] = [
         goal: Goal::AtLeast(4.0),
         source: rows("cluster resp set 6x96", "redis-wait set 6x96", THROUGHPUT),
     },
-    command(
-        "single HSET as redis / redis HSET, pipelined",
-        "single resp hset 6x96",
-        "redis hset 6x96",
-        0.8,
-    ),
     command(
         "single SADD as redis / redis SADD, pipelined",
         "single resp sadd 6x96",
@@ -235,12 +194,6 @@ const RATIOS: [Ratio; 47] = [
         "single ZADD as redis / redis ZADD, pipelined",
         "single resp zadd 6x96",
         "redis zadd 6x96",
-        0.8,
-    ),
-    command(
-        "single INCR as redis / redis INCR, pipelined",
-        "single resp incr 6x96",
-        "redis incr 6x96",
         0.8,
     ),
     command(
@@ -398,7 +351,9 @@ const RATIOS: [Ratio; 47] = [
 ];
 
 pub(crate) fn judge(results: &Results) -> Vec<Outcome> {
-    let all = RATIOS.into_iter().chain(transactions::ratios());
+    let all = common_commands::ratios()
+        .chain(RATIOS)
+        .chain(transactions::ratios());
     all.map(|ratio| ratio.judge(results)).collect()
 }
 

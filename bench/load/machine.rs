@@ -7,7 +7,11 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Properties of the machine, and versions of the programs.
-pub(crate) fn describe(binary: &Path, realtime: bool) -> BTreeMap<&'static str, String> {
+pub(crate) fn describe(
+    binary: &Path,
+    [redis, valkey]: [&str; 2],
+    realtime: bool,
+) -> BTreeMap<&'static str, String> {
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpuinfo
         .lines()
@@ -28,7 +32,8 @@ pub(crate) fn describe(binary: &Path, realtime: bool) -> BTreeMap<&'static str, 
         ("memory", memory()),
         ("kernel", kernel.trim().to_owned()),
         ("shard-cache", version(&binary.to_string_lossy(), "version")),
-        ("redis", version("redis-server", "--version")),
+        ("redis", version(redis, "--version")),
+        ("valkey", version(valkey, "--version")),
         ("memcached", version("memcached", "--version")),
         ("etcd", version("etcd", "--version")),
         ("load before", load.join(" ")),

@@ -1,5 +1,5 @@
-//! `make bench-load`: compares clusters of shard-cache with a bare tonic server and with Redis, memcached and etcd (if
-//! installed), under the same load. A *row* is one system under one load. The program writes the results of all rows to
+//! `make bench-load`: compares clusters of shard-cache with a bare tonic server and with Redis, Valkey, memcached and etcd
+//! (if installed), under the same load. A *row* is one system under one load. The program writes the results of all rows to
 //! `RESULTS.md` and `RESULTS.json`, together with ratios between rows and the goals for these ratios.
 //!
 //! ```text
@@ -12,6 +12,8 @@
     reason = "measures real nodes, so it uses the real clock and network"
 )]
 
+mod clients;
+mod common_commands;
 mod disturbed;
 mod echo;
 mod goals;
@@ -79,6 +81,15 @@ struct Measure {
     /// The binary that `transactions` compares with. `bench/before` builds it.
     #[arg(long)]
     before: Option<PathBuf>,
+    /// The binary of 21aaf0c5, which `common` compares with. `bench/before 21aaf0c5` builds it.
+    #[arg(long)]
+    released: Option<PathBuf>,
+    /// The Redis server: a path, or a name on the PATH.
+    #[arg(long, default_value = "redis-server")]
+    redis: String,
+    /// The Valkey server: a path, or a name on the PATH.
+    #[arg(long, default_value = "valkey-server")]
+    valkey: String,
     /// Number of measurements of each row.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1000))]
     repetitions: u16,
@@ -88,7 +99,8 @@ struct Measure {
     /// Measure only rows whose names contain one of these strings, such as `cluster set`. `commands` selects the rows
     /// with Redis commands other than GET and SET, and `publish` those with PUBLISH. The other measurements are
     /// `memory`, `disturbed` (one slow or lost node), `lookup` (finding a key's owners), `observed` (cost of traces and
-    /// scrapes), `transactions` (or a part of the name of one of its ratios) and `wrk` (HTTP).
+    /// scrapes), `wrk` (HTTP), `transactions` and `common` (the commands that caches use most). A part of its name selects
+    /// one ratio of the last two.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Short test run: two short repetitions with fewer keys.
@@ -203,7 +215,14 @@ async fn measure(arguments: &Measure) -> Result<()> {
         "{} does not exist; run `make build` first",
         arguments.binary.display()
     );
-    let machine = machine::describe(&binary, arguments.realtime);
+    let machine = machine::describe(
+        &binary,
+        [&arguments.redis, &arguments.valkey],
+        arguments.realtime,
+    );
+    for program in ["shard-cache", "redis", "valkey"] {
+        eprintln!("{program}: {}", machine[program]);
+    }
     // Creates the output folder first, so that an error here does not discard minutes of measurements.
     std::fs::create_dir_all(&arguments.output)
         .with_context(|| format!("cannot create {}", arguments.output.display()))?;
@@ -216,17 +235,22 @@ async fn measure(arguments: &Measure) -> Result<()> {
         binary,
         folder: folder.path(),
         disk: disk.path(),
+        redis: &arguments.redis,
+        valkey: &arguments.valkey,
     };
     let mut results = Results::default();
     let commands = measure_rows(arguments, &testbed, effort, &mut results).await;
     measure_figures(arguments, &testbed, &mut results).await;
-    let effort_of_transactions = transactions::Effort {
+    let effort_of_turns = clients::Effort {
         before: arguments.before.as_deref(),
+        released: arguments.released.as_deref(),
         repetitions: arguments.repetitions(),
         duration: effort.duration,
     };
     let is_wanted = |name: &str| arguments.wants("transactions") || arguments.wants(name);
-    transactions::measure(&testbed, &effort_of_transactions, is_wanted, &mut results).await;
+    transactions::measure(&testbed, &effort_of_turns, is_wanted, &mut results).await;
+    let is_wanted = |name: &str| arguments.wants("common") || arguments.wants(name);
+    common_commands::measure(&testbed, &effort_of_turns, is_wanted, &mut results).await;
     let ratios = goals::judge(&results);
     render::Document {
         machine,
@@ -377,7 +401,7 @@ async fn start(
     for name in names {
         let rows: Vec<&Row> = wanted.iter().filter(|row| row.system == name).collect();
         eprintln!("starting {}", name.text());
-        let started = match name.program() {
+        let started = match name.program(testbed.redis) {
             Some(program) if !is_installed(program) => Err(anyhow!("{program} is not installed")),
             Some(_) | None => testbed.start(name).await,
         };
@@ -403,7 +427,8 @@ async fn start(
 
 fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
+    Path::new(program).is_file()
+        || std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
 }
 
 fn plan_of(row: &Row, system: &System, effort: RunSize) -> Plan {

@@ -34,6 +34,34 @@ pub(crate) async fn measure(
     combine(&samples, &requests).context("no endpoint")
 }
 
+/// Sends a command about `requests` times, on connections that are spread evenly over the nodes. Returns the exact number,
+/// and the time that the requests took.
+pub(crate) async fn send_count(
+    system: &System,
+    (connections, pipeline): (usize, usize),
+    requests: u64,
+    words: &[&str],
+) -> Result<(u64, Duration)> {
+    let nodes = system.endpoints.len();
+    let requests = vec![whole_pipelines(requests as f64 / nodes as f64, pipeline); nodes];
+    let (connections, pipeline) = ((connections / nodes).to_string(), pipeline.to_string());
+    let arguments = [
+        &["-c", &connections, "-P", &pipeline, "-r", "100000"],
+        words,
+    ]
+    .concat();
+    let samples = run(&system.endpoints, &requests, &arguments).await?;
+    let (sent, sample) = (
+        requests.iter().sum::<f64>(),
+        combine(&samples, &requests).context("no endpoint")?,
+    );
+    Ok((
+        sent as u64,
+        Duration::try_from_secs_f64(sent / sample.throughput)
+            .context("the run was too short to be timed")?,
+    ))
+}
+
 /// Measures PUBLISH for about `duration`. The throughput counts the time until the last message has arrived. Fails
 /// unless every subscriber receives every message.
 pub(crate) async fn measure_publish(

@@ -29,19 +29,19 @@ const HEADLINES: [(&str, &str); 12] = [
         "Median latency of one replicated SET, relative to that Redis",
     ),
     (
-        "single SET as redis / redis SET",
-        "SETs per second on one node, relative to Redis",
+        "unpipelined SET: one node / Redis or Valkey",
+        "SETs per second on one node, relative to the faster of Redis and Valkey",
     ),
     (
-        "single SET as redis / redis SET, pipelined",
+        "pipelined SET: one node / Redis or Valkey",
         "The same, pipelined",
     ),
     (
-        "single GET as redis / redis GET",
-        "GETs per second on one node, relative to Redis",
+        "unpipelined GET: one node / Redis or Valkey",
+        "GETs per second on one node, relative to the faster of Redis and Valkey",
     ),
     (
-        "single GET as redis / redis GET, pipelined",
+        "pipelined GET: one node / Redis or Valkey",
         "The same, pipelined",
     ),
     (

@@ -36,10 +36,10 @@ impl Name {
     }
 
     /// The program to start. `None` for shard-cache and `Echo`.
-    pub(crate) const fn program(self) -> Option<&'static str> {
+    pub(crate) const fn program(self, redis: &str) -> Option<&str> {
         match self {
             Self::Echo | Self::Single | Self::Cluster | Self::Synced | Self::Six => None,
-            Self::Redis | Self::RedisReplicated => Some("redis-server"),
+            Self::Redis | Self::RedisReplicated => Some(redis),
             Self::Memcached => Some("memcached"),
             Self::Etcd => Some("etcd"),
         }
@@ -92,11 +92,9 @@ const PER_NODE: (usize, usize) = (2, 24);
 
 const KEY: &str = "k:__rand_int__";
 const ELEMENT: &str = "element:__rand_int__";
-const HSET: &[&str] = &["hset", KEY, "field", "__rand_int__"];
 const SADD: &[&str] = &["sadd", KEY, ELEMENT];
 const LPUSH: &[&str] = &["lpush", KEY, "value"];
 const ZADD: &[&str] = &["zadd", KEY, "__rand_int__", ELEMENT];
-const INCR: &[&str] = &["incr", KEY];
 const INCR_ONE_KEY: &[&str] = &["incr", "counter"];
 const EVAL: &[&str] = &[
     "eval",
@@ -173,7 +171,7 @@ const fn open(system: Name, connections: usize, rate: f64) -> Row {
 
 /// All rows, in the order of their measurement. Rows that `goals.rs` compares with each other are close together, so
 /// that they are measured under similar conditions.
-pub(crate) const ROWS: [Row; 61] = [
+pub(crate) const ROWS: [Row; 49] = [
     row(Name::Echo, false, MANY),
     row(Name::Cluster, false, MANY),
     row(Name::Etcd, false, MANY),
@@ -194,18 +192,10 @@ pub(crate) const ROWS: [Row; 61] = [
     as_redis(row(Name::Cluster, false, SIXTEEN_EACH)),
     row(Name::Single, false, ONE_EACH),
     row(Name::Redis, false, ONE_EACH),
-    as_redis(row(Name::Single, false, ONE_EACH)),
     row(Name::Memcached, false, ONE_EACH),
     row(Name::Single, true, ONE_EACH),
     row(Name::Redis, true, ONE_EACH),
-    as_redis(row(Name::Single, true, ONE_EACH)),
     row(Name::Memcached, true, ONE_EACH),
-    row(Name::Single, false, SIXTEEN_EACH),
-    row(Name::Redis, false, SIXTEEN_EACH),
-    as_redis(row(Name::Single, false, SIXTEEN_EACH)),
-    row(Name::Single, true, SIXTEEN_EACH),
-    row(Name::Redis, true, SIXTEEN_EACH),
-    as_redis(row(Name::Single, true, SIXTEEN_EACH)),
     sized(false, 512),
     sized(false, 1024),
     sized(true, 512),
@@ -216,16 +206,12 @@ pub(crate) const ROWS: [Row; 61] = [
         to_owners: true,
         ..nodes(Name::Six, 6)
     },
-    as_redis(command(Name::Single, SIXTEEN_EACH, HSET)),
-    command(Name::Redis, SIXTEEN_EACH, HSET),
     as_redis(command(Name::Single, SIXTEEN_EACH, SADD)),
     command(Name::Redis, SIXTEEN_EACH, SADD),
     as_redis(command(Name::Single, SIXTEEN_EACH, LPUSH)),
     command(Name::Redis, SIXTEEN_EACH, LPUSH),
     as_redis(command(Name::Single, SIXTEEN_EACH, ZADD)),
     command(Name::Redis, SIXTEEN_EACH, ZADD),
-    as_redis(command(Name::Single, SIXTEEN_EACH, INCR)),
-    command(Name::Redis, SIXTEEN_EACH, INCR),
     as_redis(command(Name::Single, SIXTEEN_EACH, INCR_ONE_KEY)),
     command(Name::Redis, SIXTEEN_EACH, INCR_ONE_KEY),
     as_redis(command(Name::Single, SIXTEEN_EACH, EVAL)),

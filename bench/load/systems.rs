@@ -8,8 +8,8 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Result;
-use shard_cache_bench::System as Protocol;
+use anyhow::{Error, Result};
+use shard_cache_bench::{System as Protocol, cpu_time_of};
 use shard_cache_launcher::{
     self as launcher, Addresses, Ports, free_port,
     health::{Health, agree},
@@ -44,6 +44,9 @@ pub(crate) struct Testbed<'a> {
     pub(crate) folder: &'a Path,
     /// Folder for data directories, which unlike `folder` is on a disk.
     pub(crate) disk: &'a Path,
+    /// The programs of Redis and Valkey.
+    pub(crate) redis: &'a str,
+    pub(crate) valkey: &'a str,
 }
 
 /// Settings of the nodes that differ from the defaults.
@@ -75,6 +78,11 @@ impl System {
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.processes.iter().map(Process::id).collect()
     }
+
+    /// The CPU time that all processes have used so far.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        self.pids().into_iter().filter_map(cpu_time_of).sum()
+    }
 }
 
 impl Testbed<'_> {
@@ -85,8 +93,8 @@ impl Testbed<'_> {
             Name::Cluster => self.nodes("cluster", 3, &[]).await,
             Name::Synced => self.nodes("synced", 3, &[SYNCED]).await,
             Name::Six => self.nodes("six", 6, &[]).await,
-            Name::Redis => self.redis("redis", 0).await,
-            Name::RedisReplicated => self.redis("redis-replicated", 2).await,
+            Name::Redis => self.redis(("redis", self.redis), 0).await,
+            Name::RedisReplicated => self.redis(("redis-replicated", self.redis), 2).await,
             Name::Memcached => self.memcached(),
             Name::Etcd => self.etcd(),
         }
@@ -167,7 +175,75 @@ impl Testbed<'_> {
         Ok((process, at))
     }
 
-    async fn redis(&self, name: &str, replicas: u16) -> Result<System> {
+    /// Starts Redis or Valkey without persistence, and waits until it answers.
+    async fn redis_process(
+        &self,
+        (label, program): (&str, &str),
+        port: u16,
+        arguments: &[&str],
+    ) -> Result<Process> {
+        let mut command = Command::new(program);
+        command.args(["--bind", "127.0.0.1", "--port", &port.to_string()]);
+        command.args(["--save", "", "--appendonly", "no", "--daemonize", "no"]);
+        command
+            .arg("--dir")
+            .arg(self.data_folder(label)?)
+            .args(arguments);
+        let process = self.start_process(label, command)?;
+        until(label, START_TIMEOUT, async || ask(port, "PING").await).await?;
+        Ok(process)
+    }
+
+    /// Starts three primaries, each with a third of the slots in ascending order.
+    pub(crate) async fn valkey_cluster(&self) -> Result<System> {
+        let protocol = Protocol::Redis {
+            replicas: 0,
+            hashes: false,
+        };
+        let mut system = System::new(protocol, "3 x valkey-server --cluster-enabled yes");
+        let mut ports = Vec::new();
+        for (number, slots) in ["0 5460", "5461 10922", "10923 16383"]
+            .into_iter()
+            .enumerate()
+        {
+            let (port, bus) = (free_port()?, free_port()?);
+            let arguments = [
+                "--cluster-enabled",
+                "yes",
+                "--cluster-port",
+                &bus.to_string(),
+            ];
+            let label = format!("valkey-cluster-{number}");
+            system.processes.push(
+                self.redis_process((&label, self.valkey), port, &arguments)
+                    .await?,
+            );
+            system.endpoints.push(format!("127.0.0.1:{port}"));
+            ports.push(port);
+            ask(port, &format!("CLUSTER ADDSLOTSRANGE {slots}"))
+                .await
+                .map_err(Error::msg)?;
+            ask(ports[0], &format!("CLUSTER MEET 127.0.0.1 {port} {bus}"))
+                .await
+                .map_err(Error::msg)?;
+        }
+        for port in ports {
+            until("Valkey Cluster is up", START_TIMEOUT, async || {
+                match ask(port, "CLUSTER INFO").await? {
+                    info if info.contains("cluster_state:ok") => Ok(()),
+                    info => Err(info),
+                }
+            })
+            .await?;
+        }
+        Ok(system)
+    }
+
+    pub(crate) async fn redis(
+        &self,
+        (name, program): (&str, &str),
+        replicas: u16,
+    ) -> Result<System> {
         let mut system = System::new(
             Protocol::Redis {
                 replicas: u32::from(replicas.min(1)),
@@ -179,20 +255,20 @@ impl Testbed<'_> {
         for number in 0..=replicas {
             let port = if number == 0 { primary } else { free_port()? };
             let label = format!("{name}-{number}");
-            let mut command = Command::new("redis-server");
-            command.args(["--bind", "127.0.0.1", "--port", &port.to_string()]);
-            command.args(["--save", "", "--appendonly", "no", "--daemonize", "no"]);
-            command.args([
+            let primary = format!("127.0.0.1 {primary}");
+            let mut arguments = vec![
                 "--repl-diskless-sync",
                 "yes",
                 "--repl-diskless-sync-delay",
                 "0",
-            ]);
-            command.arg("--dir").arg(self.data_folder(&label)?);
+            ];
             if number > 0 {
-                command.args(["--replicaof", &format!("127.0.0.1 {primary}")]);
+                arguments.extend(["--replicaof", &primary]);
             }
-            system.processes.push(self.start_process(&label, command)?);
+            system.processes.push(
+                self.redis_process((&label, program), port, &arguments)
+                    .await?,
+            );
         }
         if replicas > 0 {
             system.command += &format!(", and {replicas} with --replicaof; SET then WAIT 1");
@@ -247,6 +323,19 @@ impl Testbed<'_> {
         }
         Ok(system)
     }
+}
+
+/// Sends a command to Redis or Valkey on a port of this machine.
+async fn ask(port: u16, command: &str) -> Result<String, String> {
+    let asked = async {
+        let client = redis::Client::open(("127.0.0.1", port))?;
+        let mut connection = client.get_multiplexed_async_connection().await?;
+        redis::Cmd::new()
+            .arg(Vec::from_iter(command.split(' ')))
+            .query_async(&mut connection)
+            .await
+    };
+    asked.await.map_err(|error| error.to_string())
 }
 
 fn is_root() -> bool {

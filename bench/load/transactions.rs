@@ -2,18 +2,17 @@
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
-    path::Path,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use anyhow::{Context as _, Result, ensure};
-use futures_util::future::{join, try_join_all};
-use redis::{AsyncConnectionConfig, Pipeline, Value, aio::MultiplexedConnection};
+use futures_util::future::join;
+use redis::Pipeline;
 use rustix::process::Signal;
-use shard_cache_bench::cpu_time_of;
 use tokio::time::sleep;
 
 use crate::{
+    clients::{Clients, Effort, TIMEOUT, TURN, Totals},
     goals::{Goal, Ratio, Source},
     results::Results,
     systems::{System, Testbed},
@@ -22,13 +21,10 @@ use crate::{
 const ERRORS: &str = "error replies to all loads of `transactions`";
 const READABLE: &str = "seconds until the keys of a killed coordinator are readable";
 
-/// The two sides of a comparison take turns of this length, so that both meet the same load on the machine.
-const TURN: Duration = Duration::from_millis(250);
 /// Number of keys that each client chooses from, unless clients share their keys.
 const KEYS: usize = 5000;
 /// Number of commands in a pipeline.
 const PIPELINE: usize = 16;
-const TIMEOUT: Duration = Duration::from_secs(20);
 const VALUE: &[u8] = &[b'v'; 100];
 const TRANSFER: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])";
 
@@ -152,95 +148,6 @@ pub(crate) fn ratios() -> impl Iterator<Item = Ratio> {
     })
 }
 
-/// The sums of all turns of one side.
-#[derive(Default)]
-struct Totals {
-    requests: u64,
-    errors: u64,
-    elapsed: Duration,
-    cpu: Duration,
-}
-
-impl Totals {
-    fn per_second_of(&self, time: Duration) -> f64 {
-        self.requests as f64 / time.as_secs_f64()
-    }
-}
-
-/// Clients that are connected to the nodes of a system in turn.
-struct Clients<'a> {
-    system: &'a System,
-    /// Each with the number of its requests so far.
-    connections: Vec<(MultiplexedConnection, usize)>,
-}
-
-impl<'a> Clients<'a> {
-    async fn connect(system: &'a System, endpoints: &[String], count: usize) -> Result<Self> {
-        let (mut connections, config) = (
-            Vec::new(),
-            AsyncConnectionConfig::new().set_response_timeout(Some(TIMEOUT)),
-        );
-        for endpoint in endpoints.iter().cycle().take(count) {
-            let client = redis::Client::open(format!("redis://{endpoint}"))?;
-            connections.push((
-                client
-                    .get_multiplexed_async_connection_with_config(&config)
-                    .await?,
-                0,
-            ));
-        }
-        Ok(Self {
-            system,
-            connections,
-        })
-    }
-
-    fn cpu_time(&self) -> Duration {
-        self.system.pids().into_iter().filter_map(cpu_time_of).sum()
-    }
-
-    /// Sends requests for `time`. Fails if a connection fails.
-    async fn run(&mut self, load: Load, time: Duration, totals: &mut Totals) -> Result<()> {
-        let (began, cpu) = (Instant::now(), self.cpu_time());
-        let clients =
-            self.connections
-                .iter_mut()
-                .enumerate()
-                .map(async |(client, (connection, round))| {
-                    let (mut requests, mut errors) = (0, 0);
-                    while began.elapsed() < time {
-                        *round += 1;
-                        match load
-                            .commands(client, *round)
-                            .query_async::<Value>(connection)
-                            .await
-                        {
-                            Ok(_) => requests += 1,
-                            Err(error) if error.is_io_error() => return Err(error),
-                            Err(_) => errors += 1,
-                        }
-                    }
-                    Ok((requests, errors))
-                });
-        for (requests, errors) in try_join_all(clients).await? {
-            totals.requests += requests;
-            totals.errors += errors;
-        }
-        totals.elapsed += began.elapsed();
-        totals.cpu += self.cpu_time().saturating_sub(cpu);
-        Ok(())
-    }
-}
-
-/// How much to measure, and against what.
-pub(crate) struct Effort<'a> {
-    /// The earlier build.
-    pub(crate) before: Option<&'a Path>,
-    pub(crate) repetitions: usize,
-    /// The time for each side of a comparison in one repetition.
-    pub(crate) duration: Duration,
-}
-
 /// Measures the ratios whose names `is_wanted` accepts.
 pub(crate) async fn measure(
     testbed: &Testbed<'_>,
@@ -311,8 +218,12 @@ async fn compare(
     for (is_before, count) in sides {
         let system = &systems[&(nodes, is_before)];
         let mut side = Clients::connect(system, &system.endpoints, count).await?;
-        side.run(load, effort.duration / 3, &mut Totals::default())
-            .await?;
+        side.run(
+            |client, round| load.commands(client, round),
+            effort.duration / 3,
+            &mut Totals::default(),
+        )
+        .await?;
         clients.push(side);
     }
     let mut quotients = Vec::new();
@@ -320,7 +231,8 @@ async fn compare(
         let mut totals = [Totals::default(), Totals::default()];
         while totals[0].elapsed < effort.duration {
             for (side, totals) in clients.iter_mut().zip(&mut totals) {
-                side.run(load, TURN, totals).await?;
+                side.run(|client, round| load.commands(client, round), TURN, totals)
+                    .await?;
             }
         }
         *errors += totals[0].errors
@@ -357,7 +269,11 @@ async fn seconds_until_readable(testbed: &Testbed<'_>) -> Result<f64> {
             .map(|()| Instant::now())
     };
     let (written, killed) = join(
-        writers.run(Load::Script, TIMEOUT, &mut Totals::default()),
+        writers.run(
+            |client, round| Load::Script.commands(client, round),
+            TIMEOUT,
+            &mut Totals::default(),
+        ),
         kill,
     )
     .await;
