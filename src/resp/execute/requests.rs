@@ -329,16 +329,9 @@ impl Requests {
                 NotUpdated::OldMember,
             )))) => self.ask(key, Command::Delete).await,
             // A concurrent update interrupted this one, so its outcome is unknown. A plain Delete is safe even if the
-            // update has taken effect. The update had found a value, so the result is `found`. If the Delete is refused,
-            // the update may still take effect.
+            // update has taken effect.
             Err(unknown @ ApiError::Request(RequestError::Unknown { .. })) => {
-                match self.next_turn().ask(key, Command::Delete).await {
-                    Ok(done) => Ok(CommandResult {
-                        found: true,
-                        ..done
-                    }),
-                    Err(_) => Err(unknown),
-                }
+                repeated_delete(unknown, self.next_turn().ask(key, Command::Delete).await)
             }
             Err(refusal) => Err(refusal),
         }
@@ -424,6 +417,19 @@ impl Requests {
             reply => reply,
         }
     }
+}
+
+/// The result of a deletion whose update has the `unknown` outcome, after a plain Delete. The update had found a value. If
+/// the Delete has failed, the update may still take effect.
+fn repeated_delete(
+    unknown: ApiError,
+    plain: Result<CommandResult, ApiError>,
+) -> Result<CommandResult, ApiError> {
+    let done = plain.map_err(|_| unknown)?;
+    Ok(CommandResult {
+        found: true,
+        ..done
+    })
 }
 
 /// The atomic update that executes `function`, a list of commands on one key.
@@ -523,5 +529,33 @@ pub(in crate::resp) fn is_unavailable(reply: &Reply) -> bool {
     match reply {
         Reply::Error(text) => text.starts_with(MASTERDOWN) || text.starts_with(UNKNOWN),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_deletion_may_be_applied_if_its_retry_is_refused() {
+        let unknown = || {
+            RequestError::Unknown {
+                stored: 1,
+                needed: 2,
+            }
+            .into()
+        };
+        let no_quorum = Unavailable::NoQuorum {
+            reachable: 1,
+            owners: 3,
+            needed: 2,
+        };
+        let refusal = repeated_delete(unknown(), Err(no_quorum.into())).unwrap_err();
+        assert!(is_unknown(&refused(&refusal)), "{refusal}");
+        assert!(
+            repeated_delete(unknown(), Ok(CommandResult::default()))
+                .unwrap()
+                .found
+        );
     }
 }
