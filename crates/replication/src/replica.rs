@@ -228,6 +228,9 @@ impl Replica {
                     (None, None, None) if *is_peek => {
                         read_reply(self.store.peek(key, now_millis), *projection, vote)
                     }
+                    (None, None, None) if *projection == Projection::Version => {
+                        read_reply(self.store.read_version(key, now_millis), *projection, vote)
+                    }
                     (None, None, None) => {
                         read_reply(self.store.read(key, now_millis), *projection, vote)
                     }
