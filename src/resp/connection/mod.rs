@@ -553,7 +553,11 @@ impl Connection {
         // A prefetch only helps if the loads for several keys overlap.
         let keys = self.pending.iter().filter_map(|next| next.step.first_key());
         if keys.clone().nth(1).is_some() {
-            self.port.guard.coordinator.prefetch(keys);
+            let coordinator = &self.port.guard.coordinator;
+            match self.pending.front().and_then(|first| first.step.change()) {
+                Some(_) => coordinator.prefetch_for_updates(keys),
+                None => coordinator.prefetch(keys),
+            }
         }
     }
 

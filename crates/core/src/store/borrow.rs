@@ -30,7 +30,7 @@ impl Store {
         }
         let mut probes = keys.iter().map(|key| self.probe(key));
         let mut shards = self.lock_all(probes.clone());
-        shards.prefetch(self, probes.clone());
+        shards.prefetch(self, probes.clone(), false);
         probes.try_for_each(|probe| shards.of(self, &probe).lend(&probe, now_millis, &mut visit))
     }
 }

@@ -108,7 +108,7 @@ impl Store {
             let probes = keys.iter().map(|it| self.probe(it.key));
             let mut shards = self.lock_all(probes.clone());
             if keys.iter().any(|it| it.newest.is_none()) {
-                shards.prefetch(self, probes);
+                shards.prefetch(self, probes, true);
             }
             let mut before = Amount::default();
             for key in keys {

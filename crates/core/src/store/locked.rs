@@ -34,9 +34,17 @@ impl<G: DerefMut<Target = Shard>> Locked<G> {
     }
 
     /// Like [`Store::prefetch`], for keys whose shards are locked.
-    pub(super) fn prefetch<'a>(&self, store: &Store, probes: impl Iterator<Item = Probe<'a>>) {
+    pub(super) fn prefetch<'a>(
+        &self,
+        store: &Store,
+        probes: impl Iterator<Item = Probe<'a>>,
+        are_updated: bool,
+    ) {
         let places = probes.map(|it| (&*self.shards[self.place(store, &it)], it.position));
-        shard::prefetch_all(&places.collect::<SmallVec<[_; PREFETCHED_KEYS]>>());
+        shard::prefetch_all(
+            &places.collect::<SmallVec<[_; PREFETCHED_KEYS]>>(),
+            are_updated,
+        );
     }
 }
 

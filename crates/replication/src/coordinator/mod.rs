@@ -329,6 +329,13 @@ impl Coordinator {
         self.store.prefetch(keys);
     }
 
+    /// Like [`Self::prefetch`], before atomic updates.
+    pub fn prefetch_for_updates<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
+        let snapshot = self.map.snapshot.load();
+        snapshot.prefetch(keys.clone().map(|key| snapshot.slot(key)));
+        self.store.prefetch_for_updates(keys);
+    }
+
     /// Executes a request. If the future is dropped, a write may still be applied.
     pub fn execute(&self, request: Request) -> impl Future<Output = Outcome> + Send {
         // Destructured outside the future, which would otherwise also reserve space for the whole `Request`.

@@ -37,7 +37,7 @@ impl Route {
             }
             let missing = workspace.take_missing();
             let keys = missing.iter().map(|(place, _)| workspace.key(*place));
-            self.guard.coordinator.prefetch(keys);
+            self.guard.coordinator.prefetch_for_updates(keys);
             for (place, need) in missing {
                 // As in a cluster, where a transaction on one key is an update.
                 let is_lookup = need != Need::Presence && workspace.len() > 1;

@@ -16,6 +16,8 @@ pub(in crate::store) struct Intents {
     held: BTreeSet<(Version, Position)>,
     /// For each slot, the first epoch in which its last change by a transaction is not recent.
     recent_until: Vec<u32>,
+    /// The highest of these. Without recent transactions, it saves each read of several keys a cache miss per key.
+    any_recent_until: u32,
     epoch: u32,
     epoch_began_millis: u64,
 }
@@ -25,6 +27,7 @@ impl Intents {
         Self {
             held: BTreeSet::new(),
             recent_until: vec![RECENT_EPOCHS; slots],
+            any_recent_until: RECENT_EPOCHS,
             epoch: 0,
             epoch_began_millis: 0,
         }
@@ -42,11 +45,12 @@ impl Intents {
 
     /// Notes that a transaction has changed a key of a slot, or may have changed one on earlier owners.
     pub(in crate::store) fn note_change(&mut self, span: usize) {
-        self.recent_until[span] = self.epoch + RECENT_EPOCHS;
+        self.any_recent_until = self.epoch + RECENT_EPOCHS;
+        self.recent_until[span] = self.any_recent_until;
     }
 
     pub(in crate::store) fn has_recent_change(&self, span: usize) -> bool {
-        self.epoch < self.recent_until[span]
+        self.epoch < self.any_recent_until && self.epoch < self.recent_until[span]
     }
 
     pub(super) const fn advance(&mut self, now_millis: u64) {

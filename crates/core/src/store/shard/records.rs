@@ -50,9 +50,16 @@ pub(super) fn prefetch(record: &[u8]) -> u8 {
     lines.fold(0, |sum, at| sum ^ record.get(*at).unwrap_or(&0))
 }
 
-/// Loads the index cells and the records of these positions into the CPU cache.
+/// Loads the index cells and the records of these positions into the CPU cache. With `are_updated`, also loads the promises
+/// of their slots.
 #[inline]
-pub(in crate::store) fn prefetch_all(places: &[(&Shard, Position)]) {
+pub(in crate::store) fn prefetch_all(places: &[(&Shard, Position)], are_updated: bool) {
+    if are_updated {
+        let promised = places
+            .iter()
+            .filter(|(shard, at)| shard.promised(at.slot()).is_some());
+        std::hint::black_box(promised.count());
+    }
     // The address of a record depends on its cell. Loads overlap only if no search with its branches is between them.
     let mut loaded = (places.iter()).fold(0, |sum, (shard, at)| sum ^ shard.prefetch_cells(*at));
     let records = places.iter().map(|(shard, at)| shard.likely_record(*at));
