@@ -100,6 +100,8 @@ impl Connection {
             }
         }
         if has_waited {
+            // The last input may be the beginning of a later command, and may have arrived long ago.
+            self.has_just_arrived = false;
             self.restart_deadline();
         }
         self.queued.iter().any(|it| it.blocker.is_none())
