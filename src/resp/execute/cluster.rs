@@ -56,7 +56,7 @@ impl Requests {
                 return self.are_loaded(&self.route.port.scripts, digests).await;
             }
             Question::Channels(command) => {
-                return pubsub::execute(self, command).await;
+                return pubsub::execute(&self.route.guard, self.trace.as_deref(), command).await;
             }
             Question::SetEvents(flags) => {
                 let set = self.route.guard.notifications.set_event_flags(flags).await;

@@ -262,7 +262,8 @@ impl Requests {
         let mut reply = self.transact_without_messages(transaction).await;
         if let Reply::Array(replies) = &mut reply {
             let (places, messages): (Vec<_>, _) = messages.into_iter().unzip();
-            let counts = pubsub::execute_all(self, messages).await;
+            let counts =
+                pubsub::execute_all(&self.route.guard, self.trace.as_deref(), messages).await;
             places
                 .into_iter()
                 .zip(counts)

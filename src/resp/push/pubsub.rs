@@ -6,51 +6,57 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::{
+    frontend::RequestGuard,
     notifications::{Topic, TopicKind},
     resp::{
         commands::command::ChannelCommand,
-        execute::requests::Requests,
         wire::{fault::Fault, reply::Reply},
     },
+    telemetry::traces::SpanScope,
 };
 
 /// Maximum number of channels of one PUBSUB NUMSUB that are counted at the same time.
 const COUNTS_MAX: usize = 256;
 
-/// Executes a command. A message is published when the future is first polled.
-pub(in crate::resp) async fn execute(requests: &Requests, command: ChannelCommand) -> Reply {
-    try_execute(requests, command)
+/// Executes a command. A message is published when the future is first polled. `trace` is the command's span, if it
+/// is sampled.
+pub(in crate::resp) async fn execute(
+    guard: &RequestGuard,
+    trace: Option<&SpanScope>,
+    command: ChannelCommand,
+) -> Reply {
+    try_execute(guard, trace, command)
         .await
         .unwrap_or_else(Into::into)
 }
 
 /// Executes commands in their order, and waits for the other nodes only once.
 pub(in crate::resp) async fn execute_all(
-    requests: &Requests,
+    guard: &RequestGuard,
+    trace: Option<&SpanScope>,
     commands: Vec<ChannelCommand>,
 ) -> Vec<Reply> {
     // `join_all` polls up to 30 futures in their order, and more of them in any order.
     const ORDERED_MAX: usize = 30;
     let mut replies = Vec::with_capacity(commands.len());
     for some in commands.chunks(ORDERED_MAX) {
-        replies.extend(join_all(some.iter().map(|it| execute(requests, it.clone()))).await);
+        replies.extend(join_all(some.iter().map(|it| execute(guard, trace, it.clone()))).await);
     }
     replies
 }
 
-async fn try_execute(requests: &Requests, command: ChannelCommand) -> Result<Reply, Fault> {
-    let guard = &requests.route.guard;
+async fn try_execute(
+    guard: &RequestGuard,
+    trace: Option<&SpanScope>,
+    command: ChannelCommand,
+) -> Result<Reply, Fault> {
     let notifications = &guard.notifications;
     notifications.check_supported()?;
     let check = |channel: &Topic| Fault::check_name(&channel.name, guard.limits.max_key_size);
     Ok(match command {
         ChannelCommand::Publish(channel, message) => {
             check(&channel)?;
-            Reply::count(
-                notifications
-                    .publish(&channel, message, requests.trace.as_deref())
-                    .await,
-            )
+            Reply::count(notifications.publish(&channel, message, trace).await)
         }
         ChannelCommand::Reach(channel) => {
             check(&channel)?;

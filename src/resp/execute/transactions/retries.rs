@@ -58,7 +58,7 @@ impl Requests {
             Some(results) => results,
             None => self.queue_transaction(member).await,
         };
-        pubsub::execute_all(self, messages).await;
+        pubsub::execute_all(&self.route.guard, self.trace.as_deref(), messages).await;
         reply
     }
 
