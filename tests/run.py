@@ -191,8 +191,13 @@ def sweep_seeds(kind: str, first: int, count: int, redraws: int = 0) -> Outcome:
 def contract() -> Outcome:
     """Starts a local cluster on free ports, and runs the contract check against it."""
     with launcher.local_cluster(binary(), NODES) as cluster:
-        arguments = [f"--node=127.0.0.1:{node['grpc_port']}:{node['http_port']}" for node in cluster.ports()]
-        return counted(output_of([python_with_packages(), ROOT / "tests" / "contract" / "check.py", *arguments]))
+        return contract_of(cluster.ports())
+
+
+def contract_of(nodes: Sequence[dict[str, int]]) -> Outcome:
+    """Runs the contract check against running nodes."""
+    arguments = [f"--node=127.0.0.1:{node['grpc_port']}:{node['http_port']}" for node in nodes]
+    return counted(output_of([python_with_packages(), ROOT / "tests" / "contract" / "check.py", *arguments]))
 
 
 def readme() -> Outcome:
