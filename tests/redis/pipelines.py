@@ -321,6 +321,9 @@ class Pipeline:
             return [*words, self.random.choice(INTEGERS)]
         if change < 0.04 and len(words) > 2 and not words[0].endswith((b"FLOAT", b"SCAN")):
             at = self.random.randrange(2, len(words))
+            if words[0] == b"ZADD" and words[1] in KEYS["equal"]:
+                # Replace a member, never a score: Redis does not define lexical ranges of different scores.
+                at |= 1
             return [*words[:at], self.random.choice(UNUSUAL_INTEGERS), *words[at + 1:]]
         if change < 0.1:
             return [words[0].lower(), *words[1:]]
