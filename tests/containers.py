@@ -13,6 +13,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 import time
 
 import run
@@ -25,7 +26,6 @@ NODES = ["shardcache-node1", "shardcache-node2", "shardcache-node3"]
 PORTS = [(8080, 8081), (8082, 8083), (8084, 8085)]
 HEALTHY_SECONDS = 60
 COMMAND_SECONDS = 120
-FOLLOW_SECONDS = 3
 # A node that leaves in order gives notice for 1 s and lingers for 2 s; its grace before SIGKILL is 65 s.
 DOWN_SECONDS_MAX = 40
 # What the caller's environment says of ports is for the caller's own cluster.
@@ -123,14 +123,14 @@ def check_logs(compose: list[str]) -> None:
     command = documented(compose, "logs")
     with subprocess.Popen(command, cwd=run.ROOT, env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           text=True) as follower:
+        watchdog = threading.Timer(COMMAND_SECONDS, follower.kill)
+        watchdog.start()
         try:
-            logs, _ = follower.communicate(timeout=FOLLOW_SECONDS)
-        except subprocess.TimeoutExpired:
-            follower.terminate()
-            logs, _ = follower.communicate()
-    lines = [line[line.index("{"):] for line in logs.splitlines() if "{" in line]
-    messages = [json.loads(line)["message"] for line in lines]
-    assert "started" in messages, messages
+            messages = (json.loads(line[line.index("{"):])["message"] for line in follower.stdout if "{" in line)
+            assert "started" in messages, f"no line says that the node has started, within {COMMAND_SECONDS} s"
+        finally:
+            watchdog.cancel()
+            follower.kill()
 
 
 def check_stop() -> None:
