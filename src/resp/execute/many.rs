@@ -373,6 +373,13 @@ impl Requests {
         let results = guard
             .read_batches((Api::Resp, command.op()), &keys, options)
             .await;
+        if !self.route.evicted_watches.is_empty() {
+            for (key, result) in keys.iter().zip(&results) {
+                if let Some(Ok(done)) = result {
+                    self.route.evicted_watches.note_read(key, done.found);
+                }
+            }
+        }
         if results.iter().all(Option::is_some) {
             return results
                 .into_iter()

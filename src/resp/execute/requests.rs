@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
+use super::evicted_watches::EvictedWatches;
 use crate::{
     clock::{BoxFuture, Monotonic},
     collections::{flatten, kind_of},
@@ -126,6 +127,7 @@ pub(in crate::resp) struct Route {
     pub(in crate::resp) port: Arc<Port>,
     /// Set for the requests of a client that has CLIENT TRACKING on.
     pub(in crate::resp) tracked: Option<Tracked>,
+    pub(super) evicted_watches: EvictedWatches,
 }
 
 impl Route {
@@ -135,6 +137,7 @@ impl Route {
             transit: port.guard.transit.for_connection(),
             port: Arc::clone(port),
             tracked: None,
+            evicted_watches: EvictedWatches::default(),
         })
     }
 
@@ -197,6 +200,7 @@ impl Requests {
             transit: self.route.transit.clone(),
             port: Arc::clone(&self.route.port),
             tracked,
+            evicted_watches: self.route.evicted_watches.clone(),
         };
         Self {
             arrived: route.guard.clock.monotonic(),
@@ -303,13 +307,19 @@ impl Requests {
                 deadline,
                 detail,
             };
+            let read = (!op.is_write() && !route.evicted_watches.is_empty())
+                .then(|| Box::new(key.clone()));
             let request = Request {
                 key,
                 command,
                 options,
                 trace: trace.clone(),
             };
-            Ok(guard.coordinate(request).await.result?)
+            let done = guard.coordinate(request).await.result?;
+            if let Some(key) = read {
+                route.evicted_watches.note_read(&key, done.found);
+            }
+            Ok(done)
         });
         self.execute(op, deadline, work).await
     }

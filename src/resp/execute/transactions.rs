@@ -240,6 +240,9 @@ impl Requests {
                     newest: done.version,
                     has_value: done.found,
                 });
+                if done.may_be_evicted {
+                    turn.route.evicted_watches.add(&watched.key, &watched.state);
+                }
                 Ok::<_, ApiError>(())
             });
             if let Some(refusal) = join_all(reads).await.into_iter().find_map(Result::err) {

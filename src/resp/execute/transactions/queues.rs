@@ -147,7 +147,7 @@ impl TransactionQueues {
         transactions
     }
 
-    /// Takes the next group. A client with CLIENT TRACKING gets a group of its own.
+    /// Takes the next group. A client gets a group of its own if its reads matter for CLIENT TRACKING or a later EXEC.
     fn take(&self, id: u64, members_max: usize) -> Vec<Waiting> {
         let State { queues, ids, .. } = &mut *lock(&self.state);
         let Some(Queue { waiting, hashes }) = queues.get_mut(&id) else {
@@ -167,7 +167,10 @@ impl TransactionQueues {
                 .declared_keys()
                 .take(KEYS_MAX + 1)
                 .count();
-            keys <= KEYS_MAX && it.requests.route.tracked.is_none()
+            let route = &it.requests.route;
+            let notes_reads =
+                it.member.transaction.watched.is_empty() && route.evicted_watches.prune() > 0;
+            keys <= KEYS_MAX && route.tracked.is_none() && !notes_reads
         };
         let count = waiting.iter().take(members_max).take_while(fits).count();
         waiting.drain(..count.max(1).min(waiting.len())).collect()
