@@ -91,7 +91,8 @@ fn comparisons() -> Vec<Comparison> {
         rivals("MGET of 20: one node / Redis or Valkey", mget, 1.0),
         rivals("MSET of 10: one node / Redis or Valkey", Pipelined("MSET"), 1.0),
         rivals("INCR: one node / Redis or Valkey", Pipelined("INCR"), 1.0),
-        rivals("HSET: one node / Redis or Valkey", Pipelined("HSET"), 1.23),
+        rivals("HSET of one hash: one node / Redis or Valkey", Pipelined("HSET myhash"), 1.23),
+        rivals("HSET of many hashes: one node / Redis or Valkey", Pipelined("HSET"), 1.23),
         cpu("CPU per GetMany of 20: one node / MGET of Redis or Valkey", &[(Node, GetMany), (Redis, mget), (Valkey, mget)], Goal::None),
         threads("pipelined GET: default threads / one thread", get),
         threads("pipelined SET: default threads / one thread", set),
@@ -242,7 +243,7 @@ async fn fill(system: &System, load: Load) -> Result<()> {
         Clients::connect(system, &system.endpoints, TAGS.len()).await?,
         value(),
     );
-    if matches!(load, Pipelined("INCR" | "HSET")) {
+    if matches!(load, Pipelined("INCR" | "HSET" | "HSET myhash")) {
         return Ok(());
     }
     for (client, (connection, _)) in clients.connections.iter_mut().enumerate() {
@@ -289,6 +290,8 @@ async fn take_turn(system: &System, load: Load, requests: u64, totals: &mut Tota
         "MGET" => vec![key; MGET_KEYS],
         "MSET" => [key, &value].repeat(MSET_KEYS),
         "HSET" => vec![key, "field", "__rand_int__"],
+        // As `redis-benchmark -t hset`.
+        "HSET myhash" => vec!["element:__rand_int__", &value],
         _ => vec![key],
     };
     let cpu = system.cpu_time();
@@ -296,7 +299,7 @@ async fn take_turn(system: &System, load: Load, requests: u64, totals: &mut Tota
         system,
         shape,
         requests,
-        &[&[command], &arguments[..]].concat(),
+        &Vec::from_iter(command.split(' ').chain(arguments)),
     )
     .await?;
     totals.requests += requests;
