@@ -427,10 +427,7 @@ impl Connection {
                 self.has_waited = true;
                 return None;
             }
-            if self.start_transaction(context)
-                || self.change_batch(context)
-                || self.start_multi_gets(context)
-            {
+            if self.start_transaction(context) || self.change_batch(context) {
                 match self.push_replies() {
                     None => continue,
                     event => return event,

@@ -7,7 +7,6 @@ use smallvec::SmallVec;
 use super::{
     PREFETCHED_KEYS, SHARDS_MAX, Store,
     entry::Probe,
-    prefetch::Prefetch,
     shard::{self, Shard},
 };
 use crate::sync::lock;
@@ -39,10 +38,13 @@ impl<G: DerefMut<Target = Shard>> Locked<G> {
         &self,
         store: &Store,
         probes: impl Iterator<Item = Probe<'a>>,
-        purpose: Prefetch,
+        are_updated: bool,
     ) {
         let places = probes.map(|it| (&*self.shards[self.place(store, &it)], it.position));
-        shard::prefetch_all(&places.collect::<SmallVec<[_; PREFETCHED_KEYS]>>(), purpose);
+        shard::prefetch_all(
+            &places.collect::<SmallVec<[_; PREFETCHED_KEYS]>>(),
+            are_updated,
+        );
     }
 }
 

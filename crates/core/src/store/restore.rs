@@ -103,8 +103,7 @@ impl<'s, 'i> Restorer<'s, 'i> {
 
     pub fn apply_batch(&mut self) {
         let positions = self.batch.iter().map(|(position, _)| *position);
-        self.store
-            .prefetch_positions(positions, super::prefetch::Prefetch::Write);
+        self.store.prefetch_positions(positions, false);
         for (position, item) in self.batch.drain(..) {
             self.store.restore(position, item);
         }

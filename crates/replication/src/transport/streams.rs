@@ -47,8 +47,7 @@ use crate::{
         CallError, Completions, HintBatch, LinkState, NotSent, Page, PageRequest, PeerHealth,
         PeerTransport, PushPull, SlotComparison,
         dial::{Connection, Dialer, LinkConnection},
-        label::Label,
-        link::{Link, LinkSettings},
+        link::{Link, LinkSettings, kind_of, outcome_of},
         peer_link::{Outgoing, PeerLink, PeerTarget},
         slots, surveys,
         wire::{self, Malformed},
@@ -600,7 +599,8 @@ impl Shared {
     /// Executes an operation on the node's own store.
     fn execute_own(&self, operation: &Operation, now: Now) -> OperationReply {
         let answer = self.node.replica.handle(operation, now);
-        Label::of(operation).count(&answer, &self.own_requests);
+        let ended = (kind_of(operation), outcome_of(&answer));
+        self.own_requests.ended.get(ended).inc();
         answer
     }
 

@@ -2,7 +2,6 @@
 //! The coordinator reads its clocks and the state of each link once for all of them, and sends each peer its operations
 //! in one message. A request that needs more than this attempt continues on its own.
 
-mod owner_reads;
 mod reads;
 mod sets;
 
@@ -14,10 +13,11 @@ pub use sets::Set;
 
 use crate::{
     clock::{Monotonic, Now},
-    coordinator::{Coordinator, Placement, in_flight::ExchangeHandle, preference::Preference},
-    key::Slot,
+    coordinator::{
+        Coordinator, Placement, exchange::batch_position, in_flight::ExchangeHandle,
+        preference::Preference,
+    },
     operation::{Failure, Kind, Operation, OperationReply},
-    ring::SlotConfiguration,
     transport::{Completions as _, PeerHealth},
 };
 
@@ -26,8 +26,8 @@ struct Dispatch<'a> {
     coordinator: &'a Coordinator,
     now: Now,
     deadline: Monotonic,
-    /// The initial capacity of each group.
-    capacity: usize,
+    /// Number of keys, which is the initial capacity of each group.
+    keys: usize,
     health: SmallVec<[(NodeId, PeerHealth); 4]>,
     groups: SmallVec<[(Destination, Vec<Operation>); 4]>,
 }
@@ -36,12 +36,12 @@ struct Dispatch<'a> {
 type Destination = (NodeId, bool);
 
 impl<'a> Dispatch<'a> {
-    fn new(coordinator: &'a Coordinator, capacity: usize, deadline: Monotonic) -> Self {
+    fn new(coordinator: &'a Coordinator, keys: usize, deadline: Monotonic) -> Self {
         Self {
             coordinator,
             now: coordinator.clock.now(),
             deadline,
-            capacity,
+            keys,
             health: SmallVec::new(),
             groups: SmallVec::new(),
         }
@@ -58,18 +58,19 @@ impl<'a> Dispatch<'a> {
         })
     }
 
-    /// Until the operation is sent, its token is only the position byte.
+    /// An operation of the key with the index `key`, for the owner at `position`. Until the operation is sent, its token is
+    /// only the position byte.
     #[inline]
     fn operation(
         &self,
-        position_byte: u8,
-        (slot, configuration): (Slot, SlotConfiguration),
+        (key, position): (usize, u8),
+        placement: &Placement,
         kind: Kind,
     ) -> Operation {
         Operation {
-            token: position_byte.into(),
-            slot,
-            configuration,
+            token: batch_position(key, position).into(),
+            slot: placement.slot,
+            configuration: placement.configuration.id(),
             deadline: self.deadline,
             trace: None,
             kind,
@@ -82,7 +83,7 @@ impl<'a> Dispatch<'a> {
         let group = (owner, is_awaited || owner == self.coordinator.own);
         let place = self.groups.iter().position(|(known, _)| *known == group);
         let place = place.unwrap_or_else(|| {
-            self.groups.push((group, Vec::with_capacity(self.capacity)));
+            self.groups.push((group, Vec::with_capacity(self.keys)));
             self.groups.len() - 1
         });
         self.groups[place].1.push(operation);

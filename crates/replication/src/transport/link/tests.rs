@@ -11,7 +11,6 @@ use std::{
 use bytes::Bytes;
 
 use super::*;
-use crate::telemetry::{ReplicaOp, ReplicaOutcome};
 use crate::{
     key::{Key, Slot},
     operation::{Kind, Origin, Projection, WriteReply},
