@@ -174,10 +174,12 @@ impl PeerParts {
     fn execute_batch(&self, batch: wire::Batch, now: Now, ready: &mut ReplyBatches) {
         let trusted = self.observe(batch.clock);
         self.metrics.link_batches.get(Direction::Received).inc();
+        let requests = batch.operations.iter();
+        let requests = requests.map(|(_, it)| it.as_ref().map_or(1, |it| it.kind.requests()));
         self.metrics
             .link_operations
             .get(Direction::Received)
-            .inc_by(batch.operations.len() as u64);
+            .inc_by(requests.sum());
         let asks_for_clock = batch.operations.is_empty();
         let operations = batch.operations;
         if operations.len() > 1 && trusted {
@@ -196,8 +198,7 @@ impl PeerParts {
                 }
             };
             let reply = wire::encode_reply(token, answer);
-            reply_bytes += reply.record.as_ref().map_or(0, |record| record.value.len());
-            reply_bytes += reply.function_reply.len();
+            reply_bytes += wire::payload_bytes(&reply);
             replies.push(reply);
             if reply_bytes > REPLY_BYTES_MAX {
                 ready.push_back(self.reply_batch(std::mem::take(&mut replies)));
@@ -210,16 +211,22 @@ impl PeerParts {
     }
 
     fn execute(&self, operation: Operation, now: Now, accepts_trees: bool) -> OperationReply {
-        match &operation.kind {
-            Kind::Write { key, .. } | Kind::Read { key, .. } => {
-                let mut reply = self.replica.handle(&operation, now);
-                wire::sendable_reply(&mut reply, key, self.replica.staging(), accepts_trees);
-                self.coordinator.compatible_reply(reply)
-            }
-            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => {
-                self.coordinator.receive(operation)
-            }
+        if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) = operation.kind {
+            return self.coordinator.receive(operation);
         }
+        let (mut reply, staging) = (self.replica.handle(&operation, now), self.replica.staging());
+        match (&operation.kind, &mut reply) {
+            (Kind::Read { key, .. }, OperationReply::Read(reply)) => {
+                wire::sendable_reply(reply, key, staging, accepts_trees);
+            }
+            (Kind::Reads { reads, .. }, OperationReply::Reads(replies)) => {
+                for (read, reply) in reads.iter().zip(replies) {
+                    wire::sendable_reply(reply, &read.key, staging, accepts_trees);
+                }
+            }
+            _ => {}
+        }
+        self.coordinator.compatible_reply(reply)
     }
 
     fn log_malformed(&self, error: wire::Malformed, now: Now) {

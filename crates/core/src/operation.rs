@@ -23,6 +23,9 @@ use crate::{
     version::Version,
 };
 
+/// Maximum number of keys in a batch of requests, and in [`Kind::Reads`].
+pub const BATCH_KEYS_MAX: usize = 32;
+
 /// An operation for one owner of a slot.
 #[derive(Clone, Debug)]
 pub struct Operation {
@@ -69,11 +72,25 @@ pub enum Kind {
         /// Set if the read belongs to a transaction that leases its keys.
         lease: Option<Box<Lease>>,
     },
+    /// Plain reads of several keys. The operation's own slot and configuration are not used.
+    Reads {
+        reads: Vec<KeyRead>,
+        avoids_transactions: bool,
+    },
     /// Atomic updates that a coordinator forwards to another node, which then coordinates them.
     Updates(Box<ForwardedUpdates>),
     /// The results of forwarded updates, sent back to the coordinator that forwarded them.
     UpdateResults(Box<UpdateResults>),
     Turn(Box<TurnRequest>),
+}
+
+/// One of the reads in [`Kind::Reads`]. The fields are those of a single read and its [`Operation`].
+#[derive(Clone, Debug)]
+pub struct KeyRead {
+    pub key: Key,
+    pub slot: Slot,
+    pub configuration: SlotConfiguration,
+    pub projection: Projection,
 }
 
 /// Asks the first reachable owner of a contended key for a *turn*: the right to run the next transaction on it. The owner
@@ -149,12 +166,21 @@ pub struct UpdateResults {
 }
 
 impl Kind {
-    /// The key of a read or write. `None` for operations between coordinators.
+    /// The key of a single read or write.
     #[must_use]
     pub const fn key(&self) -> Option<&Key> {
         match self {
             Self::Write { key, .. } | Self::Read { key, .. } => Some(key),
-            Self::Updates(_) | Self::UpdateResults(_) | Self::Turn(_) => None,
+            Self::Reads { .. } | Self::Updates(_) | Self::UpdateResults(_) | Self::Turn(_) => None,
+        }
+    }
+
+    /// The number of requests that the operation counts as in metrics.
+    #[must_use]
+    pub const fn requests(&self) -> u64 {
+        match self {
+            Self::Reads { reads, .. } => reads.len() as u64,
+            _ => 1,
         }
     }
 
@@ -165,7 +191,7 @@ impl Kind {
         match self {
             Self::Write { origin, .. } => matches!(origin, Origin::Update),
             Self::Read { ballot, .. } => ballot.is_some(),
-            Self::Updates(_) | Self::UpdateResults(_) | Self::Turn(_) => false,
+            Self::Reads { .. } | Self::Updates(_) | Self::UpdateResults(_) | Self::Turn(_) => false,
         }
     }
 
@@ -198,6 +224,7 @@ impl Kind {
             Self::Read { key, function, .. } => {
                 key.bytes().len() + function.as_ref().map_or(0, |it| it.len())
             }
+            Self::Reads { reads, .. } => reads.iter().map(|it| it.key.bytes().len()).sum(),
             Self::Updates(updates) => {
                 let queued = updates.updates.iter();
                 let values = queued.map(|queued| queued.update.payload_bytes());
@@ -248,10 +275,29 @@ impl Projection {
 pub enum OperationReply {
     Write(WriteReply),
     Read(ReadReply),
+    /// The answers to [`Kind::Reads`], in the order of the keys.
+    Reads(Vec<ReadReply>),
     /// The node has queued the forwarded updates. It sends their results later, as `Kind::UpdateResults`.
     Accepted,
     UpdateResults(Vec<Result<UpdateOutcome, UpdateError>>),
     Failed(Failure),
+}
+
+impl OperationReply {
+    /// An owner's answer to a single read. An answer of another type counts as a broken link.
+    #[must_use]
+    pub fn into_read(self) -> ReadReply {
+        match self {
+            Self::Read(reply) => reply,
+            Self::Failed(failure) => ReadReply::Failed(failure),
+            // The request for a promise (the prepare round of an atomic update) is sent as a read. An owner rejects it
+            // with the reply that it also uses for a rejected write.
+            Self::Write(WriteReply::Newer { version, .. }) => ReadReply::Newer(version),
+            Self::Write(_) | Self::Reads(_) | Self::Accepted | Self::UpdateResults(_) => {
+                ReadReply::Failed(Failure::Broken)
+            }
+        }
+    }
 }
 
 /// An owner's answer to a write.
@@ -356,6 +402,20 @@ pub enum ReadReply {
     /// ballot is still in progress.
     Newer(Version),
     Failed(Failure),
+}
+
+impl ReadReply {
+    /// The version that the answer names, if any.
+    #[must_use]
+    #[inline]
+    pub const fn version(&self) -> Option<Version> {
+        match self {
+            Self::Holds { held, .. } => Some(held.version()),
+            Self::Miss { absence, .. } => absence.version(),
+            Self::Newer(version) => Some(*version),
+            Self::Failed(_) => None,
+        }
+    }
 }
 
 /// A record in an owner's answer.

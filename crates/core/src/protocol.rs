@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 14;
+pub const NEWEST: u8 = 15;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,6 +46,8 @@ pub enum Feature {
     Transactions = 13,
     /// Streams, hashes with expiring fields, and keyspace notifications. Older members cannot store these values.
     Streams = 14,
+    /// One operation reads several keys. Older members get an operation for each key.
+    Reads = 15,
 }
 
 impl Feature {
@@ -82,6 +84,7 @@ mod tests {
             Feature::Trees,
             Feature::Transactions,
             Feature::Streams,
+            Feature::Reads,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }

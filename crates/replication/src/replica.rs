@@ -7,6 +7,7 @@
 //! of another root than their own. `docs/glossary.md` defines the other terms, such as
 //! full owner, ghost and promise.
 
+mod reads;
 mod survey;
 
 use std::sync::Arc;
@@ -122,7 +123,7 @@ impl Replica {
         let (name, verb, key) = match &operation.kind {
             Kind::Write { key, .. } => ("replica.write", "write", key),
             Kind::Read { key, .. } => ("replica.read", "read", key),
-            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => {
+            Kind::Reads { .. } | Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => {
                 return self.execute(operation, now);
             }
         };
@@ -254,6 +255,16 @@ impl Replica {
                     *cause = self.store.miss_cause(key, now_millis);
                 }
                 OperationReply::Read(reply)
+            }
+            Kind::Reads {
+                reads,
+                avoids_transactions,
+            } => {
+                return OperationReply::Reads(self.read_all(
+                    reads,
+                    *avoids_transactions,
+                    wall_millis,
+                ));
             }
             // These operations are for coordinators and never reach a replica.
             Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => {
@@ -696,7 +707,9 @@ const fn outcome(reply: &OperationReply) -> Result<&'static str, &'static str> {
         OperationReply::Write(WriteReply::Newer { .. })
         | OperationReply::Read(ReadReply::Newer(_)) => Ok("newer"),
         OperationReply::Write(WriteReply::Promised { .. }) => Ok("promised"),
-        OperationReply::Accepted | OperationReply::UpdateResults(_) => Ok("ok"),
+        OperationReply::Reads(_) | OperationReply::Accepted | OperationReply::UpdateResults(_) => {
+            Ok("ok")
+        }
         OperationReply::Write(WriteReply::Failed(failure))
         | OperationReply::Read(ReadReply::Failed(failure))
         | OperationReply::Failed(failure) => Err(failure.as_str()),

@@ -28,7 +28,7 @@ use crate::{
     coordinator::{Coordinator, InFlightRequests, Policy, Tuning, UpdateLimits},
     hints::{HintLimits, PendingHints},
     key::{Key, Slot},
-    operation::{Failure, Operation, OperationReply, OwnUpdate},
+    operation::{Failure, Kind, Operation, OperationReply, OwnUpdate},
     replica::Replica,
     ring::{
         Bootstrap, Ring, RingMember, Shape,
@@ -432,9 +432,8 @@ impl PeerTransport for Peers {
             .completions
             .get()
             .expect("set before the first request");
-        // Operations without a key are atomic updates that a coordinator forwards to another node, or their results.
-        // Test peers have no coordinator to execute them, so they reject these operations.
-        if operation.kind.key().is_none() {
+        // Test peers have no coordinator to execute these operations.
+        if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) = operation.kind {
             return Err(NotSent::Disconnected);
         }
         let apply = || {

@@ -41,7 +41,7 @@ pub struct Operation {
     /// W3C trace context. Only present for sampled requests.
     #[prost(bytes = "bytes", tag = "5")]
     pub trace_context: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 10, 11, 12, 13")]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -68,6 +68,9 @@ pub mod operation {
         /// Since version 13 of the protocol between nodes.
         #[prost(message, tag = "12")]
         Turn(super::Turn),
+        /// `slot` and `configuration` are those of the first key. Since version 15 of the protocol between nodes.
+        #[prost(message, tag = "13")]
+        Reads(super::Reads),
     }
 }
 /// A configuration of a slot: a numbered list of its owners. `root` identifies the lineage of the slot's data, and
@@ -145,6 +148,43 @@ pub struct Read {
     /// nodes.
     #[prost(bool, tag = "11")]
     pub avoids_transactions: bool,
+}
+/// Plain reads of several keys. The reply has `reads`, unless the whole operation has failed.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Reads {
+    #[prost(message, repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<KeyRead>,
+    /// As in Read.
+    #[prost(bool, tag = "2")]
+    pub avoids_transactions: bool,
+}
+/// The fields have the meaning that they have in Read, Operation and Configuration.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyRead {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub version_only: bool,
+    #[prost(uint32, tag = "3")]
+    pub value_bytes_max: u32,
+    #[prost(uint32, tag = "4")]
+    pub slot: u32,
+    #[prost(fixed64, tag = "5")]
+    pub root: u64,
+    #[prost(uint32, tag = "6")]
+    pub number: u32,
+    #[prost(fixed64, tag = "7")]
+    pub owners: u64,
+}
+/// The replies to Reads. Each key is either in `others` or has the next version in `versions`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadReplies {
+    /// The stamp and the writer of each version that a full owner returns without its value.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<u64>,
+    /// In the order of the keys. The token is the index of the key.
+    #[prost(message, repeated, tag = "2")]
+    pub others: ::prost::alloc::vec::Vec<Reply>,
 }
 /// Asks for the right to run the next transaction on a contended key. The receiver replies with TAKEN at once, and grants
 /// the turn later with the operation Updated.
@@ -541,7 +581,7 @@ pub struct ReplyBatch {
     #[prost(fixed64, tag = "5")]
     pub durable_mark: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reply {
     #[prost(fixed64, tag = "1")]
     pub token: u64,
@@ -571,6 +611,9 @@ pub struct Reply {
     /// read with `lease_millis`: the outline of an intent or a large value, in the encoding of crates/core/src/intent.rs.
     #[prost(bytes = "bytes", tag = "9")]
     pub function_reply: ::prost::bytes::Bytes,
+    /// For OK to Reads. Since version 15 of the protocol between nodes.
+    #[prost(message, optional, boxed, tag = "10")]
+    pub reads: ::core::option::Option<::prost::alloc::boxed::Box<ReadReplies>>,
 }
 /// Nested message and enum types in `Reply`.
 pub mod reply {

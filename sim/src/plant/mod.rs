@@ -15,6 +15,7 @@
 pub(crate) mod log;
 pub(crate) mod marks;
 pub(crate) mod slots;
+mod split_reads;
 pub(crate) mod transactions;
 pub(crate) mod wire;
 

@@ -16,7 +16,7 @@ use shard_cache::{
 use shard_cache_proto::peer::{self, operation::Kind, reply::Outcome};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::PlantedBug;
+use super::{PlantedBug, split_reads::SplitReads};
 
 /// With the bug `AckBeforeStore`, one in this many writes is acknowledged without being stored.
 const FORGOTTEN_ONE_IN: u64 = 4;
@@ -41,6 +41,7 @@ pub(crate) fn handle_batch(
     }
     let (sender, clock) = (batch.sender, batch.clock);
     let mut changes = BTreeMap::new();
+    let split = SplitReads::of(&mut batch);
     for operation in &mut batch.operations {
         if let Some(change) = tamper(plant, parts, (sender, clock), operation) {
             changes.insert(operation.token, change);
@@ -71,6 +72,7 @@ pub(crate) fn handle_batch(
             });
         }
     }
+    split.join(ready);
 }
 
 /// Changes the reply to an operation.
@@ -130,7 +132,7 @@ fn tamper(
                 claim_stored(reply)
             })
         }
-        Kind::Updates(_) | Kind::Updated(_) | Kind::Turn(_) => None,
+        Kind::Reads(_) | Kind::Updates(_) | Kind::Updated(_) | Kind::Turn(_) => None,
     }
 }
 

@@ -23,7 +23,6 @@ impl RequestGuard {
         keys: &[Key],
         options: RequestOptions,
     ) -> Vec<BatchedRead> {
-        self.coordinator.prefetch(keys.iter());
         if keys.len() <= BATCH_KEYS_MAX {
             return self.read_batch(labels, keys, options).await;
         }
@@ -33,7 +32,7 @@ impl RequestGuard {
         join_all(batches).await.into_iter().flatten().collect()
     }
 
-    /// Like [`Self::read_batches`], for at most [`BATCH_KEYS_MAX`] keys that the caller has prefetched.
+    /// Like [`Self::read_batches`], for at most [`BATCH_KEYS_MAX`] keys.
     ///
     /// No read has a result if the node cannot admit them as a group, or at log level debug, where each request is logged.
     pub(crate) async fn read_batch(

@@ -249,7 +249,7 @@ impl ReadTally {
 
     /// Like [`Self::newest`], but moves the record instead of cloning it.
     #[must_use]
-    pub fn into_newest(mut self) -> Newest {
+    pub fn take_newest(&mut self) -> Newest {
         match self.newest_position() {
             Ok(position) => {
                 let reply = self.replies[usize::from(position)].take();
@@ -257,6 +257,27 @@ impl ReadTally {
             }
             Err(newest) => newest,
         }
+    }
+
+    /// The usual case of [`Self::take_newest`]: the read is not degraded, all answers have the same version of a value, and
+    /// one has the record. Also returns the number of answers. In any other case, returns `None` and changes nothing.
+    #[inline]
+    pub fn take_unanimous(&mut self) -> Option<(Newest, u8)> {
+        let (mut agreed, mut answers, mut has_full, mut holder) = (None, 0, false, None);
+        for (position, reply) in (0u8..).zip(&self.replies) {
+            let Some(reply) = reply else { continue };
+            let ReadReply::Holds { held, vote } = reply else {
+                return None;
+            };
+            if *agreed.get_or_insert(held.version()) != held.version() {
+                return None;
+            }
+            (answers, has_full) = (answers + 1, has_full || vote.is_full);
+            holder = holder.or(matches!(held, RecordReply::Whole(_)).then_some(position));
+        }
+        let holder = holder.filter(|_| has_full && answers >= self.requirement.required)?;
+        let reply = self.replies[usize::from(holder)].take();
+        Some((self.newest_in(holder, reply), answers))
     }
 
     /// The version of [`Self::newest`].
@@ -324,6 +345,7 @@ impl ReadTally {
     }
 
     /// What the answer of the owner at `holder` says about the key.
+    #[inline]
     fn newest_in(&self, holder: u8, reply: Option<ReadReply>) -> Newest {
         match reply {
             Some(ReadReply::Holds { held, .. }) => {

@@ -7,7 +7,7 @@ use super::*;
 use crate::{
     operation::{Failure, ReadReply, RecordReply, WriteReply},
     ring::{SlotConfiguration, slot::Carry},
-    store::Absence,
+    store::{Absence, Record},
     version::{Stamp, Version},
 };
 
@@ -319,6 +319,46 @@ fn tally_of_queried(requirement: QuorumRequirement, positions: &[u8]) -> ReadTal
     let mut tally = ReadTally::new(requirement);
     positions.iter().for_each(|position| tally.ask(*position));
     tally
+}
+
+#[test]
+fn the_shortcut_for_unanimous_answers_agrees_with_the_general_rules() {
+    let version_only = |millis, vote| ReadReply::Holds {
+        held: RecordReply::Version(version(millis)),
+        vote,
+    };
+    let whole = |vote| ReadReply::Holds {
+        held: RecordReply::Whole(Record::ghost(version(5))),
+        vote,
+    };
+    let answers = [
+        None,
+        Some(whole(FULL)),
+        Some(whole(carrying(1))),
+        Some(version_only(5, FULL)),
+        Some(version_only(5, carrying(2))),
+        Some(version_only(6, FULL)),
+        Some(absent(Absence::Unsure(version(7)))),
+        Some(ReadReply::Failed(Failure::Broken)),
+    ];
+    let mut shortcuts = 0;
+    for number in 0..answers.len().pow(3) {
+        let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1, 2]);
+        for position in 0..3 {
+            let answer = &answers[number / answers.len().pow(position) % answers.len()];
+            answer
+                .iter()
+                .for_each(|it| tally.record_reply(position as u8, it.clone()));
+        }
+        let Some((newest, holders)) = tally.clone().take_unanimous() else {
+            continue;
+        };
+        shortcuts += 1;
+        assert_eq!(newest, tally.newest());
+        assert_eq!([tally.answered(), tally.holders(version(5))], [holders; 2]);
+        assert!(!tally.is_degraded() && !tally.may_be_evicted());
+    }
+    assert!(shortcuts > 0);
 }
 
 #[test]

@@ -189,6 +189,16 @@ impl SlotSnapshot {
         Some(&self.access(slot)?.1.configuration)
     }
 
+    /// The slot's configuration with its [id](Configuration::id), which is read without following a pointer.
+    #[inline]
+    pub fn identified_configuration(
+        &self,
+        slot: Slot,
+    ) -> Option<(SlotConfiguration, &Configuration)> {
+        let (_, shared) = self.access(slot)?;
+        Some((shared.id, &shared.configuration))
+    }
+
     /// Hash of the slot's root. Requests between nodes include this hash.
     pub fn root(&self, slot: Slot) -> Option<u64> {
         Some(self.access(slot)?.1.id.root)
@@ -316,7 +326,18 @@ impl PublishedSlots {
     /// How this node's answer counts towards a quorum of the configuration `requested`. `None` if this node must not
     /// answer.
     pub fn vote(&self, slot: Slot, requested: SlotConfiguration) -> Option<Vote> {
-        let vote = self.snapshot.load().vote(slot, requested)?;
+        self.vote_in(&self.snapshot.load(), slot, requested)
+    }
+
+    /// Like [`Self::vote`], with a snapshot that the caller has [loaded](Self::load) for several operations.
+    #[inline]
+    pub fn vote_in(
+        &self,
+        snapshot: &SlotSnapshot,
+        slot: Slot,
+        requested: SlotConfiguration,
+    ) -> Option<Vote> {
+        let vote = snapshot.vote(slot, requested)?;
         if !vote.is_full
             && vote.carry.is_some()
             && let Some(carried) = self.carried.get(slot.index())

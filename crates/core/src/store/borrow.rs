@@ -1,6 +1,6 @@
 //! Reads of small values that lend their bytes to the caller instead of copying them.
 
-use super::Store;
+use super::{Store, prefetch::Prefetch};
 use crate::{key::Key, sync::lock, version::Version};
 
 /// What a read has found. The shard is locked while the caller has it.
@@ -30,7 +30,7 @@ impl Store {
         }
         let mut probes = keys.iter().map(|key| self.probe(key));
         let mut shards = self.lock_all(probes.clone());
-        shards.prefetch(self, probes.clone(), false);
+        shards.prefetch(self, probes.clone(), Prefetch::Read);
         probes.try_for_each(|probe| shards.of(self, &probe).lend(&probe, now_millis, &mut visit))
     }
 }

@@ -9,6 +9,7 @@ use super::{
     Eviction, Item, LoggedChange, Store,
     entry::{Entry, Probe, Separate},
     locked::Locked,
+    prefetch::Prefetch,
     shard::{Shard, VersionOrder},
     totals::Amount,
 };
@@ -108,7 +109,7 @@ impl Store {
             let probes = keys.iter().map(|it| self.probe(it.key));
             let mut shards = self.lock_all(probes.clone());
             if keys.iter().any(|it| it.newest.is_none()) {
-                shards.prefetch(self, probes, true);
+                shards.prefetch(self, probes, Prefetch::Update);
             }
             let mut before = Amount::default();
             for key in keys {

@@ -14,6 +14,9 @@ impl Store {
     pub fn edit(&self, key: &Key, edit: Edit<'_>) -> bool {
         let probe = self.probe(key);
         let mut shard = lock(self.shard(probe.position.slot()));
+        if !shard.may_have_trees() {
+            return false;
+        }
         let version = (edit.version)();
         let state = shard.key_state(&probe, version, version.stamp.millis());
         let Some(newest) = shard

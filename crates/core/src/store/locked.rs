@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 use super::{
     PREFETCHED_KEYS, SHARDS_MAX, Store,
     entry::Probe,
+    prefetch::Prefetch,
     shard::{self, Shard},
 };
 use crate::sync::lock;
@@ -38,13 +39,10 @@ impl<G: DerefMut<Target = Shard>> Locked<G> {
         &self,
         store: &Store,
         probes: impl Iterator<Item = Probe<'a>>,
-        are_updated: bool,
+        purpose: Prefetch,
     ) {
         let places = probes.map(|it| (&*self.shards[self.place(store, &it)], it.position));
-        shard::prefetch_all(
-            &places.collect::<SmallVec<[_; PREFETCHED_KEYS]>>(),
-            are_updated,
-        );
+        shard::prefetch_all(&places.collect::<SmallVec<[_; PREFETCHED_KEYS]>>(), purpose);
     }
 }
 

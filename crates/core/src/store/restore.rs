@@ -103,7 +103,8 @@ impl<'s, 'i> Restorer<'s, 'i> {
 
     pub fn apply_batch(&mut self) {
         let positions = self.batch.iter().map(|(position, _)| *position);
-        self.store.prefetch_positions(positions, false);
+        self.store
+            .prefetch_positions(positions, super::prefetch::Prefetch::Write);
         for (position, item) in self.batch.drain(..) {
             self.store.restore(position, item);
         }

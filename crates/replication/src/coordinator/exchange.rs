@@ -5,11 +5,12 @@ use super::{
     explanation::{Hint, ReplicaRequest},
     pending,
     quorum::{ReadOutcome, ReadTally, WriteOutcome, WriteTally},
+    read_batch::ReadBatch,
     replica_requests::ReplicaRequests,
 };
 use crate::{
     key::{Key, Slot},
-    operation::{Failure, OperationReply, ReadReply, WriteReply},
+    operation::{BATCH_KEYS_MAX, Failure, OperationReply, WriteReply},
     ring::slot::Configuration,
     store::Record,
     update::{UpdateError, UpdateOutcome},
@@ -18,17 +19,17 @@ use crate::{
 /// Number of low bits in a token's position byte that select the owner.
 ///
 /// Each operation contains a token, which matches the reply to its exchange. The position byte is the token's lowest
-/// byte. It holds the owner's index in the configuration. In a batch, its remaining bits hold the index of the key.
+/// byte. It holds the owner's index in the configuration. In a batch of writes, its remaining bits hold the index of
+/// the key.
 const POSITION_BITS: u32 = 3;
-/// Maximum number of keys in a batch. More would not fit into the position byte of a token.
-pub const BATCH_KEYS_MAX: usize = 1 << (u8::BITS - POSITION_BITS);
+const _: () = assert!(BATCH_KEYS_MAX <= 1 << (u8::BITS - POSITION_BITS));
 
 /// The operations of one attempt and the owners' replies to them.
 #[derive(Debug)]
 pub(super) enum Exchange {
     Write(WriteExchange),
     WriteBatch(WriteBatch),
-    ReadBatch(ReadBatch),
+    ReadBatch(Box<ReadBatch>),
     /// A read. Boxed, because it has space for the replies of all owners.
     Read(Box<ReadExchange>),
     /// Atomic updates that this node has queued, or forwarded to another node. Holds their results, or `None` until
@@ -54,23 +55,10 @@ pub(super) fn to_write(reply: OperationReply) -> WriteReply {
     match reply {
         OperationReply::Write(reply) => reply,
         OperationReply::Failed(failure) => WriteReply::Failed(failure),
-        OperationReply::Read(_) | OperationReply::Accepted | OperationReply::UpdateResults(_) => {
-            WriteReply::Failed(Failure::Broken)
-        }
-    }
-}
-
-/// Extracts an owner's reply to a read. A reply of another type counts as a broken link.
-pub(super) fn to_read(reply: OperationReply) -> ReadReply {
-    match reply {
-        OperationReply::Read(reply) => reply,
-        OperationReply::Failed(failure) => ReadReply::Failed(failure),
-        // The request for a promise (the prepare round of an atomic update) is sent as a read. An owner rejects it with
-        // the reply that it also uses for a rejected write.
-        OperationReply::Write(WriteReply::Newer { version, .. }) => ReadReply::Newer(version),
-        OperationReply::Write(_) | OperationReply::Accepted | OperationReply::UpdateResults(_) => {
-            ReadReply::Failed(Failure::Broken)
-        }
+        OperationReply::Read(_)
+        | OperationReply::Reads(_)
+        | OperationReply::Accepted
+        | OperationReply::UpdateResults(_) => WriteReply::Failed(Failure::Broken),
     }
 }
 
@@ -87,12 +75,9 @@ impl pending::Exchange for Exchange {
                 }
             }
             Self::WriteBatch(batch) => batch.record_reply(position, to_write(reply)),
-            Self::ReadBatch(batch) => {
-                let (read, position) = split_place(position);
-                batch.change(read, |tally| tally.record_reply(position, to_read(reply)));
-            }
+            Self::ReadBatch(batch) => batch.record_reply(position, reply),
             Self::Read(read) => {
-                read.tally.record_reply(position, to_read(reply));
+                read.tally.record_reply(position, reply.into_read());
                 if let Some(requests) = &mut read.requests {
                     requests.record_reply(position, read.tally.reply(position));
                 }
@@ -104,9 +89,9 @@ impl pending::Exchange for Exchange {
                     OperationReply::Accepted => results.take(),
                     OperationReply::UpdateResults(results) => Some(Ok(results)),
                     OperationReply::Failed(failure) => Some(Err(failure)),
-                    OperationReply::Write(_) | OperationReply::Read(_) => {
-                        Some(Err(Failure::Broken))
-                    }
+                    OperationReply::Write(_)
+                    | OperationReply::Read(_)
+                    | OperationReply::Reads(_) => Some(Err(Failure::Broken)),
                 };
             }
         }
@@ -117,10 +102,7 @@ impl pending::Exchange for Exchange {
             Self::Read(read) => read.tally.stall(position),
             Self::Write(write) => write.tally.stall(),
             Self::WriteBatch(batch) => batch.change(position, WriteTally::stall),
-            Self::ReadBatch(batch) => {
-                let (read, position) = split_place(position);
-                batch.change(read, |tally| tally.stall(position));
-            }
+            Self::ReadBatch(batch) => batch.stall(position),
             Self::Updates(_) => {}
         }
     }
@@ -270,57 +252,6 @@ impl WriteBatch {
         // failed can become undecided again.
         self.open = self.open + after.0 - before.0;
         self.unanswered = self.unanswered + after.1 - before.1;
-    }
-}
-
-/// One attempt to read several keys, each from its owners.
-#[derive(Debug)]
-pub(super) struct ReadBatch {
-    /// The tally of each read, with its current outcome.
-    pub(super) reads: Vec<(ReadTally, ReadOutcome)>,
-    /// Number of reads that wait for answers.
-    pub(super) open: usize,
-    /// Number of reads that must ask further owners.
-    pub(super) wanting: usize,
-    /// As [`ReadExchange::hedge_due`].
-    pub(super) hedge_due: bool,
-}
-
-impl ReadBatch {
-    pub(super) fn with_capacity(reads: usize) -> Self {
-        Self {
-            reads: Vec::with_capacity(reads),
-            open: 0,
-            wanting: 0,
-            hedge_due: false,
-        }
-    }
-
-    #[inline]
-    pub(super) fn push(&mut self, tally: ReadTally) {
-        let outcome = tally.outcome();
-        self.open += usize::from(outcome == ReadOutcome::Open);
-        self.wanting += usize::from(matches!(outcome, ReadOutcome::QueryMore { .. }));
-        self.reads.push((tally, outcome));
-    }
-
-    /// Changes the tally of the read with this index.
-    #[inline]
-    pub(super) fn change(&mut self, read: usize, change: impl FnOnce(&mut ReadTally)) {
-        let Some((tally, outcome)) = self.reads.get_mut(read) else {
-            return;
-        };
-        change(tally);
-        let count = |it| {
-            (
-                usize::from(it == ReadOutcome::Open),
-                usize::from(matches!(it, ReadOutcome::QueryMore { .. })),
-            )
-        };
-        let before = count(std::mem::replace(outcome, tally.outcome()));
-        let after = count(*outcome);
-        self.open = self.open + after.0 - before.0;
-        self.wanting = self.wanting + after.1 - before.1;
     }
 }
 

@@ -3,6 +3,7 @@
 //! delivers later.
 
 use std::{
+    cell::LazyCell,
     iter::{from_fn, once},
     sync::Arc,
 };
@@ -10,10 +11,11 @@ use std::{
 use crate::{
     clock::{Clock, Monotonic},
     coordinator::{
-        exchange::{Exchange, ReadBatch, ReadExchange, UpdateReplies, WriteExchange},
+        exchange::{Exchange, ReadExchange, UpdateReplies, WriteExchange},
         explanation::{Hint, ReplicaRequest},
         pending::{PendingTable, Schedule, Token, WakeReason},
         quorum::OwnerSet,
+        read_batch::ReadBatch,
         replica_requests::ReplicaSpans,
         request::Unavailable,
     },
@@ -23,7 +25,7 @@ use crate::{
     telemetry::Metrics,
     trace::TraceParent,
     transport::Completions,
-    version::DRIFT_MAX_MILLIS,
+    version::{DRIFT_MAX_MILLIS, Version},
 };
 
 /// Number of independently locked parts of the table.
@@ -150,41 +152,40 @@ impl InFlightRequests {
         kept
     }
 
-    /// Returns the reply, or [`Failure::Ahead`] if its version is too far ahead of this node's clock.
+    /// Replaces each answer whose version is more than `DRIFT_MAX_MILLIS` ahead of this node's clock by
+    /// [`Failure::Ahead`], so that one owner with a wrong clock cannot advance the hybrid logical clocks of other nodes.
     pub(super) fn check_drift(
         &self,
-        reply: OperationReply,
+        mut reply: OperationReply,
         wall_millis: impl FnOnce() -> u64,
     ) -> OperationReply {
-        if is_ahead(&reply, wall_millis) {
-            self.metrics.hlc_rejected.inc();
+        let wall_millis = LazyCell::new(wall_millis);
+        let is_ahead = |version: Option<Version>| {
+            version
+                .filter(|it| it.stamp.millis() > wall_millis.saturating_add(DRIFT_MAX_MILLIS))
+                .inspect(|_| _ = self.metrics.hlc_rejected.inc())
+                .is_some()
+        };
+        let version = match &mut reply {
+            OperationReply::Write(
+                WriteReply::Newer { version, .. } | WriteReply::Promised { version, .. },
+            ) => Some(*version),
+            OperationReply::Read(reply) => reply.version(),
+            OperationReply::Reads(replies) => {
+                let ahead = replies.iter_mut().filter(|it| is_ahead(it.version()));
+                ahead.for_each(|it| *it = ReadReply::Failed(Failure::Ahead));
+                None
+            }
+            OperationReply::Write(_)
+            | OperationReply::Failed(_)
+            | OperationReply::Accepted
+            | OperationReply::UpdateResults(_) => None,
+        };
+        if is_ahead(version) {
             return OperationReply::Failed(Failure::Ahead);
         }
         reply
     }
-}
-
-/// Whether a reply has a version more than `DRIFT_MAX_MILLIS` ahead of this node's clock.
-///
-/// Such replies are rejected, so that one owner with a wrong clock cannot advance the hybrid logical clocks of other
-/// nodes.
-fn is_ahead(reply: &OperationReply, wall_millis: impl FnOnce() -> u64) -> bool {
-    let version = match reply {
-        OperationReply::Write(
-            WriteReply::Newer { version, .. } | WriteReply::Promised { version, .. },
-        )
-        | OperationReply::Read(ReadReply::Newer(version)) => Some(*version),
-        OperationReply::Read(ReadReply::Miss { absence, .. }) => absence.version(),
-        OperationReply::Read(ReadReply::Holds { held, .. }) => Some(held.version()),
-        OperationReply::Write(_)
-        | OperationReply::Read(_)
-        | OperationReply::Failed(_)
-        | OperationReply::Accepted
-        | OperationReply::UpdateResults(_) => None,
-    };
-    version.is_some_and(|version| {
-        version.stamp.millis() > wall_millis().saturating_add(DRIFT_MAX_MILLIS)
-    })
 }
 
 impl Completions for InFlightRequests {

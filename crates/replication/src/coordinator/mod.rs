@@ -39,6 +39,7 @@ mod out_of_memory;
 pub mod pending;
 mod preference;
 mod read;
+mod read_batch;
 mod recorder;
 mod replica_requests;
 mod request;
@@ -63,8 +64,8 @@ pub use shard_cache_core::quorum;
 use shard_cache_membership::{identity::NodeId, view::View};
 use tokio::sync::{Semaphore, watch};
 
+pub use crate::operation::BATCH_KEYS_MAX;
 pub use batch::{BatchedRead, Set};
-pub use exchange::BATCH_KEYS_MAX;
 pub use explanation::Explanation;
 pub use hot_keys::HotKey;
 pub use in_flight::InFlightRequests;

@@ -63,10 +63,20 @@ impl ReadSummary {
     }
 
     /// Like [`Self::of`], but moves the record instead of cloning it.
-    pub(super) fn take(tally: ReadTally) -> Self {
-        let summary = Self::without_record(&tally);
+    #[inline]
+    pub(super) fn take(tally: &mut ReadTally) -> Self {
+        if let Some((newest, holders)) = tally.take_unanimous() {
+            return Self {
+                newest,
+                holders,
+                answered: holders,
+                is_degraded: false,
+                may_be_evicted: false,
+            };
+        }
+        let summary = Self::without_record(tally);
         Self {
-            newest: tally.into_newest(),
+            newest: tally.take_newest(),
             ..summary
         }
     }

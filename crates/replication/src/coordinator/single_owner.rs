@@ -9,7 +9,7 @@ use crate::{
     clock::Now,
     coordinator::{
         Attempt, Coordinator, PROMPT_RECORD,
-        exchange::{to_read, to_write},
+        exchange::to_write,
         pending::Token,
         quorum::{OnNewer, QuorumRequirement, QuorumRule, ReadTally, WriteTally},
         recorder::Recorder,
@@ -395,7 +395,8 @@ impl Coordinator {
             function: None,
             lease: lease.copied().map(Box::new),
         };
-        self.execute_locally(local, options, kind).map(to_read)
+        self.execute_locally(local, options, kind)
+            .map(OperationReply::into_read)
     }
 
     fn write_at(

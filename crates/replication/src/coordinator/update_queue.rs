@@ -465,7 +465,9 @@ impl Coordinator {
                 self.receive_turn(&turn, operation.token);
                 OperationReply::Accepted
             }
-            Kind::Write { .. } | Kind::Read { .. } => OperationReply::Failed(Failure::Broken),
+            Kind::Write { .. } | Kind::Read { .. } | Kind::Reads { .. } => {
+                OperationReply::Failed(Failure::Broken)
+            }
         }
     }
 

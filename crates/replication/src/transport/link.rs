@@ -27,15 +27,15 @@ use shard_cache_membership::identity::NodeId;
 
 use crate::{
     clock::Monotonic,
-    operation::{Failure, Kind, Operation, OperationReply, ReadReply, Substitute, WriteReply},
+    operation::{Failure, Kind, Operation, OperationReply, Substitute},
     store::Value,
     sync::{
         Mutex,
         atomic::{AtomicU8, Ordering},
         lock,
     },
-    telemetry::{PeerRequests, ReplicaOp, ReplicaOutcome},
-    transport::{LinkState, NotSent, PeerHealth, wire::Malformed},
+    telemetry::PeerRequests,
+    transport::{LinkState, NotSent, PeerHealth, label::Label, wire::Malformed},
 };
 
 /// Maximum size of a batch, in bytes. A larger operation is sent as a batch of its own.
@@ -143,7 +143,7 @@ pub(super) struct Queued {
 
 struct InFlight {
     token: u64,
-    kind: ReplicaOp,
+    label: Label,
     at: Monotonic,
     reported: bool,
     /// For a write with a substitute, a copy that is sent if the peer cannot construct the value.
@@ -275,15 +275,16 @@ impl Link {
         operation: Operation,
         now: Monotonic,
     ) -> Result<(), NotSent> {
-        let sent_bytes = operation.kind.payload_bytes() + OPERATION_OVERHEAD_BYTES;
+        let label = Label::of(&operation);
+        let sent_bytes =
+            operation.kind.payload_bytes() + OPERATION_OVERHEAD_BYTES * label.requests();
         let bytes = sent_bytes + retained_bytes(&operation);
-        let kind = kind_of(&operation);
         if !state.connected {
-            self.count(kind, ReplicaOutcome::Unreachable);
+            label.count_unreachable(&self.requests);
             return Err(NotSent::Disconnected);
         }
         if state.queued_bytes + bytes > self.settings.queue_bytes_max {
-            self.count(kind, ReplicaOutcome::Unreachable);
+            label.count_unreachable(&self.requests);
             return Err(NotSent::QueueFull {
                 queued_bytes: state.queued_bytes,
                 queue_bytes_max: self.settings.queue_bytes_max,
@@ -393,7 +394,7 @@ impl Link {
             }
             in_flight.push_back(InFlight {
                 token: queued.operation.token,
-                kind: kind_of(&queued.operation),
+                label: Label::of(&queued.operation),
                 at: now,
                 reported: queued.reported,
                 kept,
@@ -438,7 +439,7 @@ impl Link {
             };
             let round_trip = now.saturating_sub(answered.at);
             self.requests.duration.observe(round_trip);
-            self.count(answered.kind, outcome_of(&reply));
+            answered.label.count(&reply, &self.requests);
             let kept = state.in_flight.pop_front().and_then(|it| it.kept);
             state.measure(round_trip);
             quickest = Some(quickest.map_or(round_trip, |quickest| quickest.min(round_trip)));
@@ -473,10 +474,6 @@ impl Link {
         writer.into_iter().for_each(Waker::wake);
         complete(taken);
         broken.map_or(Ok(sample), Err)
-    }
-
-    fn count(&self, kind: ReplicaOp, outcome: ReplicaOutcome) {
-        self.requests.ended.get((kind, outcome)).inc();
     }
 
     /// Requests a clock probe if the peer has answered nothing for [`QUIET_MAX`] and no operation is queued or in
@@ -650,55 +647,18 @@ impl State {
             ..Self::default()
         };
         let lost_state = std::mem::replace(self, unconnected);
-        let lost = |kind| {
-            let ended = (kind, ReplicaOutcome::Unreachable);
-            requests.ended.get(ended).inc();
-        };
         let sent = lost_state.in_flight.into_iter().map(|in_flight| {
-            lost(in_flight.kind);
+            in_flight.label.count_unreachable(requests);
             (in_flight.token, Failure::Broken)
         });
         let mut tokens: Vec<_> = sent.collect();
         let repeats = lost_state.repeats.into_iter().map(|(_, write)| write);
         tokens.extend(lost_state.queue.into_iter().chain(repeats).map(|queued| {
-            lost(kind_of(&queued.operation));
+            Label::of(&queued.operation).count_unreachable(requests);
             (queued.operation.token, Failure::NotSent)
         }));
         lost_state.writer.into_iter().for_each(Waker::wake);
         tokens
-    }
-}
-
-/// The label `op` of an operation in metrics.
-pub(super) const fn kind_of(operation: &Operation) -> ReplicaOp {
-    match operation.kind {
-        Kind::Read { .. } => ReplicaOp::Read,
-        Kind::Write { .. } => ReplicaOp::Write,
-        Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => ReplicaOp::Updates,
-    }
-}
-
-/// The label `outcome` of an answer in metrics.
-pub(super) const fn outcome_of(reply: &OperationReply) -> ReplicaOutcome {
-    match reply {
-        OperationReply::Write(WriteReply::Stored { .. })
-        | OperationReply::Read(ReadReply::Miss { .. } | ReadReply::Holds { .. })
-        | OperationReply::Accepted
-        | OperationReply::UpdateResults(_) => ReplicaOutcome::Ok,
-        OperationReply::Write(WriteReply::Newer { .. } | WriteReply::Promised { .. })
-        | OperationReply::Read(ReadReply::Newer(_)) => ReplicaOutcome::Newer,
-        OperationReply::Write(WriteReply::Failed(failure))
-        | OperationReply::Read(ReadReply::Failed(failure))
-        | OperationReply::Failed(failure) => match failure {
-            Failure::WrongConfig => ReplicaOutcome::WrongConfig,
-            Failure::Drift | Failure::Ahead => ReplicaOutcome::Drift,
-            Failure::Shed | Failure::OutOfMemory => ReplicaOutcome::Shed,
-            Failure::NoBase => ReplicaOutcome::NoBase,
-            Failure::Leased => ReplicaOutcome::Leased,
-            Failure::Expired => ReplicaOutcome::Expired,
-            Failure::NotFull | Failure::Unsettled => ReplicaOutcome::Unsettled,
-            Failure::NotSent | Failure::Broken => ReplicaOutcome::Unreachable,
-        },
     }
 }
 

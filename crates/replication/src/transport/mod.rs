@@ -6,6 +6,7 @@
 //! peer. All other requests between nodes are unary calls.
 //!
 //! - `link`: queue, in-flight operations and circuit breaker of one peer. No I/O.
+//! - `label`: counts operations in metrics.
 //! - `streams`: the transport, with one long-lived connection per peer.
 //! - [`dial`]: the interface to the network. The simulator implements its own; `grpc` is the implementation over TCP.
 //! - `frames`: length-prefixed messages on links.
@@ -25,6 +26,7 @@ mod frames;
 mod grpc;
 pub mod inquiry;
 mod introduction;
+mod label;
 mod link;
 mod peer_link;
 pub mod records;

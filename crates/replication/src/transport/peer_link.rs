@@ -120,7 +120,7 @@ impl Outgoing {
             Drained::Closed => Poll::Ready(None),
             Drained::Empty => Poll::Pending,
             Drained::Batch(queued) => {
-                let count = queued.len() as u64;
+                let count = queued.iter().map(|it| it.operation.kind.requests()).sum();
                 queued.iter().for_each(|it| self.offer(it));
                 let relies = |it: &Queued| it.operation.kind.relies_on_sender();
                 let queued = match self.wal.has_unwritten() && queued.iter().any(relies) {

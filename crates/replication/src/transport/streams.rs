@@ -47,7 +47,8 @@ use crate::{
         CallError, Completions, HintBatch, LinkState, NotSent, Page, PageRequest, PeerHealth,
         PeerTransport, PushPull, SlotComparison,
         dial::{Connection, Dialer, LinkConnection},
-        link::{Link, LinkSettings, kind_of, outcome_of},
+        label::Label,
+        link::{Link, LinkSettings},
         peer_link::{Outgoing, PeerLink, PeerTarget},
         slots, surveys,
         wire::{self, Malformed},
@@ -599,8 +600,7 @@ impl Shared {
     /// Executes an operation on the node's own store.
     fn execute_own(&self, operation: &Operation, now: Now) -> OperationReply {
         let answer = self.node.replica.handle(operation, now);
-        let ended = (kind_of(operation), outcome_of(&answer));
-        self.own_requests.ended.get(ended).inc();
+        Label::of(operation).count(&answer, &self.own_requests);
         answer
     }
 

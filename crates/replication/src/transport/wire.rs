@@ -1,6 +1,7 @@
 //! Encodes operations and answers as protobuf messages.
 
 mod operations;
+mod read_replies;
 mod references;
 mod remnants;
 mod updates;
@@ -16,7 +17,7 @@ use shard_cache_proto::peer;
 use super::CallError;
 use crate::{
     clock::Monotonic,
-    operation::{Failure, OperationReply, ReadReply, RecordReply, WriteReply},
+    operation::{BATCH_KEYS_MAX, Failure, OperationReply, ReadReply, RecordReply, WriteReply},
     ring::{
         SlotConfiguration,
         slot::{Carry, Vote},
@@ -48,6 +49,10 @@ pub enum Malformed {
     Base,
     #[error("a tree is incomplete")]
     Tree,
+    #[error("an operation reads more than {BATCH_KEYS_MAX} keys")]
+    TooManyReads,
+    #[error("the replies to the reads of an operation are not in order")]
+    ReadReplies,
     #[error("an update has no change")]
     NoChange,
     #[error("the fields of an operation are truncated, unknown or not in order")]
@@ -113,6 +118,10 @@ pub fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             reply.record = Some(encode_version(version));
             Outcome::Newer
         }
+        OperationReply::Reads(replies) => {
+            reply.reads = Some(Box::new(read_replies::encode(replies)));
+            Outcome::Ok
+        }
         // These answer an operation that brought this node forwarded atomic updates, or their results. The reply only
         // confirms receipt, because results always travel in an operation of their own.
         OperationReply::Accepted | OperationReply::UpdateResults(_) => Outcome::Taken,
@@ -159,9 +168,20 @@ pub fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
     reply
 }
 
+/// Size of the values in a reply, in bytes.
+pub fn payload_bytes(reply: &peer::Reply) -> usize {
+    let others = reply.reads.iter().flat_map(|reads| &reads.others);
+    let value_bytes = reply.record.as_ref().map_or(0, |it| it.value.len());
+    value_bytes + reply.function_reply.len() + others.map(payload_bytes).sum::<usize>()
+}
+
 /// Decodes a reply. `OK` without a record answers a write, and `OK` with a record answers a read.
 pub fn decode_reply(reply: peer::Reply) -> Result<(u64, OperationReply), Malformed> {
     use peer::reply::Outcome;
+    if let Some(replies) = reply.reads {
+        let replies = read_replies::decode(*replies)?;
+        return Ok((reply.token, OperationReply::Reads(replies)));
+    }
     let vote = Vote {
         is_full: reply.full,
         carry: reply.carry.as_ref().and_then(decode_carry),

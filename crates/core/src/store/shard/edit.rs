@@ -36,6 +36,10 @@ impl Shard {
         tree.map(|_| head.version)
     }
 
+    pub(in crate::store) const fn may_have_trees(&self) -> bool {
+        self.pages.has_separate()
+    }
+
     /// Executes an edit, and counts an access. The caller has checked the version and [`Self::tree_version`]. Returns
     /// what the value counts afterwards.
     pub(in crate::store) fn edit(

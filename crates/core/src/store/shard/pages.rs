@@ -156,6 +156,10 @@ impl Pages {
         self.separate[number].tree.as_ref()
     }
 
+    pub(super) const fn has_separate(&self) -> bool {
+        self.separate.len() > self.free_separate.len()
+    }
+
     /// Exchanges the tree of a separate record.
     pub(super) fn replace_tree(&mut self, location: Location, tree: Option<Tree>) -> Option<Tree> {
         let number = self.separate_number(location);

@@ -11,7 +11,10 @@ use super::{
 };
 use crate::{
     key::{Slot, key_hash},
-    store::{Body, ENTRY_OVERHEAD_BYTES, PREFETCHED_KEYS, Record, TOMBSTONE_OVERHEAD_BYTES},
+    store::{
+        Body, ENTRY_OVERHEAD_BYTES, PREFETCHED_KEYS, Record, TOMBSTONE_OVERHEAD_BYTES,
+        prefetch::Prefetch,
+    },
     tree::Tree,
 };
 
@@ -50,21 +53,31 @@ pub(super) fn prefetch(record: &[u8]) -> u8 {
     lines.fold(0, |sum, at| sum ^ record.get(*at).unwrap_or(&0))
 }
 
-/// Loads the index cells and the records of these positions into the CPU cache. With `are_updated`, also loads the promises
-/// of their slots.
+/// Like [`prefetch`], for the head and a short key.
+#[inline(always)]
+fn prefetch_head(record: &[u8]) -> u8 {
+    record.first().unwrap_or(&0) ^ record.get(55).unwrap_or(&0)
+}
+
+/// Loads what the store has for these positions into the CPU cache.
 #[inline]
-pub(in crate::store) fn prefetch_all(places: &[(&Shard, Position)], are_updated: bool) {
-    if are_updated {
+pub(in crate::store) fn prefetch_all(places: &[(&Shard, Position)], purpose: Prefetch) {
+    if purpose == Prefetch::Update {
         let promised = places
             .iter()
             .filter(|(shard, at)| shard.promised(at.slot()).is_some());
         std::hint::black_box(promised.count());
     }
     // The address of a record depends on its cell. Loads overlap only if no search with its branches is between them.
-    let mut loaded = (places.iter()).fold(0, |sum, (shard, at)| sum ^ shard.prefetch_cells(*at));
+    let mut loaded = (places.iter()).fold(0, |sum, (shard, at)| {
+        sum ^ shard.prefetch_cells(*at, purpose)
+    });
     let records = places.iter().map(|(shard, at)| shard.likely_record(*at));
     for record in records.collect::<SmallVec<[_; PREFETCHED_KEYS]>>() {
-        loaded ^= prefetch(record);
+        loaded ^= match purpose {
+            Prefetch::Version => prefetch_head(record),
+            Prefetch::Read | Prefetch::Write | Prefetch::Update => prefetch(record),
+        };
     }
     std::hint::black_box(loaded);
 }
@@ -86,6 +99,17 @@ fn within(all: impl Iterator<Item = Stored>, of: Range<Position>) -> impl Iterat
 impl Shard {
     #[inline(always)]
     pub(super) fn find(&self, probe: &Probe) -> Found {
+        self.find_after(prefetch, probe)
+    }
+
+    /// Like [`Self::find`], for a caller that does not read the value.
+    #[inline(always)]
+    pub(super) fn find_head(&self, probe: &Probe) -> Found {
+        self.find_after(prefetch_head, probe)
+    }
+
+    #[inline(always)]
+    fn find_after(&self, prefetch: impl Fn(&[u8]) -> u8, probe: &Probe) -> Found {
         let (mut found, position) = (Found::default(), probe.position);
         for location in self.index.candidates(position) {
             std::hint::black_box(prefetch(self.pages.bytes(location)));
@@ -246,10 +270,15 @@ impl Shard {
 
     /// Loads the state of a position's slot, and the cells near its home. Returns a byte that depends on the loads.
     #[inline]
-    fn prefetch_cells(&self, position: Position) -> u8 {
+    fn prefetch_cells(&self, position: Position, purpose: Prefetch) -> u8 {
         let cells = self.index.cells_from(position);
         let near = cells.first().unwrap_or(&0) ^ cells.get(6).unwrap_or(&0);
-        (near ^ self.fingerprint(position.slot()).digest) as u8
+        match purpose {
+            Prefetch::Version | Prefetch::Read => near as u8,
+            Prefetch::Write | Prefetch::Update => {
+                (near ^ self.fingerprint(position.slot()).digest) as u8
+            }
+        }
     }
 
     /// The bytes from the record that probably belongs to a position to the end of its page.

@@ -2,6 +2,7 @@
 //! The coordinator reads its clocks and the state of each link once for all of them, and sends each peer its operations
 //! in one message. A request that needs more than this attempt continues on its own.
 
+mod owner_reads;
 mod reads;
 mod sets;
 
@@ -13,11 +14,10 @@ pub use sets::Set;
 
 use crate::{
     clock::{Monotonic, Now},
-    coordinator::{
-        Coordinator, Placement, exchange::batch_position, in_flight::ExchangeHandle,
-        preference::Preference,
-    },
+    coordinator::{Coordinator, Placement, in_flight::ExchangeHandle, preference::Preference},
+    key::Slot,
     operation::{Failure, Kind, Operation, OperationReply},
+    ring::SlotConfiguration,
     transport::{Completions as _, PeerHealth},
 };
 
@@ -26,8 +26,8 @@ struct Dispatch<'a> {
     coordinator: &'a Coordinator,
     now: Now,
     deadline: Monotonic,
-    /// Number of keys, which is the initial capacity of each group.
-    keys: usize,
+    /// The initial capacity of each group.
+    capacity: usize,
     health: SmallVec<[(NodeId, PeerHealth); 4]>,
     groups: SmallVec<[(Destination, Vec<Operation>); 4]>,
 }
@@ -36,12 +36,12 @@ struct Dispatch<'a> {
 type Destination = (NodeId, bool);
 
 impl<'a> Dispatch<'a> {
-    fn new(coordinator: &'a Coordinator, keys: usize, deadline: Monotonic) -> Self {
+    fn new(coordinator: &'a Coordinator, capacity: usize, deadline: Monotonic) -> Self {
         Self {
             coordinator,
             now: coordinator.clock.now(),
             deadline,
-            keys,
+            capacity,
             health: SmallVec::new(),
             groups: SmallVec::new(),
         }
@@ -58,19 +58,18 @@ impl<'a> Dispatch<'a> {
         })
     }
 
-    /// An operation of the key with the index `key`, for the owner at `position`. Until the operation is sent, its token is
-    /// only the position byte.
+    /// Until the operation is sent, its token is only the position byte.
     #[inline]
     fn operation(
         &self,
-        (key, position): (usize, u8),
-        placement: &Placement,
+        position_byte: u8,
+        (slot, configuration): (Slot, SlotConfiguration),
         kind: Kind,
     ) -> Operation {
         Operation {
-            token: batch_position(key, position).into(),
-            slot: placement.slot,
-            configuration: placement.configuration.id(),
+            token: position_byte.into(),
+            slot,
+            configuration,
             deadline: self.deadline,
             trace: None,
             kind,
@@ -83,7 +82,7 @@ impl<'a> Dispatch<'a> {
         let group = (owner, is_awaited || owner == self.coordinator.own);
         let place = self.groups.iter().position(|(known, _)| *known == group);
         let place = place.unwrap_or_else(|| {
-            self.groups.push((group, Vec::with_capacity(self.keys)));
+            self.groups.push((group, Vec::with_capacity(self.capacity)));
             self.groups.len() - 1
         });
         self.groups[place].1.push(operation);

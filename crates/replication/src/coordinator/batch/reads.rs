@@ -1,28 +1,34 @@
 //! Batches of reads. Each key has the tally of a single read, so the same rules decide which owners to ask, when to hedge,
 //! and which answers suffice.
 
-use std::time::Duration;
+use smallvec::SmallVec;
 
-use super::Dispatch;
+use super::{Dispatch, owner_reads::OwnerReads};
 use crate::{
     coordinator::{
         Coordinator, PROMPT_RECORD, Placement,
-        exchange::{BATCH_KEYS_MAX, Exchange, ReadBatch, to_read},
+        exchange::Exchange,
         hedge,
         in_flight::ExchangeHandle,
         pending::{Schedule, WakeReason},
-        quorum::{ReadOutcome, ReadTally},
+        preference::Preference,
+        quorum::{QuorumRequirement, ReadOutcome, ReadTally},
         read::{ReadSummary, at_deadline, first_requests, first_tally},
+        read_batch::ReadBatch,
         request::{CommandResult, Detail, RequestError, RequestOptions},
     },
-    key::Key,
-    operation::{Failure, Kind, Projection, ReadReply},
+    key::{Key, Slot},
+    operation::{BATCH_KEYS_MAX, KeyRead, Projection},
+    ring::SlotConfiguration,
     telemetry::{HedgeOutcome, Lookup, Op, OperationOutcome},
 };
 
 /// The result of a read in a batch. `None` if the caller must execute the read on its own, because it needs a write-back, the
 /// fetch of a large value or a retry.
 pub type BatchedRead = Option<Result<CommandResult, RequestError>>;
+
+/// The initial capacity for plans. Three nodes have this many orders of owners.
+const PLANS_USUAL: usize = 6;
 
 /// What a batch asks of the owners.
 #[derive(Clone, Copy)]
@@ -33,6 +39,13 @@ struct Query<'a> {
     avoids_transactions: bool,
 }
 
+impl Query<'_> {
+    /// Whether the batch avoids transactions, and an owner has reported one.
+    fn is_refused(&self, batch: &ReadBatch) -> bool {
+        self.avoids_transactions && batch.has_leased
+    }
+}
+
 /// Why a batch has no results.
 enum Unanswered {
     /// A slot has no owners yet or too few reachable ones, or the table of pending exchanges is full.
@@ -41,18 +54,26 @@ enum Unanswered {
     NearTransaction,
 }
 
-impl Query<'_> {
-    fn read(&self, index: usize, projection: Projection) -> Kind {
-        Kind::Read {
-            key: self.keys[index].clone(),
-            projection,
-            is_explained: false,
-            is_peek: false,
-            avoids_transactions: self.avoids_transactions,
-            ballot: None,
-            function: None,
-            lease: None,
-        }
+/// How a batch reads the keys whose slots have the same configuration.
+struct Plan {
+    /// The placement of the first of these keys.
+    placement: Placement,
+    id: SlotConfiguration,
+    requirement: QuorumRequirement,
+    preference: Preference,
+}
+
+/// The plans of a batch, and for each key its slot and the index of its plan.
+#[derive(Default)]
+struct Plans {
+    plans: Vec<Plan>,
+    of_keys: SmallVec<[(Slot, u8); BATCH_KEYS_MAX]>,
+}
+
+impl Plans {
+    fn of_key(&self, index: usize) -> (Slot, &Plan) {
+        let (slot, plan) = self.of_keys[index];
+        (slot, &self.plans[usize::from(plan)])
     }
 }
 
@@ -117,86 +138,113 @@ impl Coordinator {
     }
 
     async fn query_batch(&self, query: Query<'_>) -> Result<Vec<BatchedRead>, Unanswered> {
-        let (handle, placements) = self.begin_reads(query)?;
+        let mut plans = Plans::default();
+        let handle = self.begin_reads(query, &mut plans)?;
         loop {
             let is_expired = handle.wait().await == WakeReason::Expired;
-            if let Some(reads) = self.continue_reads(&handle, query, &placements, is_expired)? {
-                return Ok(self.results_of(query, reads, &placements));
+            if let Some(reads) = self.continue_reads(&handle, query, &plans, is_expired)? {
+                return Ok(self.results_of(query, reads, &plans));
             }
         }
+    }
+
+    fn plan(
+        &self,
+        query: Query<'_>,
+        dispatch: &mut Dispatch<'_>,
+        Plans { plans, of_keys }: &mut Plans,
+    ) -> Option<()> {
+        let snapshot = self.map.snapshot.load();
+        snapshot.prefetch(query.keys.iter().map(|key| snapshot.slot(key)));
+        plans.reserve(PLANS_USUAL);
+        for key in query.keys {
+            let slot = snapshot.slot(key);
+            let (id, configuration) = snapshot.identified_configuration(slot)?;
+            let index = plans.iter().position(|it| it.id == id);
+            of_keys.push((slot, index.unwrap_or(plans.len()) as u8));
+            if index.is_some() {
+                continue;
+            }
+            let placement = Placement {
+                slot,
+                configuration: configuration.clone(),
+            };
+            let requirement = self.requirement(&placement, query.options, self.policy.read_quorum);
+            let preference = dispatch.preference(&placement);
+            if preference.reachable < requirement.least {
+                return None;
+            }
+            plans.push(Plan {
+                placement,
+                id,
+                requirement,
+                preference,
+            });
+        }
+        Some(())
     }
 
     /// Reads this node's copies, and asks the most preferred other owners of each key.
     fn begin_reads(
         &self,
         query: Query<'_>,
-    ) -> Result<(ExchangeHandle<'_>, Vec<Placement>), Unanswered> {
+        plans: &mut Plans,
+    ) -> Result<ExchangeHandle<'_>, Unanswered> {
         let Query { keys, options, .. } = query;
-        let mut dispatch = Dispatch::new(self, keys.len(), options.deadline);
-        let (snapshot, now) = (self.map.snapshot.load(), dispatch.now);
-        let mut batch = ReadBatch::with_capacity(keys.len());
-        let mut placements = Vec::with_capacity(keys.len());
-        let (hedge_after, mut hedge_delay) = (self.hedge_after.get(), Duration::ZERO);
-        for (index, key) in keys.iter().enumerate() {
-            let slot = snapshot.slot(key);
-            let configuration = snapshot
-                .configuration(slot)
-                .ok_or(Unanswered::NotSent)?
-                .clone();
-            let placement = Placement {
-                slot,
-                configuration,
-            };
-            let requirement = self.requirement(&placement, options, self.policy.read_quorum);
-            let preference = dispatch.preference(&placement);
-            if preference.reachable < requirement.least {
-                return Err(Unanswered::NotSent);
+        let mut dispatch = Dispatch::new(self, 1, options.deadline);
+        self.plan(query, &mut dispatch, plans)
+            .ok_or(Unanswered::NotSent)?;
+        let mut batch = Box::new(ReadBatch::with_capacity(keys.len()));
+        let mut reads = OwnerReads::new(keys.len(), query.avoids_transactions);
+        for index in 0..keys.len() {
+            let (_, plan) = plans.of_key(index);
+            let first = plan.preference.first(plan.requirement.required);
+            batch.push(first_tally(plan.requirement, first, query.projection));
+            for request in first_requests(first, query.projection) {
+                self.ask(&mut reads, (query, plans), index, request);
             }
-            let first = preference.first(requirement.required);
-            let mut tally = first_tally(requirement, first, query.projection);
-            for (position, projection) in first_requests(first, query.projection) {
-                let owner = placement.configuration.owners()[usize::from(position)].node_id;
-                let is_own = owner == self.own;
-                let projection = if is_own {
-                    projection.for_local_copy()
-                } else {
-                    projection
-                };
-                let operation = dispatch.operation(
-                    (index, position),
-                    &placement,
-                    query.read(index, projection),
-                );
-                let Some(reply) = is_own
-                    .then(|| self.transport.execute_own(&operation, now))
-                    .flatten()
-                else {
-                    dispatch.add(owner, true, operation);
-                    continue;
-                };
-                let reply = to_read(self.in_flight.check_drift(reply, || now.wall_millis));
-                if query.avoids_transactions && matches!(reply, ReadReply::Failed(Failure::Leased))
-                {
-                    return Err(Unanswered::NearTransaction);
-                }
-                tally.record_reply(position, reply);
-            }
-            if let Some(max) = hedge_after {
-                let late_after = first.iter().map(|it| preference.late_after(*it));
-                hedge_delay = hedge_delay.max(hedge::delay(late_after, max));
-            }
-            batch.push(tally);
-            placements.push(placement);
         }
+        reads.finish(&mut batch, &mut dispatch);
+        if query.is_refused(&batch) {
+            return Err(Unanswered::NearTransaction);
+        }
+        let late_after = plans.plans.iter().flat_map(|plan| {
+            let first = plan.preference.first(plan.requirement.required);
+            first.iter().map(|it| plan.preference.late_after(*it))
+        });
+        let hedge_delay = (self.hedge_after.get()).map(|max| hedge::delay(late_after, max));
         let schedule = Schedule {
             deadline: options.deadline,
-            hedge_at: hedge_after.map(|_| now.monotonic + hedge_delay),
+            hedge_at: hedge_delay.map(|delay| dispatch.now.monotonic + delay),
         };
         let handle = self.in_flight.begin(Exchange::ReadBatch(batch), schedule);
         let handle = handle.map_err(|_full| Unanswered::NotSent)?;
         self.hedges.earn(keys.len() as u8);
         dispatch.send(&handle);
-        Ok((handle, placements))
+        Ok(handle)
+    }
+
+    /// Adds the read of the key with this index from the owner at `position`.
+    #[inline]
+    fn ask(
+        &self,
+        reads: &mut OwnerReads,
+        (query, plans): (Query<'_>, &Plans),
+        index: usize,
+        (position, projection): (u8, Projection),
+    ) {
+        let (slot, plan) = plans.of_key(index);
+        let owner = plan.placement.configuration.owners()[usize::from(position)].node_id;
+        let read = KeyRead {
+            key: query.keys[index].clone(),
+            slot,
+            configuration: plan.id,
+            projection: match owner == self.own {
+                true => projection.for_local_copy(),
+                false => projection,
+            },
+        };
+        reads.add(owner, (index as u8, position), read);
     }
 
     /// Returns the tallies if no read waits any more. Otherwise asks further owners for the reads whose owners have failed or
@@ -205,13 +253,12 @@ impl Coordinator {
         &self,
         handle: &ExchangeHandle<'_>,
         query: Query<'_>,
-        placements: &[Placement],
+        plans: &Plans,
         is_expired: bool,
     ) -> Result<Option<Vec<(ReadTally, ReadOutcome)>>, Unanswered> {
         let mut more = None;
         let step = handle.read_batch(|batch| {
-            let is_refused = |(tally, _): &(ReadTally, _)| tally.has_failed_by(Failure::Leased);
-            if !is_expired && query.avoids_transactions && batch.reads.iter().any(is_refused) {
+            if !is_expired && query.is_refused(batch) {
                 return Err(Unanswered::NearTransaction);
             }
             if is_expired || batch.open + batch.wanting == 0 {
@@ -220,7 +267,7 @@ impl Coordinator {
             if std::mem::take(&mut batch.hedge_due) {
                 self.hedge_reads(batch);
             }
-            more = Some(self.query_more(batch, query, placements));
+            more = Some(self.query_more(batch, query, plans));
             Ok(None)
         });
         // Sending locks the exchange.
@@ -249,53 +296,45 @@ impl Coordinator {
         }
     }
 
-    fn query_more(
-        &self,
-        batch: &mut ReadBatch,
-        query: Query<'_>,
-        placements: &[Placement],
-    ) -> Dispatch<'_> {
-        let mut dispatch = Dispatch::new(self, batch.wanting, query.options.deadline);
-        for (index, placement) in placements.iter().enumerate() {
+    fn query_more(&self, batch: &mut ReadBatch, query: Query<'_>, plans: &Plans) -> Dispatch<'_> {
+        let mut dispatch = Dispatch::new(self, 1, query.options.deadline);
+        let mut reads = OwnerReads::new(batch.wanting, query.avoids_transactions);
+        for index in 0..batch.reads.len() {
             let ReadOutcome::QueryMore { owners } = batch.reads[index].1 else {
                 continue;
             };
-            let preference = dispatch.preference(placement);
+            let preference = dispatch.preference(&plans.of_key(index).1.placement);
             batch.change(index, |tally| {
                 for position in preference.next(tally, owners) {
-                    let owner = placement.configuration.owners()[usize::from(position)].node_id;
-                    let read = query.read(index, query.projection);
-                    dispatch.add(
-                        owner,
-                        true,
-                        dispatch.operation((index, position), placement, read),
-                    );
+                    let request = (position, query.projection);
+                    self.ask(&mut reads, (query, plans), index, request);
                 }
             });
         }
+        reads.finish(batch, &mut dispatch);
         dispatch
     }
 
     fn results_of(
         &self,
         query: Query<'_>,
-        reads: Vec<(ReadTally, ReadOutcome)>,
-        placements: &[Placement],
+        mut reads: Vec<(ReadTally, ReadOutcome)>,
+        plans: &Plans,
     ) -> Vec<BatchedRead> {
         let wall_millis = self.clock.wall_millis();
         let is_near_transaction =
             query.options.detail == Detail::WithTransactions && !query.avoids_transactions;
-        let result_of = |((tally, outcome), placement)| {
+        let result_of = |(index, (tally, outcome)): (usize, &mut (ReadTally, ReadOutcome))| {
             let replies = match outcome {
                 ReadOutcome::Answered => ReadSummary::take(tally),
                 ReadOutcome::Reconfigured | ReadOutcome::Hopeless => return None,
-                ReadOutcome::Open | ReadOutcome::QueryMore { .. } => match at_deadline(&tally) {
+                ReadOutcome::Open | ReadOutcome::QueryMore { .. } => match at_deadline(tally) {
                     Ok(replies) => replies,
                     Err(timeout) => return Some(Err(timeout)),
                 },
             };
             let done = self.reply_of(
-                (placement, query.options),
+                (&plans.of_key(index).1.placement, query.options),
                 query.projection,
                 replies,
                 || wall_millis,
@@ -305,6 +344,6 @@ impl Coordinator {
                 ..done.ok()?
             }))
         };
-        reads.into_iter().zip(placements).map(result_of).collect()
+        reads.iter_mut().enumerate().map(result_of).collect()
     }
 }

@@ -8,8 +8,8 @@ use super::Dispatch;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator,
-        exchange::{BATCH_KEYS_MAX, Exchange, Hinting, WriteBatch, WriteExchange},
+        BATCH_KEYS_MAX, Coordinator,
+        exchange::{Exchange, Hinting, WriteBatch, WriteExchange, batch_position},
         in_flight::ExchangeHandle,
         pending::{Schedule, WakeReason},
         quorum::{OnNewer, QuorumRequirement, WriteOutcome, WriteTally},
@@ -243,7 +243,11 @@ impl Coordinator {
                     origin: Origin::Client,
                     substitute: None,
                 };
-                let operation = dispatch.operation((index, position), &placement, write);
+                let operation = dispatch.operation(
+                    batch_position(index, position),
+                    (placement.slot, placement.configuration.id()),
+                    write,
+                );
                 dispatch.add(owner.node_id, awaited.contains(position), operation);
             }
             writes.push(WriteExchange {

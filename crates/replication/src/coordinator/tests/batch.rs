@@ -1,7 +1,11 @@
 //! Batched Sets and reads have the same results as single ones.
 
 use super::*;
-use crate::{store::Body, telemetry::HedgeOutcome};
+use crate::{
+    protocol::{Feature, NEWEST},
+    store::Body,
+    telemetry::HedgeOutcome,
+};
 
 const BEHAVIOURS: [Behaviour; 4] = [
     Behaviour::Answers,
@@ -13,6 +17,9 @@ const BEHAVIOURS: [Behaviour; 4] = [
 /// Timeout of a request, in milliseconds. All requests share one simulated clock, and a sleep in any request advances
 /// it. The timeout must therefore exceed the sum of all their sleeps.
 const MILLIS: u64 = 2_000;
+
+/// The last protocol version in which each key needs its own operation.
+const OLDER: u8 = Feature::Reads as u8 - 1;
 
 fn keys() -> impl Iterator<Item = Key> {
     (0..5).map(|number| Key::new(format!("key-{number}").into()))
@@ -227,8 +234,12 @@ async fn batched_and_single_reads_have_the_same_results() {
         .into_iter()
         .flat_map(|first| BEHAVIOURS.map(|it| (first, it)))
     {
-        for command in [Command::Get, Command::Exists] {
+        for (command, protocol) in [Command::Get, Command::Exists]
+            .into_iter()
+            .flat_map(|it| [(it.clone(), OLDER), (it, NEWEST)])
+        {
             let world = TestCluster::new();
+            world.peers.set_protocol(protocol);
             world.hedge_after(Some(Duration::from_millis(5)));
             world.set_to_names().await;
             world.set_behaviour(1, first);
@@ -257,8 +268,51 @@ async fn batched_and_single_reads_have_the_same_results() {
 }
 
 #[tokio::test]
+async fn each_peer_gets_one_operation_unless_a_member_is_older() {
+    for (protocol, operations) in [(NEWEST, 2), (OLDER, 5)] {
+        let world = TestCluster::new();
+        world.peers.set_protocol(protocol);
+        world.set_to_names().await;
+        world.hedge_after(None);
+        world.set_behaviour(1, Behaviour::Late);
+        world.set_behaviour(2, Behaviour::Late);
+        let keys = Vec::from_iter(keys());
+        let batch = (world.coordinator).read_batch(Op::Get, &keys, world.options(MILLIS));
+        let mut batch = std::pin::pin!(batch);
+        assert!(futures_util::poll!(&mut batch).is_pending());
+        let late = std::mem::take(&mut *crate::sync::lock(&world.peers.late));
+        assert_eq!(late.len(), operations);
+        world.in_flight.complete_together(late);
+        let results = batch.await;
+        let values = results.iter().flatten().flatten().map(value_of);
+        let names = keys.iter().take(4).map(|it| Some(&it.bytes()[..]));
+        assert!(values.eq(names.chain([None])), "{results:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_version_that_is_too_far_ahead_affects_only_its_key() {
+    let world = TestCluster::new();
+    world.peers.set_protocol(NEWEST);
+    world.set_to_names().await;
+    let key = keys().nth(2).expect("there are five");
+    for node in &world.nodes[1..] {
+        let ahead = record(&world.clock, 2 * crate::version::DRIFT_MAX_MILLIS, "ahead");
+        node.store.write(&key, ahead, world.clock.wall_millis());
+    }
+    let results = world.read_batch(Op::Get, Detail::ResultOnly).await;
+    let found = results.into_iter().map(|it| Some(it?.unwrap().found));
+    assert_eq!(
+        Vec::from_iter(found),
+        [Some(true), Some(true), None, Some(true), Some(false)]
+    );
+    assert_eq!(world.coordinator.metrics.hlc_rejected.get(), 2);
+}
+
+#[tokio::test]
 async fn a_batch_hedges_only_the_reads_that_are_late() {
     let world = TestCluster::new();
+    world.peers.set_protocol(NEWEST);
     world.set_to_names().await;
     let hedges = || {
         world
@@ -321,6 +375,7 @@ async fn a_batch_reports_transactions_that_any_asked_owner_reports() {
     };
     for (aged, is_near) in [(&[1, 2][..], true), (&[0], true), (&[0, 1, 2], false)] {
         let world = TestCluster::new();
+        world.peers.set_protocol(NEWEST);
         world.set_to_names().await;
         aged.iter().for_each(|node| age(&world, *node));
         let results = world.read_batch(Op::Get, Detail::WithTransactions).await;

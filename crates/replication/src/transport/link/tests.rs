@@ -11,6 +11,7 @@ use std::{
 use bytes::Bytes;
 
 use super::*;
+use crate::telemetry::{ReplicaOp, ReplicaOutcome};
 use crate::{
     key::{Key, Slot},
     operation::{Kind, Origin, Projection, WriteReply},

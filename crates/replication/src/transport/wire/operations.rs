@@ -16,7 +16,7 @@ use super::{Malformed, budget_micros, decode_record, encode_record, expected, up
 use crate::{
     clock::Monotonic,
     key::{Key, Slot},
-    operation::{Kind, Lease, Operation, Origin, Projection, Substitute},
+    operation::{BATCH_KEYS_MAX, KeyRead, Kind, Lease, Operation, Origin, Projection, Substitute},
     patch::Patch,
     ring::SlotConfiguration,
     store::{Body, Holder, Record, Value},
@@ -36,6 +36,9 @@ const WRITE: u8 = 6;
 const OLDER_PATCH: u8 = 10;
 const LARGE_WRITE: u8 = 11;
 const TURN: u8 = 12;
+const READS: u8 = 13;
+/// Typical size of a `KeyRead`, in bytes.
+const KEY_READ_BYTES: usize = 48;
 /// Typical size of a small operation, in bytes.
 const OPERATION_BYTES: usize = 96;
 
@@ -219,6 +222,18 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             last.varint(11, u64::from(avoids_transactions));
             put_parts(7, &key, &[end.bytes(), function, last.bytes()], out);
         }
+        Kind::Reads {
+            reads,
+            avoids_transactions,
+        } => {
+            let mut message = Vec::with_capacity(reads.len() * 2 * KEY_READ_BYTES);
+            reads.iter().for_each(|it| put_key_read(it, &mut message));
+            if avoids_transactions {
+                message.put_slice(&[2 << 3 | VARINT, 1]);
+            }
+            begin(READS, message.len(), out);
+            out.put_slice(&message);
+        }
         Kind::Updates(updates) => {
             let message = updates::encode(*updates, now);
             begin(8, message.encoded_len(), out);
@@ -237,10 +252,47 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
     }
 }
 
+/// Appends an element of `Reads.keys`.
+#[inline]
+fn put_key_read(read: &KeyRead, out: &mut Vec<u8>) {
+    let key = &read.key.bytes()[..];
+    let mut of_key = Head::<8>::new();
+    of_key.length_unless_empty(1, key.len());
+    let mut end = Head::<40>::new();
+    match read.projection {
+        Projection::Version => end.varint(2, 1),
+        Projection::RecordUpTo(bytes) => end.varint(3, bytes.into()),
+        Projection::Record => {}
+    }
+    end.varint(4, read.slot.0.into());
+    end.fixed(5, read.configuration.root);
+    end.varint(6, read.configuration.number.into());
+    end.fixed(7, read.configuration.owners);
+    out.push(1 << 3 | LENGTH);
+    let bytes = of_key.length + key.len() + end.length;
+    encoding::encode_varint(bytes as u64, out);
+    out.extend_from_slice(of_key.bytes());
+    out.extend_from_slice(key);
+    out.extend_from_slice(end.bytes());
+}
+
+fn read_slot(number: u64) -> Result<Slot, Malformed> {
+    let slot = number as u32;
+    let slot = u16::try_from(slot).map_err(|_out_of_range| Malformed::SlotRange { slot })?;
+    Ok(Slot(slot))
+}
+
+const fn projection_of(version_only: bool, value_bytes_max: u32) -> Projection {
+    match (version_only, value_bytes_max) {
+        (true, _) => Projection::Version,
+        (false, 0) => Projection::Record,
+        (false, bytes) => Projection::RecordUpTo(bytes),
+    }
+}
+
 fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, Malformed> {
     let token = fields.fixed(1)?;
-    let slot = fields.varint(2)? as u32;
-    let slot = u16::try_from(slot).map_err(|_out_of_range| Malformed::SlotRange { slot })?;
+    let slot = read_slot(fields.varint(2)?)?;
     let mut configuration = fields.message(3)?.ok_or(Malformed::NoConfiguration)?;
     let budget = fields.varint(4)?;
     let trace = fields.message(5)?;
@@ -258,12 +310,14 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
         read_write(write, LARGE_WRITE)?
     } else if let Some(turn) = fields.message(TURN)? {
         Kind::Turn(Box::new(updates::decode_turn(turn.decode()?)))
+    } else if let Some(reads) = fields.message(READS)? {
+        read_reads(reads)?
     } else {
         return Err(Malformed::NoKind);
     };
     let operation = Operation {
         token,
-        slot: Slot(slot),
+        slot,
         configuration: SlotConfiguration {
             root: configuration.fixed(1)?,
             number: configuration.varint(2)? as u32,
@@ -321,11 +375,7 @@ fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
 fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
     let key = fields.bytes(1)?;
     let (version_only, explain) = (fields.varint(2)? > 0, fields.varint(3)? > 0);
-    let projection = match (version_only, fields.varint(4)? as u32) {
-        (true, _) => Projection::Version,
-        (false, 0) => Projection::Record,
-        (false, bytes) => Projection::RecordUpTo(bytes),
-    };
+    let projection = projection_of(version_only, fields.varint(4)? as u32);
     let ballot = fields.version(5)?;
     let (holder, is_released) = (fields.version(6)?, fields.varint(7)? > 0);
     let function = fields
@@ -348,6 +398,32 @@ fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
                 is_released,
             })
         }),
+    })
+}
+
+fn read_reads(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
+    let mut reads = Vec::with_capacity(expected(fields.rest, KEY_READ_BYTES * 2 / 3));
+    while let Some(mut read) = fields.message(1)? {
+        if reads.len() == BATCH_KEYS_MAX {
+            return Err(Malformed::TooManyReads);
+        }
+        reads.push(KeyRead {
+            key: Key::new(read.bytes(1)?),
+            projection: projection_of(read.varint(2)? > 0, read.varint(3)? as u32),
+            slot: read_slot(read.varint(4)?)?,
+            configuration: SlotConfiguration {
+                root: read.fixed(5)?,
+                number: read.varint(6)? as u32,
+                owners: read.fixed(7)?,
+            },
+        });
+        read.end()?;
+    }
+    let avoids_transactions = fields.varint(2)? > 0;
+    fields.end()?;
+    Ok(Kind::Reads {
+        reads,
+        avoids_transactions,
     })
 }
 

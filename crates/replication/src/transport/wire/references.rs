@@ -7,7 +7,7 @@ use super::{decode_ballot, encode_ballot};
 use crate::{
     collections,
     key::Key,
-    operation::{OperationReply, ReadReply, RecordReply},
+    operation::{ReadReply, RecordReply},
     staging::Staging,
     store::{Body, Record, Value},
     version::Version,
@@ -34,13 +34,8 @@ pub fn flattened(record: &Record) -> Option<Record> {
 
 /// Replaces a tree in the reply to a read if it cannot be sent. The reply then has the version, and the reader fetches it.
 #[inline]
-pub fn sendable_reply(
-    reply: &mut OperationReply,
-    key: &Key,
-    staging: &Staging,
-    accepts_trees: bool,
-) {
-    if let OperationReply::Read(ReadReply::Holds { held, .. }) = reply
+pub fn sendable_reply(reply: &mut ReadReply, key: &Key, staging: &Staging, accepts_trees: bool) {
+    if let ReadReply::Holds { held, .. } = reply
         && let RecordReply::Whole(record) = held
         && let Some(Value::Tree(tree)) = record.value()
     {

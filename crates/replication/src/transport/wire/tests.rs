@@ -6,7 +6,7 @@ use super::*;
 use crate::store::Holder;
 use crate::{
     key::{Key, Slot},
-    operation::{Kind, Lease, Operation, Origin, Projection},
+    operation::{KeyRead, Kind, Lease, Operation, Origin, Projection},
     trace::TraceParent,
 };
 
@@ -49,6 +49,19 @@ fn any_kind() -> impl Strategy<Value = Kind> {
         Just(Projection::Version)
     ];
     let write = (key.clone(), any_record(), origin);
+    let reads = (
+        key.clone(),
+        any::<u16>(),
+        any_configuration(),
+        projection.clone(),
+    );
+    let reads = reads.prop_map(|(key, slot, configuration, projection)| KeyRead {
+        key,
+        slot: Slot(slot),
+        configuration,
+        projection,
+    });
+    let reads = (prop::collection::vec(reads, 0..4), any::<bool>());
     let read = (
         key,
         projection,
@@ -61,6 +74,10 @@ fn any_kind() -> impl Strategy<Value = Kind> {
             record,
             origin,
             substitute: None
+        }),
+        reads.prop_map(|(reads, avoids_transactions)| Kind::Reads {
+            reads,
+            avoids_transactions
         }),
         read.prop_map(|(key, projection, is_explained, ballot)| Kind::Read {
             key,
@@ -133,6 +150,22 @@ fn any_cause() -> impl Strategy<Value = Option<MissCause>> {
 }
 
 fn any_reply() -> impl Strategy<Value = OperationReply> {
+    let version = any_version().prop_map(|version| ReadReply::Holds {
+        held: RecordReply::Version(version),
+        vote: Vote {
+            is_full: true,
+            carry: None,
+        },
+    });
+    let other = any_single_reply().prop_map(|reply| match reply.into_read() {
+        ReadReply::Newer(_) => ReadReply::Failed(Failure::Leased),
+        reply => reply,
+    });
+    let reads = prop::collection::vec(prop_oneof![version, other], 0..6);
+    prop_oneof![3 => any_single_reply(), 1 => reads.prop_map(OperationReply::Reads)]
+}
+
+fn any_single_reply() -> impl Strategy<Value = OperationReply> {
     let held = prop_oneof![
         any_record().prop_map(RecordReply::Whole),
         any_version().prop_map(RecordReply::Version),
