@@ -427,7 +427,10 @@ impl Connection {
                 self.has_waited = true;
                 return None;
             }
-            if self.start_transaction(context) || self.change_batch(context) {
+            if self.start_transaction(context)
+                || self.change_batch(context)
+                || self.start_multi_gets(context)
+            {
                 match self.push_replies() {
                     None => continue,
                     event => return event,

@@ -3,17 +3,24 @@
 //! - GET, EXISTS and SET wait until the connection has admitted all commands that it can. They then start as batches.
 //! - A read or an expiry command waits for earlier commands on its key. Commands on other keys overtake it.
 
-use std::task::Context;
+use std::{sync::atomic::Ordering, task::Context};
 
 use super::{Connection, PendingCommand, window::Place};
 use crate::{
     coordinator::{BATCH_KEYS_MAX, Command, Set},
-    resp::execute::{
-        access_set::{AccessSet, Order},
-        step::Step,
+    resp::{
+        commands::command::Keys,
+        execute::{
+            access_set::{AccessSet, Order},
+            many::CONCURRENT_MAX,
+            step::Step,
+        },
     },
     telemetry::{Op, traces::Span},
 };
+
+/// Maximum number of keys of the MGETs that start together. As many GETs fit into the window.
+const MULTI_GET_KEYS_MAX: usize = 128;
 
 pub(super) struct QueuedCommand {
     place: Place,
@@ -74,6 +81,39 @@ impl Connection {
             }
             _ => None,
         }
+    }
+
+    /// Starts consecutive MGETs together, so that they share their round trips. Returns `false` if there are fewer than two.
+    pub(super) fn start_multi_gets(&mut self, context: &mut Context<'_>) -> bool {
+        let keys_of = |next: &PendingCommand| match &next.step {
+            Step::Each(_, Keys::Get(names), _) if next.span.is_none() => Some(names.len())
+                .filter(|keys| *keys <= CONCURRENT_MAX && self.order_of(next) == Order::Free),
+            _ => None,
+        };
+        if self.pending.front().and_then(keys_of).is_none() || !self.window.admits(AccessSet::Many)
+        {
+            return false;
+        }
+        let mut room = MULTI_GET_KEYS_MAX.min(self.port.guard.admission.spare_places());
+        let small = self.route.small_multi_gets.load(Ordering::Relaxed);
+        let commands = self.pending.iter().take(small.min(self.window.available()));
+        let count = commands
+            .map_while(keys_of)
+            .map_while(|keys| room.checked_sub(keys).map(|left| room = left))
+            .count();
+        if count < 2 {
+            return false;
+        }
+        let (mut places, mut commands) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        for next in self.pending.drain(..count) {
+            if let Step::Each(database, Keys::Get(names), caller) = next.step {
+                places.push((self.window).enter(AccessSet::Many, next.protocol, next.reservation));
+                commands.push((database, names, caller));
+            }
+        }
+        let work = self.requests().get_many_together(commands);
+        self.window.start_batch(places, work, context);
+        true
     }
 
     /// Starts the queued commands that wait for no other command.

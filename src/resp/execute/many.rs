@@ -4,7 +4,7 @@
 //! reads form batches. The requests are executed in groups of `CONCURRENT_MAX`, one group after the other. Each group has its own deadline. If a
 //! transaction may have run between the reads of an MGET or EXISTS, the node checks their versions again.
 
-use std::{collections::HashMap, time::Duration};
+use std::{collections::HashMap, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -16,7 +16,7 @@ use super::{
 use crate::{
     config::Isolation,
     coordinator::{Command, CommandResult, Degrade, Detail, RequestOptions, Ttl},
-    frontend::ApiError,
+    frontend::{ApiError, transit::SMALL_BYTES},
     key::{Database, Key},
     resp::{
         commands::{
@@ -32,7 +32,7 @@ use crate::{
 /// Reads that take longer are checked again. Owners report a transaction for twice as long.
 const UNCHECKED_TIME_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of requests that a command executes concurrently.
-const CONCURRENT_MAX: usize = 64;
+pub(in crate::resp) const CONCURRENT_MAX: usize = 64;
 
 type Outcome = Result<CommandResult, ApiError>;
 
@@ -261,6 +261,43 @@ impl Requests {
     /// array for a value. If the values have more than `server.limits.max_batch_bytes`, returns only a first part. The
     /// connection then reads the remaining values while it sends this part.
     async fn get_many(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
+        let mut reply = self.get_unreserved(database, names, caller).await;
+        let values = match &mut reply {
+            Reply::Array(values) => values,
+            Reply::Begun(begun) => &mut begun.1,
+            _ => return reply,
+        };
+        match self.reserve_for(values.iter_mut()).await {
+            Ok(()) => reply,
+            Err(refusal) => refused(&refusal),
+        }
+    }
+
+    /// Executes MGETs of at most [`CONCURRENT_MAX`] keys each concurrently. Returns an array with the reply to each.
+    pub(in crate::resp) async fn get_many_together(
+        self,
+        commands: Vec<(Database, Vec<Bytes>, Caller)>,
+    ) -> Reply {
+        let reads = commands
+            .into_iter()
+            .map(|(database, names, caller)| self.get_unreserved(database, names, caller));
+        let mut replies = join_all(reads).await;
+        // One reservation for all, because a reply must not wait for the memory of a later one.
+        let large = replies
+            .iter_mut()
+            .filter(|it| it.value_bytes() > SMALL_BYTES);
+        let values = large.flat_map(|reply| match reply {
+            Reply::Array(values) => &mut values[..],
+            _ => &mut [],
+        });
+        match self.reserve_for(values).await {
+            Ok(()) => Reply::Array(replies),
+            Err(refusal) => refused(&refusal),
+        }
+    }
+
+    /// Like [`Self::get_many`], but reserves no memory for the reply.
+    async fn get_unreserved(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
         let (count, detail) = (names.len(), self.detail_for(names.len()));
         let mut snapshot = Snapshot::default();
         let values = match self
@@ -284,6 +321,27 @@ impl Requests {
         corrected.unwrap_or(Reply::Array(values))
     }
 
+    /// Reserves memory for values. The reservation is attached to the last one, and is released when that is dropped.
+    async fn reserve_for(
+        &self,
+        values: impl Iterator<Item = &mut Reply> + Send,
+    ) -> Result<(), ApiError> {
+        let (mut bytes, mut last) = (0, None);
+        for value in values {
+            bytes += value.value_bytes();
+            if let Reply::Bytes(value) = value
+                && !value.is_empty()
+            {
+                last = Some(value);
+            }
+        }
+        let reservation = self.route.transit.reserve(bytes).await?;
+        if let Some(value) = last {
+            *value = reservation.attach_to(std::mem::take(value));
+        }
+        Ok(())
+    }
+
     /// Reads values until they have more than `server.limits.max_batch_bytes`. Returns these values, and the keys that
     /// have not been read yet.
     pub(in crate::resp) async fn get_some(
@@ -291,13 +349,14 @@ impl Requests {
         mut rest: RestOfValues,
     ) -> Result<(Vec<Reply>, RestOfValues), ApiError> {
         let names = rest.names.make_contiguous();
-        let values = self
+        let mut values = self
             .read_values(
                 rest.database,
                 names,
                 (Detail::ResultOnly, &mut Snapshot::default()),
             )
             .await?;
+        self.reserve_for(values.iter_mut()).await?;
         rest.names.drain(..values.len());
         Ok((values, rest))
     }
@@ -309,7 +368,7 @@ impl Requests {
         names: &[Bytes],
         (detail, snapshot): (Detail, &mut Snapshot),
     ) -> Result<Vec<Reply>, ApiError> {
-        let Route { guard, transit, .. } = &*self.route;
+        let guard = &self.route.guard;
         let (mut values, mut bytes) = (Vec::with_capacity(names.len().min(CONCURRENT_MAX)), 0);
         snapshot.states.reserve(values.capacity());
         for some in names.chunks(CONCURRENT_MAX) {
@@ -328,11 +387,10 @@ impl Requests {
                 values.push(value);
             }
         }
-        let reservation = transit.reserve(bytes).await?;
-        // The memory reservation for all values is attached to one of them, and is released when that value is dropped.
-        // This is enough, because the values are written to the socket together.
-        if let Some(Reply::Bytes(value)) = values.iter_mut().find(|it| it.value_bytes() > 0) {
-            *value = reservation.attach_to(std::mem::take(value));
+        let small = &self.route.small_multi_gets;
+        match bytes <= SMALL_BYTES * values.len() {
+            true => _ = small.fetch_add(1, Ordering::Relaxed),
+            false => small.store(0, Ordering::Relaxed),
         }
         Ok(values)
     }

@@ -2,7 +2,7 @@
 
 use std::{
     pin::{Pin, pin},
-    sync::Arc,
+    sync::{Arc, atomic::AtomicUsize},
 };
 
 use bytes::Bytes;
@@ -128,6 +128,9 @@ pub(in crate::resp) struct Route {
     /// Set for the requests of a client that has CLIENT TRACKING on.
     pub(in crate::resp) tracked: Option<Tracked>,
     pub(super) evicted_watches: EvictedWatches,
+    /// Number of MGETs since the last one with large values. No more start together, because their values use memory before
+    /// they reserve it.
+    pub(in crate::resp) small_multi_gets: AtomicUsize,
 }
 
 impl Route {
@@ -138,6 +141,7 @@ impl Route {
             port: Arc::clone(port),
             tracked: None,
             evicted_watches: EvictedWatches::default(),
+            small_multi_gets: AtomicUsize::new(0),
         })
     }
 
@@ -201,6 +205,7 @@ impl Requests {
             port: Arc::clone(&self.route.port),
             tracked,
             evicted_watches: self.route.evicted_watches.clone(),
+            small_multi_gets: AtomicUsize::new(0),
         };
         Self {
             arrived: route.guard.clock.monotonic(),

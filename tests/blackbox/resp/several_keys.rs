@@ -169,6 +169,39 @@ async fn mget_and_mset_reply_alike_on_one_node_and_in_a_cluster() {
 }
 
 #[tokio::test]
+async fn pipelined_mgets_keep_their_order_their_errors_and_their_large_values() {
+    let cluster = Cluster::start(5, Options::default()).await;
+    let mut client = Connection::to(&cluster[0]).await;
+    let bulk = |value: &str| format!("${}\r\n{value}\r\n", value.len());
+    // Together, the replies with this value exceed the memory that one connection may reserve.
+    let large = "x".repeat(300_000);
+    let set = format!("*3\r\n{}", ["SET", "large", &large].map(bulk).concat());
+    client.expect(set, "+OK\r\n").await;
+    let (mut sent, mut replies) = (String::new(), String::new());
+    for round in 0..3 {
+        let value = round.to_string();
+        sent += &format!("MSET a {value} b {value}\r\n");
+        replies += "+OK\r\n";
+        sent += &("MGET a none\r\n".repeat(128) + &"MGET large b\r\n".repeat(32));
+        replies += &format!("*2\r\n{}$-1\r\n", bulk(&value)).repeat(128);
+        replies += &format!("*2\r\n{}{}", bulk(&large), bulk(&value)).repeat(32);
+    }
+    client.expect(sent, replies).await;
+
+    let invalid = format!("MGET a {}\r\n", "k".repeat(2_000));
+    let valid = format!("*1\r\n{}", bulk("2"));
+    client.expect("MGET a\r\n".repeat(3), valid.repeat(3)).await;
+    let sent = format!("MGET a\r\n{invalid}MGET b\r\n");
+    client.expect(sent, &valid).await;
+    let error = client.next_line().await;
+    assert!(
+        error.starts_with("-ERR") && error.contains("2000"),
+        "{error}"
+    );
+    client.expect("", valid).await;
+}
+
+#[tokio::test]
 async fn mget_sees_no_part_of_an_mset_of_another_thread() {
     const ROUNDS: usize = 5_000;
     let cluster = Cluster::start(1, Options::default().setting("server.threads", 4)).await;

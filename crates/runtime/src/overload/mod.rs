@@ -193,6 +193,12 @@ impl Admission {
         }
     }
 
+    /// How many requests may start earlier than necessary. They fill at most half of the limit on requests in flight, so
+    /// that they cause no rejections.
+    pub fn spare_places(&self) -> usize {
+        (self.in_flight_max.load(Ordering::Relaxed) / 2).saturating_sub(self.in_flight())
+    }
+
     fn is_lightly_loaded(&self) -> bool {
         self.in_flight() < self.requests_max.load(Ordering::Relaxed) / UNSHED_FRACTION
     }
