@@ -92,6 +92,15 @@ impl RequestGuard {
                 return rejected;
             }
         };
+        // A node whose disk hangs gets no writes from its peers. Its updates would conflict with theirs, and time out anyway.
+        if op == Op::Update
+            && self.wal.is_behind()
+            && let Err(timeout) = Box::pin(self.await_late_disk()).await
+        {
+            let rejected = Err(timeout.into());
+            recorder.end(&rejected);
+            return rejected;
+        }
         let work = within_span(recorder.span.as_deref(), work);
         let (mut outcome, needed) = logged::run(&self.wal, op, work).await;
         if !self.wal.is_written(needed) {

@@ -36,6 +36,21 @@ impl RequestGuard {
         self.wal.write(()).into_inner();
     }
 
+    /// If syncs are late or the log is near its limit, waits for the disk. Fails after the request timeout.
+    pub(crate) async fn await_late_disk(&self) -> Result<(), RequestError> {
+        if !self.wal.is_behind() || self.wal.syncs_before_reads() {
+            return Ok(());
+        }
+        tokio::select! {
+            biased;
+            () = self.wal.sync() => Ok(()),
+            () = self.clock.sleep(self.limits.request_timeout) => Err(RequestError::ReadTimeout {
+                answered: 0,
+                needed: 1,
+            }),
+        }
+    }
+
     /// Waits until `needed` appended bytes are synced, if the reply to this operation requires it. Fails after the request
     /// timeout.
     pub(super) async fn await_disk(&self, op: Op, needed: u64) -> Result<(), RequestError> {

@@ -56,7 +56,11 @@ impl Requests {
         }
         let (reply, messages) = match results {
             Some(results) => results,
-            None => self.queue_transaction(member).await,
+            // A node whose disk hangs could not end its leases and turns, so other nodes would wait until they expire.
+            None => match Box::pin(self.route.guard.await_late_disk()).await {
+                Ok(()) => self.queue_transaction(member).await,
+                Err(timeout) => Unfinished::Refused(timeout.into()).into(),
+            },
         };
         pubsub::execute_all(&self.route.guard, self.trace.as_deref(), messages).await;
         reply
