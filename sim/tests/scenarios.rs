@@ -52,10 +52,17 @@ fn a_cluster_that_syncs_each_batch_loses_nothing_in_blackouts() {
 
 #[test]
 fn healthy_nodes_do_not_wait_for_a_hung_disk() {
+    let slow = [1, 2, 3].map(slow_requests_beside_hung_disks);
+    assert_eq!(slow, [[0; 0]; 3]);
+}
+
+/// The latencies of the slow requests at healthy nodes, in nanoseconds.
+fn slow_requests_beside_hung_disks(seed: u64) -> Vec<u64> {
     // Both are simulated times. The second is half the life of a lease.
     const DETECTION_NS: u64 = 5_000_000_000;
     const PROMPT_NS: u64 = 250_000_000;
     let scenario = read_file(&examples().join("hung-disks.yaml")).unwrap();
+    let scenario = Scenario { seed, ..scenario };
     let history = run::run(&scenario.options(String::new()), false).history;
     let (mut hung, mut latencies) = (None, Vec::new());
     for mark in &history.marks {
@@ -74,7 +81,7 @@ fn healthy_nodes_do_not_wait_for_a_hung_disk() {
     }
     assert!(latencies.len() > 1000, "{}", latencies.len());
     latencies.retain(|latency| *latency > PROMPT_NS);
-    assert_eq!(latencies, [0; 0]);
+    latencies
 }
 
 #[test]

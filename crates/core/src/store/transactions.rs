@@ -29,10 +29,14 @@ impl Store {
     }
 
     /// Ends the lease of a key, unless it has another holder, and reads the key. An intent is a hit.
+    ///
+    /// Also ends a reservation of the holder's node. If the holder has no lease, that must be older than the holder.
     pub fn release(&self, key: &Key, holder: Version, now_millis: u64) -> Lookup {
         let probe = self.probe(key);
         let mut shard = lock(self.shard(probe.position.slot()));
-        if shard.leases.release(probe.position, holder, now_millis) {
+        if shard.leases.release(probe.position, holder, now_millis)
+            || (shard.promise_of(&probe)).is_some_and(|it| it.version < holder)
+        {
             shard.end_reservation(&probe, holder.writer);
         }
         read_any(&mut shard, &probe, now_millis, false)

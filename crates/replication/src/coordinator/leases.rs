@@ -83,6 +83,14 @@ impl Coordinator {
         true
     }
 
+    /// Ends the reservations that an update has left on owners when it gave up. If an owner is unavailable, each
+    /// reservation on another one would block the key until it expires.
+    pub(super) fn end_reservations(&self, key: &Key) {
+        if let Some(unused) = self.leases().lease {
+            self.release(key, unused);
+        }
+    }
+
     /// Releases a lease without waiting for the owners. An owner that misses the message keeps the lease until it
     /// expires.
     pub(super) fn release(&self, key: &Key, lease: Lease) {

@@ -173,6 +173,7 @@ impl Coordinator {
             self.store
                 .end_reservation(key, self.process.load(Ordering::Acquire));
             if limit == Tries::Once || preempted >= self.updates.tries_max {
+                self.end_reservations(key);
                 return Err(UpdateError::NotApplied(NotUpdated::Contended {
                     tries: preempted,
                 }));
@@ -181,6 +182,7 @@ impl Coordinator {
                 self.clock.sleep(pause).await;
             }
             if self.clock.monotonic() >= options.deadline {
+                self.end_reservations(key);
                 return Err(UpdateError::NotApplied(NotUpdated::Late));
             }
         }
