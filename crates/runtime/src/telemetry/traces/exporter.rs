@@ -152,15 +152,16 @@ impl ExportTask {
                 () = self.queue.full_batch() => {}
                 () = self.clock.sleep(self.settings.flush_interval) => {}
             }
-            self.empty().await;
+            self.export_pending().await;
         }
         // Export the spans that were added during the last export.
-        self.empty().await;
+        self.export_pending().await;
         self.queue.abandon();
     }
 
-    /// Exports batches until the queue is empty or an export fails.
-    async fn empty(&mut self) {
+    /// Exports one batch, and then all full ones, unless an export fails. The spans that arrive meanwhile wait for their batch
+    /// to fill, because each export has a fixed cost. A node that stops exports them too.
+    async fn export_pending(&mut self) {
         loop {
             let batch = self.queue.take_batch();
             let count = batch.len();
@@ -174,6 +175,9 @@ impl ExportTask {
                     self.note_failure(count, &reason);
                     return;
                 }
+            }
+            if !self.queue.has_full_batch() && !self.stop.is_cancelled() {
+                return;
             }
         }
     }

@@ -50,6 +50,10 @@ impl SpanQueue {
         spans.drain(..count).collect()
     }
 
+    pub(super) fn has_full_batch(&self) -> bool {
+        self.lock().len() >= self.batch_spans_max
+    }
+
     /// Completes when the queue contains a full batch. Cancel-safe.
     pub(super) async fn full_batch(&self) {
         self.full_batch.notified().await;
