@@ -129,11 +129,11 @@ fn set(command: &Arguments, name: &'static str, reply: Option<Reply>) -> ParseRe
     if !command.len().is_multiple_of(2) {
         return Err(Fault::LateCount(name));
     }
-    let parts = command.bytes_from(2);
+    let parts = command.clone();
     let add = move |hash: &mut Hash| {
-        let pairs = parts.as_chunks::<2>().0.iter();
-        let added = pairs
-            .filter(|[name, value]| hash.insert(name, value))
+        let names = (2..parts.len()).step_by(2);
+        let added = names
+            .filter(|at| hash.insert(parts.get(*at), parts.get(at + 1)))
             .count();
         reply.clone().unwrap_or(Reply::count(added))
     };

@@ -28,6 +28,7 @@ pub(in crate::resp) fn copy(source: &[u8]) -> Bytes {
     match source.len() {
         0..=48 => ShortBytes::<48>::copy(source),
         49..=112 => ShortBytes::<112>::copy(source),
+        113..=176 => ShortBytes::<176>::copy(source),
         _ => Bytes::copy_from_slice(source),
     }
 }

@@ -124,16 +124,25 @@ impl Packed {
     /// Replaces the entries at these positions. Requires [`Self::has_room`], so the entries are stored in their order.
     pub(super) fn splice(&mut self, positions: Range<usize>, new: Option<Entry<'_>>) {
         let added_bytes = new.map_or(0, |entry| self.layout.entry_bytes(entry));
-        if self.buffer.is_empty() {
-            self.buffer.reserve_exact(self.end + added_bytes);
-            self.buffer.extend_from_slice(&self.value[..self.end]);
-        }
         let (order, buffer) = (self.order.to_mut(), &mut self.buffer);
-        let start_of = |at: usize| order.get(at).map_or(buffer.len(), |it| position(*it));
+        let length = if buffer.is_empty() {
+            self.end
+        } else {
+            buffer.len()
+        };
+        let start_of = |at: usize| order.get(at).map_or(length, |it| position(*it));
         let (start, end) = (start_of(positions.start), start_of(positions.end));
-        buffer.drain(start..end);
-        new.and_then(|entry| self.layout.append(buffer, entry));
-        buffer[start..].rotate_right(added_bytes);
+        if buffer.is_empty() {
+            // With the exact size, `into_bytes` needs no second allocation.
+            buffer.reserve_exact(length - (end - start) + added_bytes);
+            buffer.extend_from_slice(&self.value[..start]);
+            new.and_then(|entry| self.layout.append(buffer, entry));
+            buffer.extend_from_slice(&self.value[end..length]);
+        } else {
+            buffer.drain(start..end);
+            new.and_then(|entry| self.layout.append(buffer, entry));
+            buffer[start..].rotate_right(added_bytes);
+        }
         for later in &mut order[positions.end..] {
             *later = offset(position(*later) + added_bytes - (end - start)).unwrap_or_default();
         }
