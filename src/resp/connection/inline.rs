@@ -17,7 +17,7 @@ use crate::{
             entry::{Caller, Context, Entry},
         },
         execute::{
-            local::write_values,
+            local::{add, write_values},
             many,
             requests::Route,
             step::Step,
@@ -211,6 +211,14 @@ fn change<'a>(
     calls: &(impl Iterator<Item = &'a Call> + Clone),
     replies: &mut Vec<Reply>,
 ) -> Option<()> {
+    let mut increments = calls.clone().map(Call::increment);
+    if let Some(Some(increment)) = increments.next()
+        && increments.next().is_none()
+        && let Some(sum) = inline.transact(|owner| add(owner, key, increment))
+    {
+        replies.push(Reply::Integer(sum));
+        return Some(());
+    }
     let growth = calls
         .clone()
         .try_fold(0, |sum, call| Some(sum + call.growth_bytes()?));

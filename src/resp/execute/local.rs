@@ -1,4 +1,4 @@
-//! GET, MGET and MSET of keys that only this node owns. If a function returns `None`, it has changed nothing, and the command
+//! GET, MGET, MSET and INCR of keys that only this node owns. If a function returns `None`, it has changed nothing, and the command
 //! takes the next more general path.
 
 use bytes::{Bytes, BytesMut};
@@ -12,7 +12,10 @@ use crate::{
     key::{Database, Key},
     resp::{
         commands::entry::value_of,
-        wire::reply::{Protocol, Reply, write_bytes, write_length},
+        wire::{
+            numbers::{integer, integer_text},
+            reply::{Protocol, Reply, write_bytes, write_length},
+        },
     },
 };
 
@@ -50,6 +53,17 @@ pub(in crate::resp) fn write_values(
         out.truncate(start);
     }
     read
+}
+
+/// Adds to a counter whose number of digits stays the same. Returns the sum.
+#[inline]
+pub(in crate::resp) fn add(owner: &SingleOwner<'_>, key: &Key, increment: i64) -> Option<i64> {
+    let mut sum = 0;
+    owner.rewrite(key, |present| {
+        sum = integer(present).ok()?.checked_add(increment)?;
+        Some(value_of(integer_text(sum)))
+    })?;
+    Some(sum)
 }
 
 impl Route {

@@ -21,7 +21,7 @@ use crate::{
         RecordReply, WriteReply,
     },
     ring::slot::{SlotConfiguration, Vote},
-    store::{Applied, Body, Edit, Record},
+    store::{Applied, Body, Edit, Record, Value},
     telemetry::{Lookup, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
     tree::Tree,
     update::Compute,
@@ -201,6 +201,17 @@ impl SingleOwner<'_> {
             .store
             .edit(key, edit)
             .then(|| self.note_key(key))
+    }
+
+    /// Replaces a small value by one of the same size, which `change` computes under a lock of the store. Returns `None`
+    /// without a change if the key needs [`Self::update`].
+    pub fn rewrite(&self, key: &Key, change: impl FnOnce(&[u8]) -> Option<Value>) -> Option<()> {
+        let coordinator = self.coordinator;
+        let version = || coordinator.version_at(self.now.wall_millis);
+        (self.owns(key) && coordinator.store.rewrite(key, version, change)).then(|| {
+            self.writes.set(self.writes.get() + 1);
+            self.note_key(key);
+        })
     }
 
     pub(super) const fn wall_millis(&self) -> u64 {

@@ -1,8 +1,8 @@
-//! Changes the tree of a record in place.
+//! Changes the value of a record in place.
 
 use super::{
     Amount, KeyState, Probe, Revision, Shard,
-    head::{Head, UPDATED},
+    head::{Head, INTENT, SEPARATE, UPDATED},
     records::Stored,
 };
 use crate::{
@@ -34,6 +34,18 @@ impl Shard {
             .tree(location, &head)
             .filter(|it| it.kind() != TreeKind::ExpiringHash);
         tree.map(|_| head.version)
+    }
+
+    /// The bytes, version and expiry of the key's value, if it is live and stored in a page.
+    #[inline]
+    pub(in crate::store) fn small_value(
+        &self,
+        state: &KeyState,
+    ) -> Option<(&[u8], Version, Option<u64>)> {
+        let is_small = |it: &Stored| state.is_live && !it.head.has(INTENT | SEPARATE);
+        let Stored { location, head, .. } = state.found.record.filter(is_small)?;
+        let (_, bytes) = self.pages.contents(location, &head);
+        Some((bytes, head.version, head.expires_at()))
     }
 
     pub(in crate::store) const fn may_have_trees(&self) -> bool {
