@@ -37,6 +37,7 @@ impl RequestGuard {
     }
 
     /// If syncs are late or the log is near its limit, waits for the disk. Fails after the request timeout.
+    /// With `sync: batch`, returns at once.
     pub(crate) async fn await_late_disk(&self) -> Result<(), RequestError> {
         if !self.wal.is_behind() || self.wal.syncs_before_reads() {
             return Ok(());

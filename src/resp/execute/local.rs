@@ -1,5 +1,5 @@
-//! GET, MGET, MSET and INCR of keys that only this node owns. If a function returns `None`, it has changed nothing, and the command
-//! takes the next more general path.
+//! GET, MGET, MSET and INCR of keys that only this node owns. If a function returns `None`, it has changed nothing, and the
+//! command takes the next more general path.
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;

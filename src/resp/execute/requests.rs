@@ -128,8 +128,8 @@ pub(in crate::resp) struct Route {
     /// Set for the requests of a client that has CLIENT TRACKING on.
     pub(in crate::resp) tracked: Option<Tracked>,
     pub(super) evicted_watches: EvictedWatches,
-    /// Number of MGETs since the last one with large values. No more start together, because their values use memory before
-    /// they reserve it.
+    /// Number of MGETs since the last one with large values. At most this many MGETs start together, because their values use
+    /// memory before they reserve it.
     pub(in crate::resp) small_multi_gets: AtomicUsize,
 }
 

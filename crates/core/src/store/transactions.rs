@@ -30,7 +30,8 @@ impl Store {
 
     /// Ends the lease of a key, unless it has another holder, and reads the key. An intent is a hit.
     ///
-    /// Also ends a reservation of the holder's node. If the holder has no lease, that must be older than the holder.
+    /// Also ends the key's reservation, if it belongs to the holder's node. If the holder has no lease, this applies only to a
+    /// reservation whose ballot is below `holder`.
     pub fn release(&self, key: &Key, holder: Version, now_millis: u64) -> Lookup {
         let probe = self.probe(key);
         let mut shard = lock(self.shard(probe.position.slot()));

@@ -83,8 +83,8 @@ impl Coordinator {
         true
     }
 
-    /// Ends the reservations that an update has left on owners when it gave up. If an owner is unavailable, each
-    /// reservation on another one would block the key until it expires.
+    /// Ends the reservations of an update that gives up. Otherwise, while one owner is unavailable, they would block the key
+    /// until they expire. Owners end a reservation when its node releases a lease, even one that it does not hold.
     pub(super) fn end_reservations(&self, key: &Key) {
         if let Some(unused) = self.leases().lease {
             self.release(key, unused);

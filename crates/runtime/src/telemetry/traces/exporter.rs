@@ -159,8 +159,8 @@ impl ExportTask {
         self.queue.abandon();
     }
 
-    /// Exports one batch, and then all full ones, unless an export fails. The spans that arrive meanwhile wait for their batch
-    /// to fill, because each export has a fixed cost. A node that stops exports them too.
+    /// Exports one batch, and then only full batches, because each export has a fixed cost. During shutdown, exports all
+    /// spans. Returns at the first failure.
     async fn export_pending(&mut self) {
         loop {
             let batch = self.queue.take_batch();
