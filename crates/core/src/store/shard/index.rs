@@ -9,7 +9,10 @@
 use std::ops::Range;
 
 use super::pages::{LOCATION_BITS, Location, PAGE_BYTES};
-use crate::store::entry::{HASH_BITS, Position};
+use crate::store::{
+    entry::{HASH_BITS, Position},
+    stride::Stride,
+};
 
 const TAG_BITS: u32 = u64::BITS - LOCATION_BITS;
 const LOCATION_MASK: u64 = (1 << LOCATION_BITS) - 1;
@@ -40,7 +43,7 @@ pub(super) struct Index {
     cells: Vec<u64>,
     /// The span of slot `s` is at `s / stride`.
     spans: Vec<Span>,
-    stride: u32,
+    stride: Stride,
     /// Number of cells that belong to no span.
     holes: usize,
 }
@@ -60,18 +63,18 @@ const fn capacity(cells: usize) -> usize {
 }
 
 impl Index {
-    pub(super) fn new(spans: usize, stride: usize) -> Self {
+    pub(super) fn new(spans: usize, stride: Stride) -> Self {
         Self {
             cells: Vec::new(),
             spans: vec![Span::default(); spans],
-            stride: stride as u32,
+            stride,
             holes: 0,
         }
     }
 
     #[inline]
     const fn span(&self, position: Position) -> usize {
-        (position.slot().0 as u32 / self.stride) as usize
+        self.stride.span(position.slot())
     }
 
     /// The cells of a position's span, from its home on.

@@ -39,7 +39,7 @@ proptest! {
     ) {
         // The location of a record is its index in `additions`, plus one.
         let hash_at = |location: Location| additions[location.0 as usize - 1].1;
-        let (mut index, mut model) = (Index::new(3, 1), BTreeSet::new());
+        let (mut index, mut model) = (Index::new(3, Stride::new(1)), BTreeSet::new());
         let at = |span: usize, hash: u64| Position((span as u64) << HASH_BITS | hash);
         for (number, (span, hash)) in (1..).zip(additions.iter().copied()) {
             index.add(at(span, hash), Location(number), |other| hash_at(other) > hash);
