@@ -10,7 +10,7 @@ use super::{
     entry::{Entry, Probe, Separate},
     locked::Locked,
     prefetch::Prefetch,
-    shard::{Shard, VersionOrder},
+    shard::{KeyState, Shard, VersionOrder},
     totals::Amount,
 };
 use crate::{
@@ -47,6 +47,8 @@ pub enum NotCommitted {
 /// A changed key, with its new value if it has one.
 type Change<'a> = (Probe<'a>, Option<Entry<'a>>);
 type Changes<'a> = SmallVec<[Change<'a>; 4]>;
+/// What the store had for each of the [`Changes`] before the first of them.
+type States = SmallVec<[KeyState; 4]>;
 
 impl Store {
     /// Stores all changes with one version, if no key has changed since it was read. The keys must differ. `holder` is set
@@ -60,8 +62,8 @@ impl Store {
         version: Version,
         holder: Option<Version>,
     ) -> Result<(), NotCommitted> {
-        let changes = keys.iter().filter_map(|it| self.change_of(it, version));
-        let mut changes: Changes<'_> = changes.collect();
+        let mut changes = Changes::with_capacity(keys.len());
+        changes.extend(keys.iter().filter_map(|it| self.change_of(it, version)));
         let mut room = Amount::default();
         let result = self.commit_changes(keys, &mut changes, (version, holder), &mut room);
         self.totals.values.sub(room);
@@ -111,10 +113,15 @@ impl Store {
             if keys.iter().any(|it| it.newest.is_none()) {
                 shards.prefetch(self, probes, Prefetch::Update);
             }
-            let mut before = Amount::default();
+            let (mut before, mut states) =
+                (Amount::default(), States::with_capacity(changes.len()));
             for key in keys {
                 let probe = self.probe(key.key);
-                before += check(shards.of(self, &probe), (key, &probe), (version, holder))?;
+                let shard = shards.of(self, &probe);
+                if let Some(state) = check(shard, (key, &probe), (version, holder))? {
+                    before += state.held;
+                    states.push(state);
+                }
             }
             let need = after.without(before);
             if may_exceed
@@ -124,7 +131,7 @@ impl Store {
                     .top_up(room, need, self.capacity())
                     .is_none()
             {
-                self.write_all(&mut shards, changes, version);
+                self.write_all(&mut shards, (changes, &mut states), version);
                 drop(shards);
                 if may_exceed {
                     self.totals.values.sub(std::mem::take(room));
@@ -164,7 +171,7 @@ impl Store {
     fn write_all(
         &self,
         shards: &mut Locked<impl DerefMut<Target = Shard>>,
-        changes: &mut Changes<'_>,
+        (changes, states): (&mut Changes<'_>, &mut States),
         version: Version,
     ) {
         for (probe, _) in changes.iter() {
@@ -180,11 +187,20 @@ impl Store {
             });
             wal.append_together(logged.collect());
         }
-        for (probe, entry) in changes.drain(..) {
-            let shard = shards.of(self, &probe);
+        let mut changed_homes = 0u64;
+        for ((probe, entry), state) in changes.drain(..).zip(states) {
+            let (shard, home) = (
+                shards.of(self, &probe),
+                1 << self.home(probe.position.slot()),
+            );
+            // An earlier change may have moved the records of its shard.
+            if changed_homes & home != 0 {
+                *state = shard.key_state(&probe, version, version.stamp.millis());
+            }
+            changed_homes |= home;
             let wal = shard.wal.take();
             match entry {
-                Some(entry) => self.put_above_limits(shard, &probe, entry),
+                Some(entry) => self.put_above_limits(shard, (&probe, state), entry),
                 None => self.change(shard, |it| it.add_tombstone(&probe, version)),
             }
             shard.wal = wal;
@@ -192,17 +208,17 @@ impl Store {
     }
 }
 
-/// Checks that a key is as it was read, and that it accepts its change. Returns what the replaced value counts.
+/// Checks that a key is as it was read, and that it accepts its change. Returns the state of a key that changes.
 fn check(
     shard: &mut Shard,
     (key, probe): (&LocalKey<'_>, &Probe<'_>),
     (version, holder): (Version, Option<Version>),
-) -> Result<Amount, NotCommitted> {
+) -> Result<Option<KeyState>, NotCommitted> {
     if key.newest.is_some_and(|read| shard.newest(probe) != read) {
         return Err(NotCommitted::Conflict);
     }
     if key.change.is_none() {
-        return Ok(Amount::default());
+        return Ok(None);
     }
     let now_millis = version.stamp.millis();
     let state = shard.key_state(probe, version, now_millis);
@@ -214,6 +230,6 @@ fn check(
     {
         Err(NotCommitted::NeedsRounds)
     } else {
-        Ok(state.held)
+        Ok(Some(state))
     }
 }

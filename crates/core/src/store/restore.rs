@@ -10,7 +10,7 @@ use super::{
     PREFETCHED_KEYS, Store, Value,
     entry::{Entry, Position, Probe, Separate},
     item::{Bound, GhostItem, Item, ValueItem},
-    shard::{Shard, Warmth},
+    shard::{KeyState, Shard, Warmth},
     totals::{Amount, Lack},
 };
 use crate::{key::key_hash, store::MissCause, sync::lock, version::Version};
@@ -183,13 +183,19 @@ impl Store {
             is_updated: item.is_updated,
             separate: Separate::of_value(probe.bytes, value),
         };
-        self.put_above_limits(shard, probe, entry);
+        let state = shard.key_state(probe, entry.version, 0);
+        self.put_above_limits(shard, (probe, &state), entry);
     }
 
     /// Stores a value without a check of its version or of the limits.
-    pub(super) fn put_above_limits(&self, shard: &mut Shard, probe: &Probe, entry: Entry<'_>) {
-        let (state, after) = (shard.key_state(probe, entry.version, 0), entry.cost(probe));
-        let tombstone = shard.put((probe, &state), entry, Warmth::Hot);
+    pub(super) fn put_above_limits(
+        &self,
+        shard: &mut Shard,
+        (probe, state): (&Probe, &KeyState),
+        entry: Entry<'_>,
+    ) {
+        let after = entry.cost(probe);
+        let tombstone = shard.put((probe, state), entry, Warmth::Hot);
         self.totals.values.add(after.without(state.held));
         self.totals.values.sub(state.held.without(after));
         self.totals.tombstones.sub(tombstone);
