@@ -2,13 +2,7 @@
 //! changed entry of a tree, because the stored value must stay as it is until a quorum has accepted the new one. The only
 //! owner of a key needs no such copy.
 
-use super::{
-    Edit, Store,
-    entry::Entry,
-    shard::Warmth,
-    source::{Source, rejection},
-    totals::Amount,
-};
+use super::{Edit, Store, entry::Entry, shard::Warmth, totals::Amount};
 use crate::{key::Key, sync::lock, value::Value, version::Version};
 
 impl Store {
@@ -22,20 +16,13 @@ impl Store {
         }
         let version = (edit.version)();
         let state = shard.key_state(&probe, version, version.stamp.millis());
-        let Some(newest) = shard
-            .tree_version(&state)
-            .filter(|_| !shard.is_in_doubt(&probe))
-        else {
+        if !shard.has_editable_tree(&state) || shard.is_in_doubt(&probe) {
             return false;
-        };
+        }
         let (mut room, bytes) = (Amount::default(), edit.growth_bytes);
         let lack =
             (self.totals.values).top_up(&mut room, Amount { entries: 0, bytes }, self.capacity());
-        let newest = Some(newest);
-        let source = Source::Replacement { version, newest };
-        if lack.is_some()
-            || rejection(state.version_order, &mut shard, &probe, (source, 0)).is_some()
-        {
+        if lack.is_some() || !shard.begin_in_place((&probe, &state), version) {
             self.totals.values.sub(room);
             return false;
         }
@@ -61,16 +48,14 @@ impl Store {
         let mut shard = lock(self.shard(probe.position.slot()));
         let version = version();
         let state = shard.key_state(&probe, version, version.stamp.millis());
-        let Some((bytes, newest, expires_at)) = shard.small_value(&state) else {
+        let Some((bytes, expires_at)) = shard.small_value(&state) else {
             return false;
         };
         let has_same_size = |new: &Value| new.flat().is_some_and(|it| it.len() == bytes.len());
         let Some(value) = change(bytes).filter(has_same_size) else {
             return false;
         };
-        let newest = Some(newest);
-        let source = Source::Replacement { version, newest };
-        if rejection(state.version_order, &mut shard, &probe, (source, 0)).is_some() {
+        if !shard.begin_in_place((&probe, &state), version) {
             return false;
         }
         let entry = Entry {

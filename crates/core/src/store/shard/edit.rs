@@ -1,7 +1,7 @@
 //! Changes the value of a record in place.
 
 use super::{
-    Amount, KeyState, Probe, Revision, Shard,
+    Amount, KeyState, Probe, Revision, Shard, VersionOrder,
     head::{Head, INTENT, SEPARATE, UPDATED},
     records::Stored,
 };
@@ -22,37 +22,38 @@ pub struct Edit<'a> {
 }
 
 impl Shard {
-    /// The version of the key's value, if that is a live tree that can be changed in place.
-    pub(in crate::store) fn tree_version(&self, state: &KeyState) -> Option<Version> {
-        let Stored { location, head, .. } = state
-            .found
-            .record
-            .filter(|_| state.is_live && !state.has_intent())?;
+    /// Whether the key's value is a live tree that can be changed in place.
+    pub(in crate::store) fn has_editable_tree(&self, state: &KeyState) -> bool {
+        let live = (state.found.record).filter(|_| state.is_live && !state.has_intent());
         // A change of a field that expires can change the expiry of the record.
-        let tree = self
-            .pages
-            .tree(location, &head)
-            .filter(|it| it.kind() != TreeKind::ExpiringHash);
-        tree.map(|_| head.version)
+        live.and_then(|it| self.pages.tree(it.location, &it.head))
+            .is_some_and(|it| it.kind() != TreeKind::ExpiringHash)
     }
 
-    /// The bytes, version and expiry of the key's value, if it is live and stored in a page.
+    /// Like [`Self::begin_replacement`], for an update that has held the lock since it got `state`.
     #[inline]
-    pub(in crate::store) fn small_value(
-        &self,
-        state: &KeyState,
-    ) -> Option<(&[u8], Version, Option<u64>)> {
+    pub(in crate::store) fn begin_in_place(
+        &mut self,
+        (probe, state): (&Probe, &KeyState),
+        version: Version,
+    ) -> bool {
+        matches!(state.version_order, VersionOrder::Higher) && self.begin_unpromised(probe, version)
+    }
+
+    /// The bytes and the expiry of the key's value, if it is live and stored in a page.
+    #[inline]
+    pub(in crate::store) fn small_value(&self, state: &KeyState) -> Option<(&[u8], Option<u64>)> {
         let is_small = |it: &Stored| state.is_live && !it.head.has(INTENT | SEPARATE);
         let Stored { location, head, .. } = state.found.record.filter(is_small)?;
         let (_, bytes) = self.pages.contents(location, &head);
-        Some((bytes, head.version, head.expires_at()))
+        Some((bytes, head.expires_at()))
     }
 
     pub(in crate::store) const fn may_have_trees(&self) -> bool {
         self.pages.has_separate()
     }
 
-    /// Executes an edit, and counts an access. The caller has checked the version and [`Self::tree_version`]. Returns
+    /// Executes an edit, and counts an access. The caller has checked the version and [`Self::has_editable_tree`]. Returns
     /// what the value counts afterwards.
     pub(in crate::store) fn edit(
         &mut self,
