@@ -8,7 +8,7 @@ use super::Dispatch;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        BATCH_KEYS_MAX, Coordinator,
+        BATCH_KEYS_MAX, Coordinator, Placement,
         exchange::{Exchange, Hinting, WriteBatch, WriteExchange, batch_position},
         in_flight::ExchangeHandle,
         pending::{Schedule, WakeReason},
@@ -225,8 +225,14 @@ impl Coordinator {
     fn begin_batch(&self, sets: &[Set], options: RequestOptions) -> Option<ExchangeHandle<'_>> {
         let mut dispatch = Dispatch::new(self, sets.len(), options.deadline);
         let mut writes = Vec::with_capacity(sets.len());
+        let snapshot = self.map.snapshot.load();
         for (index, set) in sets.iter().enumerate() {
-            let placement = self.placement(&set.key).ok()?;
+            let slot = snapshot.slot(&set.key);
+            let (id, configuration) = snapshot.identified_configuration(slot)?;
+            let placement = Placement {
+                slot,
+                configuration: configuration.clone(),
+            };
             let requirement = self.write_requirement(&placement, options);
             let preference = dispatch.preference(&placement);
             if preference.reachable < requirement.least {
@@ -243,18 +249,15 @@ impl Coordinator {
                     origin: Origin::Client,
                     substitute: None,
                 };
-                let operation = dispatch.operation(
-                    batch_position(index, position),
-                    (placement.slot, placement.configuration.id()),
-                    write,
-                );
+                let operation =
+                    dispatch.operation(batch_position(index, position), (slot, id), write);
                 dispatch.add(owner.node_id, awaited.contains(position), operation);
             }
             writes.push(WriteExchange {
                 tally: WriteTally::new(requirement, OnNewer::Restamp),
                 key: set.key.clone(),
                 record,
-                slot: placement.slot,
+                slot,
                 configuration: placement.configuration,
                 hinting: Hinting::Enabled,
                 requests: None,
