@@ -112,7 +112,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
     head.fixed(1, operation.token);
     head.varint(2, operation.slot.0.into());
     head.length(3, configuration.bytes().len());
-    head.put(configuration.bytes());
+    head.append(&configuration);
     head.varint(4, budget_micros(operation.deadline, now));
     head.length_unless_empty(5, trace.len());
     // Appends the fields that all operations share, then the tag and length of the field `kind` (read, write and so
@@ -120,13 +120,14 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
     let begin = |kind: u8, kind_bytes: usize, out: &mut BytesMut| {
         let mut of_kind = Head::<8>::new();
         of_kind.length(kind, kind_bytes);
-        let parts = [head.bytes(), &trace, of_kind.bytes()];
-        let bytes = parts.iter().map(|part| part.len()).sum::<usize>() + kind_bytes;
+        let bytes = head.length + trace.len() + of_kind.length + kind_bytes;
         let mut of_operation = Head::<8>::new();
         of_operation.length(BATCH_OPERATIONS, bytes);
         out.reserve(of_operation.bytes().len() + bytes);
-        out.put_slice(of_operation.bytes());
-        parts.iter().for_each(|part| out.put_slice(part));
+        of_operation.write(out);
+        head.write(out);
+        put_unless_empty(&trace, out);
+        of_kind.write(out);
     };
     let put_parts = |kind: u8, key: &Key, rest: &[&[u8]], out: &mut BytesMut| {
         let key = &key.bytes()[..];
@@ -134,9 +135,9 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
         of_key.length_unless_empty(1, key.len());
         let rest_bytes: usize = rest.iter().map(|part| part.len()).sum();
         begin(kind, of_key.bytes().len() + key.len() + rest_bytes, out);
-        out.put_slice(of_key.bytes());
+        of_key.write(out);
         out.put_slice(key);
-        rest.iter().for_each(|part| out.put_slice(part));
+        rest.iter().for_each(|part| put_unless_empty(part, out));
     };
     match operation.kind {
         Kind::Write {
@@ -169,7 +170,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             of_value.length_unless_empty(5, record.value.len());
             let mut of_record = Head::<48>::new();
             of_record.length(2, of_value.bytes().len() + record.value.len());
-            of_record.put(of_value.bytes());
+            of_record.append(&of_value);
             let mut end = Head::<24>::new();
             end.varint(3, u64::from(origin == Origin::Read));
             end.varint(4, u64::from(origin == Origin::Update));
@@ -249,6 +250,14 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             begin(9, message.encoded_len(), out);
             message.encode_raw(out);
         }
+    }
+}
+
+/// Saves the call of `memcpy` for a part that is usually empty.
+#[inline]
+fn put_unless_empty(part: &[u8], out: &mut BytesMut) {
+    if !part.is_empty() {
+        out.put_slice(part);
     }
 }
 
@@ -448,6 +457,21 @@ impl<const N: usize> Head<N> {
     fn put(&mut self, bytes: &[u8]) {
         self.bytes[self.length..][..bytes.len()].copy_from_slice(bytes);
         self.length += bytes.len();
+    }
+
+    /// Appends other fields, and needs room for all `M` bytes. A copy of a fixed size saves the call of `memcpy`.
+    #[inline]
+    fn append<const M: usize>(&mut self, other: &Head<M>) {
+        self.put(&other.bytes);
+        self.length -= M - other.length;
+    }
+
+    /// Appends the fields to `out`, with a copy of a fixed size.
+    #[inline]
+    fn write(&self, out: &mut BytesMut) {
+        let end = out.len() + self.length;
+        out.extend_from_slice(&self.bytes);
+        out.truncate(end);
     }
 
     fn begin(&mut self, number: u8, encoding: u8) {
