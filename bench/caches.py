@@ -56,7 +56,9 @@ MEMCACHED_TEXT = Protocol(
     get=b"mg key-%028d v\r\n", set=b"set key-%028d 0 86400 %d\r\n%b\r\n",
     ping=b"mn\r\n", pong=b"MN\r\n", hit=b"VA", miss=b"EN", stored=b"STORED\r\n")
 # memcached rejects a write if it can free no item of the same slab class.
-NO_ROOM = b"SERVER_ERROR out of memory storing object\r\n"
+# Redis can reject one although it may evict all keys.
+MEMCACHED_NO_ROOM = b"SERVER_ERROR out of memory storing object\r\n"
+REDIS_NO_ROOM = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n"
 
 
 class Server:
@@ -92,7 +94,7 @@ class Server:
         """Writes the keys. `value_sizes` is indexed by key."""
         request = self.protocol.set
         replies = self.exchange(b"".join([request % (key, value_sizes[key], VALUE[:value_sizes[key]]) for key in keys]))
-        rejected = replies.count(NO_ROOM)
+        rejected = 0 if self.name == NODE else replies.count(MEMCACHED_NO_ROOM) + replies.count(REDIS_NO_ROOM)
         if replies.count(self.protocol.stored) + rejected != len(keys):
             errors = replies.replace(self.protocol.stored, b"")
             raise ValueError(f"unexpected replies of {self.name} to writes: {errors[:400]!r}")
