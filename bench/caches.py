@@ -56,8 +56,8 @@ MEMCACHED_TEXT = Protocol(
     get=b"mg key-%028d v\r\n", set=b"set key-%028d 0 86400 %d\r\n%b\r\n",
     ping=b"mn\r\n", pong=b"MN\r\n", hit=b"VA", miss=b"EN", stored=b"STORED\r\n")
 # memcached rejects a write if it can free no item of the same slab class.
-# Redis can reject one although it may evict all keys.
 MEMCACHED_NO_ROOM = b"SERVER_ERROR out of memory storing object\r\n"
+# Redis can reject a write even with the policy allkeys-lru.
 REDIS_NO_ROOM = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n"
 
 
