@@ -21,6 +21,7 @@ use crate::{
     operation::{Kind, Lease, Operation, Projection},
     store::Holder,
     telemetry::Op,
+    transport::LinkState,
     update::{Change, Condition, Expiry, Function, NotUpdated, Update, UpdateError},
 };
 
@@ -89,6 +90,14 @@ impl Coordinator {
         if let Some(unused) = self.leases().lease {
             self.release(key, unused);
         }
+    }
+
+    /// Whether the link to an owner of the key is stalled or down.
+    pub(super) fn has_unavailable_owner(&self, key: &Key) -> bool {
+        self.placement(key).is_ok_and(|placement| {
+            let mut owners = placement.configuration.owners().iter();
+            owners.any(|owner| self.transport.reach(owner.node_id) != LinkState::Up)
+        })
     }
 
     /// Releases a lease without waiting for the owners. An owner that misses the message keeps the lease until it

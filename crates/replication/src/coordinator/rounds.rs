@@ -160,7 +160,13 @@ impl Coordinator {
                     }
                     None
                 }
-                RoundsOutcome::Leased => Some(LEASE_PAUSE),
+                RoundsOutcome::Leased => {
+                    // Without a third owner, the holder of the lease would wait until these reservations expire.
+                    if self.has_unavailable_owner(key) {
+                        self.end_reservations(key);
+                    }
+                    Some(LEASE_PAUSE)
+                }
                 RoundsOutcome::Resolved => None,
                 outcome @ (RoundsOutcome::NotStored | RoundsOutcome::Preempted) => {
                     preempted += u32::from(matches!(outcome, RoundsOutcome::Preempted));
