@@ -30,12 +30,8 @@ use crate::{
 
 /// Number of independently locked parts of the table.
 const STRIPES: usize = 16;
-/// Interval at which deadlines are checked.
+/// Shortest time between two checks of deadlines. A check can be late by this much.
 const SWEEP_INTERVAL: Monotonic = Monotonic::from_millis(2);
-/// After this many consecutive checks of an empty table, the task that checks deadlines sleeps until the next exchange
-/// begins, so that an idle node causes no wakeups. If the task slept after the first such check, requests that arrive
-/// one at a time would each have to wake it.
-const SWEEPS_EMPTY_MAX: u32 = 50;
 
 /// All exchanges in flight of one node.
 pub struct InFlightRequests {
@@ -66,20 +62,34 @@ impl InFlightRequests {
 
     /// Ends exchanges whose deadline has passed. Runs until the node stops.
     pub async fn sweep(self: Arc<Self>) {
-        let mut empty = 0;
         loop {
-            if self.pending.is_empty() {
-                empty += 1;
-            } else {
-                empty = 0;
-            }
-            if empty >= SWEEPS_EMPTY_MAX {
-                self.pending.occupied().await;
-                empty = 0;
-            }
             self.clock.sleep(SWEEP_INTERVAL).await;
-            for ended in self.pending.sweep(self.clock.monotonic()) {
-                self.follow_up(&ended);
+            self.await_due().await;
+            self.sweep_once();
+        }
+    }
+
+    pub(super) fn sweep_once(&self) {
+        for ended in self.pending.sweep(self.clock.monotonic()) {
+            self.follow_up(&ended);
+        }
+    }
+
+    /// Sleeps until an exchange may have reached its deadline or its time for hedging.
+    async fn await_due(&self) {
+        loop {
+            let Some(due) = self.pending.next_due() else {
+                self.pending.due_before(Monotonic::MAX).await;
+                continue;
+            };
+            let wait = due.saturating_sub(self.clock.monotonic());
+            if wait.is_zero() {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = self.pending.due_before(due.saturating_sub(SWEEP_INTERVAL)) => {}
+                () = self.clock.sleep(wait) => return,
             }
         }
     }

@@ -4,7 +4,7 @@
 //! *position*, which is its index in the slot's configuration.
 //!
 //! A client's request waits on its entry with one future. The tasks that read replies from links put them into the
-//! entry, and a periodic sweep ends entries whose deadline has passed. No operation needs its own task, channel or
+//! entry, and a sweep ends entries whose deadline has passed. No operation needs its own task, channel or
 //! timer. An entry stays until its *caller*, the request that inserted it, has released it. The entry of a write also
 //! stays until all owners have replied or its deadline has passed. So replies that arrive after the quorum was reached
 //! are still counted.
@@ -27,7 +27,7 @@ use crate::{
     coordinator::Unavailable,
     sync::{
         Mutex,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
         lock,
     },
 };
@@ -153,8 +153,9 @@ pub struct PendingTable<E> {
     stripes: Box<[Mutex<Stripe<E>>]>,
     next_stripe: AtomicUsize,
     entries: AtomicUsize,
-    /// Whether the task that calls `sweep` is sleeping until an entry is inserted. Its waker is then in `sweeper`.
-    idle: AtomicBool,
+    /// A new entry that is due before this time, in milliseconds, wakes the task that calls `sweep`. Its waker is in
+    /// `sweeper`. 0 after the task was woken.
+    wake_before_millis: AtomicU64,
     sweeper: Mutex<Option<Waker>>,
 }
 
@@ -197,7 +198,7 @@ impl<E: Exchange> PendingTable<E> {
                 .collect(),
             next_stripe: AtomicUsize::new(0),
             entries: AtomicUsize::new(0),
-            idle: AtomicBool::new(false),
+            wake_before_millis: AtomicU64::new(0),
             sweeper: Mutex::new(None),
         }
     }
@@ -238,35 +239,43 @@ impl<E: Exchange> PendingTable<E> {
             expired: false,
         });
         let token = Token::new(stripe_index, index, cell.generation);
-        // This code and `occupied` both use sequentially consistent operations, so that no wakeup is lost. Either
-        // `occupied` sees the new entry, or this call sees that the sweep is idle and wakes it.
-        let before = self.entries.fetch_add(1, Ordering::SeqCst);
+        self.entries.fetch_add(1, Ordering::Relaxed);
         drop(stripe);
-        if before == 0 && self.idle.load(Ordering::SeqCst) {
+        // The lock of the stripe orders this load and `due_before`: either that call sees the new entry, or this one sees
+        // its time.
+        if millis(schedule.next()) < self.wake_before_millis.load(Ordering::Relaxed) {
             self.wake_sweeper();
         }
         Ok(token)
     }
 
     fn wake_sweeper(&self) {
-        self.idle.store(false, Ordering::SeqCst);
-        let waker = lock(&self.sweeper).take();
+        let mut sweeper = lock(&self.sweeper);
+        self.wake_before_millis.store(0, Ordering::Relaxed);
+        let waker = sweeper.take();
+        drop(sweeper);
         if let Some(waker) = waker {
             waker.wake();
         }
     }
 
-    /// Waits until an exchange is pending. Cancel-safe. Only the task that calls `sweep` may call this. If several
-    /// tasks waited, only the last one would be woken.
-    pub fn occupied(&self) -> impl Future<Output = ()> {
+    /// No [`sweep`](Self::sweep) is needed before this time, unless entries are inserted.
+    pub fn next_due(&self) -> Option<Monotonic> {
+        self.stripes.iter().filter_map(|it| lock(it).earliest).min()
+    }
+
+    /// Waits until [`next_due`](Self::next_due) is in an earlier millisecond than `time`. Cancel-safe. Only the task that
+    /// calls `sweep` may call this. If several tasks waited, only the last one would be woken.
+    pub fn due_before(&self, time: Monotonic) -> impl Future<Output = ()> {
         poll_fn(move |context| {
-            *lock(&self.sweeper) = Some(context.waker().clone());
-            self.idle.store(true, Ordering::SeqCst);
-            if self.entries.load(Ordering::SeqCst) == 0 {
-                return Poll::Pending;
+            let mut sweeper = lock(&self.sweeper);
+            *sweeper = Some(context.waker().clone());
+            (self.wake_before_millis).store(millis(time), Ordering::Relaxed);
+            drop(sweeper);
+            match self.next_due() {
+                Some(due) if millis(due) < millis(time) => Poll::Ready(()),
+                Some(_) | None => Poll::Pending,
             }
-            self.idle.store(false, Ordering::SeqCst);
-            Poll::Ready(())
         })
     }
 
@@ -344,11 +353,14 @@ impl<E: Exchange> PendingTable<E> {
     }
 
     /// Ends exchanges whose deadline has passed, and triggers hedging. Returns the ended exchanges that are already
-    /// released and need follow-up. Call it every few milliseconds.
+    /// released and need follow-up. Call it at [`next_due`](Self::next_due).
     pub fn sweep(&self, now: Monotonic) -> Vec<E> {
         let mut ended = Vec::new();
         for (stripe_index, stripe) in self.stripes.iter().enumerate() {
             let mut stripe = lock(stripe);
+            if stripe.free.len() == stripe.cells.len() {
+                stripe.earliest = None;
+            }
             if stripe.earliest.is_none_or(|earliest| earliest > now) {
                 continue;
             }
@@ -434,7 +446,7 @@ impl<E: Exchange> PendingTable<E> {
         };
         cell.generation = cell.generation.wrapping_add(1);
         stripe.free.push(token.index());
-        self.entries.fetch_sub(1, Ordering::SeqCst);
+        self.entries.fetch_sub(1, Ordering::Relaxed);
         ended
     }
 
@@ -456,6 +468,11 @@ impl<E> Stripe<E> {
     fn note_deadline(&mut self, at: Monotonic) {
         self.earliest = Some(self.earliest.map_or(at, |earliest| earliest.min(at)));
     }
+}
+
+#[inline]
+fn millis(time: Monotonic) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Why a wait ended.

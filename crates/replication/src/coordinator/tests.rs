@@ -155,10 +155,17 @@ impl TestCluster {
 
     /// Runs a request concurrently with the task that ends exchanges at their deadlines.
     async fn run<T>(&self, request: impl Future<Output = T>) -> T {
+        // Short steps, because each sleep advances the clock by its whole length.
+        let sweep = async {
+            loop {
+                self.clock.sleep(Duration::from_millis(2)).await;
+                self.in_flight.sweep_once();
+            }
+        };
         tokio::select! {
             biased;
             reply = request => reply,
-            () = Arc::clone(&self.in_flight).sweep() => unreachable!("the sweep never ends"),
+            () = sweep => unreachable!("the sweep never ends"),
         }
     }
 

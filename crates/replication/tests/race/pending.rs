@@ -137,12 +137,12 @@ fn the_first_exchange_wakes_the_sweeper() {
             })
             .collect();
         // A lost wake-up would be reported as a deadlock.
-        block_on(table.occupied());
+        block_on(table.due_before(DEADLINE * 2));
         assert!(!table.is_empty());
         for thread in threads {
             thread.join().expect("no thread of the model panics");
         }
-        block_on(table.occupied());
+        block_on(table.due_before(DEADLINE * 2));
     });
 }
 

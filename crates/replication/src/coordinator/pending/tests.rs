@@ -184,26 +184,36 @@ fn hedging_is_triggered_once_before_the_deadline() {
 }
 
 #[test]
-fn the_first_entry_wakes_the_sweep() {
+fn only_an_entry_that_is_due_earlier_wakes_the_sweep() {
     let table = PendingTable::new(2);
     let wakes = Arc::new(Wakes::default());
     let waker = Waker::from(Arc::clone(&wakes));
     let mut context = Context::from_waker(&waker);
-    let mut occupied = pin!(table.occupied());
-    assert_eq!(occupied.as_mut().poll(&mut context), Poll::Pending);
-    let first = table.insert(two_of_three(), SCHEDULE).unwrap();
-    table.insert(two_of_three(), SCHEDULE).unwrap();
+    let insert = |millis| table.insert(two_of_three(), Schedule::until(at(millis)));
+    let mut earlier = pin!(table.due_before(at(100)));
+    assert_eq!(earlier.as_mut().poll(&mut context), Poll::Pending);
+    insert(100).unwrap();
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+    assert_eq!(earlier.as_mut().poll(&mut context), Poll::Pending);
+    insert(99).unwrap();
+    insert(98).unwrap();
     assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
-    assert_eq!(occupied.as_mut().poll(&mut context), Poll::Ready(()));
+    assert_eq!(earlier.as_mut().poll(&mut context), Poll::Ready(()));
+    assert_eq!(table.next_due(), Some(at(98)));
+}
+
+#[test]
+fn after_a_sweep_nothing_is_due_in_an_empty_table() {
+    let table = PendingTable::new(2);
+    let token = table.insert(two_of_three(), SCHEDULE).unwrap();
+    table.sweep(at(1));
+    assert_eq!(table.next_due(), Some(SCHEDULE.deadline));
     for owner in 0..3 {
-        table.record_reply(first.for_owner(owner), ());
+        table.record_reply(token.for_owner(owner), ());
     }
-    assert!(table.release(first).is_some());
-    assert_eq!(
-        pin!(table.occupied()).poll(&mut context),
-        Poll::Ready(()),
-        "one of two is left"
-    );
+    table.release(token);
+    table.sweep(at(2));
+    assert_eq!(table.next_due(), None);
 }
 
 #[test]
