@@ -44,11 +44,15 @@ impl Readiness {
         now
     }
 
-    /// Checks the readiness periodically, until the task is cancelled.
+    /// Checks the readiness periodically while the node is not ready or a client watches it. Runs until the task is
+    /// cancelled.
     pub async fn follow(self, clock: Arc<dyn Clock>) {
         loop {
-            self.refresh();
-            clock.sleep(REFRESH_INTERVAL).await;
+            // A check can visit all slots.
+            if self.published.receiver_count() > 0 || !*self.published.borrow() {
+                self.refresh();
+            }
+            clock.tick(REFRESH_INTERVAL).await;
         }
     }
 }

@@ -448,12 +448,11 @@ async fn expire(context: NodeContext) {
         let garbage_bytes = tree::free_garbage();
         metrics.garbage_bytes.set(garbage_bytes as i64);
         // If the batch limit was reached, more entries may have expired, so the pause is short.
-        let pause = if budget > 0 && garbage_bytes == 0 {
-            EXPIRY_INTERVAL
+        if budget > 0 && garbage_bytes == 0 {
+            clock.tick(EXPIRY_INTERVAL).await;
         } else {
-            Duration::from_millis(1)
-        };
-        clock.sleep(pause).await;
+            clock.sleep(Duration::from_millis(1)).await;
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    clock::Clock,
+    clock::{Clock, until_tick},
     frontend::Transit,
     overload::{
         memory::{INTERVAL, MemoryGuard},
@@ -42,6 +42,7 @@ impl MemoryWatch {
         let mut pause = INTERVAL;
         loop {
             self.clock.sleep(pause).await;
+            let mut interval = INTERVAL;
             if let Some(resident) = self.source.resident_bytes() {
                 let used = self.store.stats().memory_bytes as u64;
                 // Requests and responses in transit have their own memory limit. Their size is subtracted from resident
@@ -55,12 +56,13 @@ impl MemoryWatch {
                 {
                     self.purge().await;
                 }
+                interval = guard.interval(resident);
             }
             pause = if self.shrink().await {
                 if self.store.eviction() != Eviction::All {
                     guard.keep(self.store.stats().memory_bytes as u64);
                 }
-                INTERVAL
+                until_tick(self.clock.wall_millis(), interval)
             } else {
                 STEP_PAUSE
             };

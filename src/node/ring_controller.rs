@@ -31,7 +31,7 @@ use super::{
     },
 };
 use crate::{
-    clock::{Clock as _, Monotonic, node_clock::difference},
+    clock::{Clock as _, Monotonic, node_clock::difference, until_tick},
     context::NodeContext,
     frontend::AdminError,
     hints::PendingHints,
@@ -250,7 +250,8 @@ impl RingController {
             .roster
             .next_deadline()
             .map(|due| due.saturating_sub(now));
-        due.map_or(TICK, |due| due.min(TICK))
+        let tick = until_tick(self.context.clock.wall_millis(), TICK);
+        due.map_or(tick, |due| due.min(tick))
             .max(Duration::from_millis(1))
     }
 

@@ -57,6 +57,19 @@ pub trait Clock: Send + Sync + 'static {
     }
     /// Completes after `duration`. Dropping the future cancels it.
     fn sleep(&self, duration: Duration) -> BoxFuture<()>;
+    /// Completes at the next multiple of `period` on the wall clock, and after `period` at the latest.
+    ///
+    /// Use it for periodic checks. Their timers then expire together, so that an idle node wakes up once for all of them.
+    fn tick(&self, period: Duration) -> BoxFuture<()> {
+        self.sleep(until_tick(self.wall_millis(), period))
+    }
+}
+
+/// The time from `wall_millis` to the next multiple of `period`. See [`Clock::tick`].
+#[must_use]
+pub fn until_tick(wall_millis: u64, period: Duration) -> Duration {
+    let period_millis = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+    period.saturating_sub(Duration::from_millis(wall_millis % period_millis.max(1)))
 }
 
 /// The CPU time of the calling thread. Used only to stop Lua scripts that compute for too long. It is not a method of

@@ -83,7 +83,7 @@ impl Sentinel {
     /// Publishes failovers as long as the node runs.
     pub async fn watch_nodes(self: Arc<Self>, clock: Arc<dyn Clock>) {
         loop {
-            clock.sleep(CHECK_INTERVAL).await;
+            clock.tick(CHECK_INTERVAL).await;
             if self.failovers.receiver_count() > 0 {
                 self.check();
             }

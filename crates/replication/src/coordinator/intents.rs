@@ -106,7 +106,7 @@ impl Coordinator {
     /// stops.
     pub async fn settle_abandoned_keys(self: Arc<Self>) {
         loop {
-            self.clock.sleep(SETTLE_INTERVAL).await;
+            self.clock.tick(SETTLE_INTERVAL).await;
             self.turns.expire(self.clock.monotonic());
             let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
             let old = now_millis.saturating_sub(ABANDONED_MILLIS);

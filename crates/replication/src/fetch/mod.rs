@@ -49,7 +49,7 @@ pub async fn run(context: NodeContext) {
 /// Drops old staged values, and follows the protocol versions of the members. Runs until the node stops.
 pub async fn tend_staging(context: NodeContext) {
     let (staging, mut view) = (context.replica.staging(), context.view.clone());
-    let mut tick = context.clock.sleep(TICK);
+    let mut tick = context.clock.tick(TICK);
     loop {
         let is_supported =
             Feature::Trees.is_supported_by_offline_members_too(&view.borrow_and_update());
@@ -60,7 +60,7 @@ pub async fn tend_staging(context: NodeContext) {
                 let (staged_bytes, backlog_bytes) = staging.tick();
                 context.metrics.staged_bytes.set(staged_bytes as i64);
                 context.metrics.backlog_bytes.set(backlog_bytes as i64);
-                tick = context.clock.sleep(TICK);
+                tick = context.clock.tick(TICK);
             }
             Ok(()) = view.changed() => {}
         }

@@ -49,7 +49,7 @@ const BATCH_BYTES_MAX: usize = 256 * 1024;
 const REASSIGNED_MAX: usize = 1024;
 /// Approximate size of an encoded record without key and value.
 const RECORD_OVERHEAD_BYTES: usize = 32;
-/// Pause before the next step if nothing can be delivered.
+/// Interval of the steps while nothing can be delivered.
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// Pause between two batches, so that a returning node is not flooded.
 const BATCH_PAUSE: Duration = Duration::from_millis(5);
@@ -129,15 +129,15 @@ impl HintDelivery {
 
     /// Runs one step, and the pause after it.
     async fn run_once(&mut self) {
-        let pause = match self.step().await {
-            Step::Busy => BATCH_PAUSE,
+        let (step, clock) = (self.step().await, &self.context.clock);
+        match step {
+            Step::Busy => clock.sleep(BATCH_PAUSE).await,
             Step::Until(due) => {
-                let wait = due.saturating_sub(self.context.clock.monotonic());
-                wait.clamp(BATCH_PAUSE, IDLE_PAUSE)
+                let wait = due.saturating_sub(clock.monotonic());
+                clock.sleep(wait.clamp(BATCH_PAUSE, IDLE_PAUSE)).await;
             }
-            Step::Idle => IDLE_PAUSE,
-        };
-        self.context.clock.sleep(pause).await;
+            Step::Idle => clock.tick(IDLE_PAUSE).await,
+        }
     }
 
     /// Delivers one batch to each reachable target. Moves the hints of targets that have left the cluster to the

@@ -49,7 +49,7 @@ impl Notifications {
     /// Detects lost peers and changed owners, as long as the node runs.
     pub async fn run(self: Arc<Self>) {
         loop {
-            self.context.clock.sleep(TICK).await;
+            self.context.clock.tick(TICK).await;
             let state = &mut *self.state();
             self.check_peers(state);
             self.check_watches(state);

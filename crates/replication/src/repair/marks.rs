@@ -129,7 +129,7 @@ impl Marks {
         }
         let (mut next_round, mut was_at_limit) = (Monotonic::ZERO, false);
         loop {
-            clock.sleep(TICK).await;
+            clock.tick(TICK).await;
             self.note_evictions();
             let pressure = store.pressure();
             if (pressure >= Pressure::High || clock.monotonic() >= next_round)

@@ -118,7 +118,7 @@ impl Repair {
             tokio::select! {
                 biased;
                 () = self.context.map.to_repair.marked.notified() => {}
-                () = self.context.clock.sleep(TICK) => {}
+                () = self.context.clock.tick(TICK) => {}
             }
             self.run_once().await;
             // A recovering node does not know the other members yet.

@@ -25,7 +25,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_util::io::poll_read_buf;
 
 use crate::{
-    clock::{BoxFuture, Clock},
+    clock::{BoxFuture, Clock, until_tick},
     security::PeerSecurity,
     transport::{MESSAGE_BYTES_MAX, dial::LinkConnection, peer_link::Outgoing, wire::expected},
     wal::Logged,
@@ -35,8 +35,9 @@ use crate::{
 pub const PREAMBLE: [u8; 8] = *b"SCFRAME1";
 /// Keepalive interval. A side that has sent nothing for this long sends an empty frame.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// A connection is closed after this many consecutive keepalive intervals without data from the other side.
-const SILENT_INTERVALS_MAX: u32 = 2;
+/// A connection is closed after this long without data from the other side: two keepalive intervals, each of which is
+/// shorter by the lateness of the previous timer.
+const SILENCE_MAX: Duration = Duration::from_millis(1900);
 /// Size of the length in front of a message, in bytes.
 const LENGTH_BYTES: usize = 4;
 /// If the write buffer reaches this size in bytes, further batches stay in the queue of the link, which is bounded.
@@ -229,19 +230,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for FramedReplies<S> {
 }
 
 /// Keepalive of a connection: sends empty frames, and detects that the other side is silent.
+///
+/// Intervals end at full seconds of the wall clock, so that a node handles the keepalives of all its links together.
 pub struct Keepalive {
     clock: Arc<dyn Clock>,
     next: BoxFuture<()>,
-    /// Consecutive intervals without data from the other side.
-    silent_intervals: u32,
+    /// The planned length of the present interval. It excludes pauses of this process, in which it cannot receive.
+    interval: Duration,
+    /// The total length of the consecutive intervals without data from the other side.
+    silence: Duration,
 }
 
 impl Keepalive {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
+        let interval = until_tick(clock.wall_millis(), KEEPALIVE_INTERVAL);
         Self {
-            next: clock.sleep(KEEPALIVE_INTERVAL),
+            next: clock.sleep(interval),
             clock,
-            silent_intervals: 0,
+            interval,
+            silence: Duration::ZERO,
         }
     }
 
@@ -253,18 +260,19 @@ impl Keepalive {
         frames: &mut Frames<S>,
     ) -> Poll<io::Result<()>> {
         ready!(self.next.as_mut().poll(context));
-        self.next = self.clock.sleep(KEEPALIVE_INTERVAL);
         let (has_received, has_sent) = (frames.has_received, frames.has_sent);
         (frames.has_received, frames.has_sent) = (false, false);
         if !has_sent {
             frames.outgoing.put_u32(0);
         }
-        self.silent_intervals = if has_received {
-            0
+        self.silence = if has_received {
+            Duration::ZERO
         } else {
-            self.silent_intervals + 1
+            self.silence + self.interval
         };
-        if self.silent_intervals >= SILENT_INTERVALS_MAX {
+        self.interval = until_tick(self.clock.wall_millis(), KEEPALIVE_INTERVAL);
+        self.next = self.clock.sleep(self.interval);
+        if self.silence >= SILENCE_MAX {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         Poll::Ready(Ok(()))

@@ -92,7 +92,7 @@ impl Shared {
     pub(super) async fn watch_syncs(self: Arc<Self>) {
         let writer = &self.writer;
         loop {
-            writer.clock.sleep(TICK).await;
+            writer.clock.tick(TICK).await;
             let now = writer.clock.monotonic();
             let is_synced = writer.synced.load(SeqCst) >= writer.buffer.appended();
             let unsynced = match is_synced || self.is_recovering.load(SeqCst) {

@@ -13,8 +13,13 @@
 //!
 //! The allowance rises slowly: each step adds a fraction of the memory that is left below the watermark.
 
+use std::time::Duration;
+
 /// Time between readings of resident memory.
-pub const INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
+pub const INTERVAL: Duration = Duration::from_millis(20);
+/// The same while resident memory is more than `AMPLE_BYTES` below the limit.
+const AMPLE_INTERVAL: Duration = Duration::from_millis(100);
+const AMPLE_BYTES: u64 = 512 << 20;
 
 /// The node guarantees that resident memory stays below this bound: `limit + limit / BOUND_SHARE + BOUND_BYTES`.
 const BOUND_BYTES: u64 = 64 << 20;
@@ -111,6 +116,15 @@ impl MemoryGuard {
     /// allowance would free nothing, and writes would still be rejected after clients have deleted entries.
     pub fn keep(&mut self, used: u64) {
         self.allowed = self.allowed.max(used.min(self.limit));
+    }
+
+    /// The time between the reading `resident` and the next one.
+    pub const fn interval(&self, resident: u64) -> Duration {
+        if self.limit.saturating_sub(resident) > AMPLE_BYTES && !self.is_lowered() {
+            AMPLE_INTERVAL
+        } else {
+            INTERVAL
+        }
     }
 
     /// Whether the allowance is below the limit.
