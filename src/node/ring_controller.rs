@@ -45,7 +45,7 @@ use crate::{
         zone::{ZoneId, ZonedMember},
     },
     slot_copy::{
-        pull::{Pull, PullPlan},
+        pull::{Pull, PullPlan, PullProgress},
         slots::Slots,
     },
     telemetry::StartOutcome,
@@ -124,6 +124,7 @@ pub(super) struct RingController {
     receivers: StateReceivers,
     push_pulls: PushPulls,
     pull: PullState,
+    pull_progress: PullProgress,
     /// When the node noticed that all members of the ring have lost their data.
     void_since: Option<Monotonic>,
     /// Time of the last push-pulls that `sync_choice` started.
@@ -139,10 +140,12 @@ pub(super) struct RingController {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum PullState {
     NotStarted,
-    /// The pull with the number `attempt` is running. It was planned from the ring with `ring_hash`.
+    /// The pull with the number `attempt` is running. It was planned from the ring with `ring_hash` and this number of
+    /// `members`.
     Running {
         attempt: u64,
         ring_hash: u64,
+        members: usize,
     },
     /// The pull that was planned from the ring with `ring_hash` is complete.
     Done {
@@ -204,6 +207,7 @@ impl RingController {
             receivers,
             push_pulls,
             pull: PullState::NotStarted,
+            pull_progress: PullProgress::default(),
             void_since: None,
             choice_synced: Monotonic::default(),
             pull_superseded: CancellationToken::new(),
@@ -441,6 +445,7 @@ impl RingController {
                 if self.roster.is_member(self.own)
                     || !self.former_boots.is_empty()
                     || self.pull.is_done_for(&ring)
+                    || self.follows_joiner(&ring)
                     || is_short(&ring, view) =>
             {
                 // Slots that the bulk pull has not copied yet are copied after the node has entered the ring.
@@ -460,12 +465,21 @@ impl RingController {
                     self.pull = PullState::Running {
                         attempt: *attempt,
                         ring_hash: ring.hash(),
+                        members: ring.members().len(),
                     };
                     self.start_pull(&ring, *attempt);
                 }
                 PullState::NotStarted | PullState::Running { .. } | PullState::Done { .. } => {}
             },
         }
+    }
+
+    /// Whether another node has entered the ring while this one has copied most of its data. Both then enter together, so
+    /// that many joins cause one reconfiguration. Otherwise this node would lose its copies of the slots that the other one
+    /// takes, and begin again.
+    fn follows_joiner(&self, ring: &Ring) -> bool {
+        matches!(self.pull, PullState::Running { members, .. } if ring.members().len() > members)
+            && self.pull_progress.is_past_half()
     }
 
     /// Counts the slots that would be lost if this node entered the ring without the data of its earlier boot id. Its
@@ -503,6 +517,7 @@ impl RingController {
         tracing::info!(sources, "joining: copying this node's slots");
         let rng = self.parts.pull_rng.fork();
         let pull = Pull::new(self.context.clone(), self.parts.bytes_per_second_max, rng);
+        self.pull_progress = pull.progress.clone();
         let (root, done) = (ring.root(), self.pulled_tx.clone());
         let superseded = self.pull_superseded.clone();
         let task = async move {
@@ -524,6 +539,7 @@ impl RingController {
             PullState::Running {
                 attempt: running,
                 ring_hash,
+                ..
             } if running == attempt => {
                 self.pull = PullState::Done { ring_hash };
             }

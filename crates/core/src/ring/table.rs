@@ -43,7 +43,7 @@ mod successors;
 
 pub use availability::Availability;
 pub use moves::Move;
-pub use questions::{EXCHANGE_SLOTS_MAX, Question, Reply, SlotStatus};
+pub use questions::{EXCHANGE_SLOTS_MAX, Question, QuestionBatch, Reply, SlotStatus};
 pub use saved::SavedSlot;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -432,6 +432,10 @@ impl SlotTable {
     /// Whether all slots are settled, so that there is nothing to ask peers.
     pub fn is_settled(&self) -> bool {
         self.unsettled.is_empty() && self.rechecks.is_empty()
+    }
+
+    pub const fn has_ring(&self) -> bool {
+        self.ring.is_some()
     }
 
     pub fn are_moving(&self) -> bool {

@@ -14,7 +14,7 @@ use crate::{
     key::{Key, Slot},
     ring::RingMember,
     slot_copy::{
-        copier::{COPY_SLOTS_MAX, CopyError, HELD_RECORDS_MAX, SlotCopy, begin_span},
+        copier::{COPY_SLOTS_MAX, CopyError, SlotCopy, begin_span},
         polling::with_timeout,
     },
     slot_set::SlotSet,
@@ -58,8 +58,7 @@ impl Copier {
         let mut is_complete = true;
         for some in slots.chunks(COPY_SLOTS_MAX) {
             let mut span = begin_span(&self.context, "slot.repair", peer, some.len());
-            let copied = self.copy(peer, some.iter().copied().collect(), roots, refused);
-            let copied = copied.await;
+            let copied = self.copy(peer, some, roots, refused).await;
             traces::end(&mut span, [], copied.as_ref().err().map(CopyError::word));
             if let Err(error) = copied {
                 tracing::debug!(peer = %peer.node_id, %error, "could not copy differing slots");
@@ -72,23 +71,13 @@ impl Copier {
     async fn copy(
         &mut self,
         peer: RingMember,
-        slots: SlotSet,
+        mut slots: &[Slot],
         roots: &BTreeMap<Slot, u64>,
         refused: &mut SlotSet,
     ) -> Result<(), CopyError> {
-        let mut pending = vec![slots];
-        while let Some(slots) = pending.pop() {
-            let held = self.context.store.held(&slots, HELD_RECORDS_MAX);
-            if held.is_none() && slots.len() > 1 {
-                // A request lists the hashes of the records that this node has, so that the peer does not send them.
-                // These slots have too many records for one list, so each half of the slots is copied separately.
-                let half = slots.len() / 2;
-                pending.push(slots.iter().skip(half).collect());
-                pending.push(slots.iter().take(half).collect());
-                continue;
-            }
-            let copy = SlotCopy::new(peer, slots.clone(), held);
-            self.copy_few(copy, &slots, roots, refused).await?;
+        while let Some(copy) = SlotCopy::next(peer, &mut slots, &self.context.store) {
+            let some = copy.slots().clone();
+            self.copy_few(copy, &some, roots, refused).await?;
         }
         Ok(())
     }

@@ -32,8 +32,11 @@ use crate::{
 /// Maximum number of slots in one copy.
 pub(crate) const COPY_SLOTS_MAX: usize = 256;
 /// Maximum number of record hashes in a page request. The hashes tell the source which records this node already has.
-/// If this node has more records in the requested slots, it sends no hashes, and the source sends all of its records.
-pub(crate) const HELD_RECORDS_MAX: usize = 65_536;
+/// If this node has more records in a single slot, it sends no hashes, and the source sends all records of that slot.
+const HELD_RECORDS_MAX: usize = 65_536;
+/// A copy ends with the slot that brings its hashes to this number. Both nodes visit these records in one step, which
+/// delays the requests of their threads.
+const HELD_RECORDS_USUAL: usize = 8192;
 /// Maximum size of the keys and values in one page. Reading a page of this size on the source takes one or two
 /// milliseconds, and so does merging it on this node. Other requests on the same thread wait meanwhile.
 const PAGE_BYTES_MAX: usize = 256 * 1024;
@@ -69,19 +72,38 @@ pub(crate) struct CopiedPage {
 }
 
 impl SlotCopy {
-    /// Begins a copy. `held` has the hashes of this node's records in these slots, or is `None` if there are more than
-    /// [`HELD_RECORDS_MAX`] records.
-    pub(crate) fn new(source: RingMember, slots: SlotSet, held: Option<Inventory>) -> Self {
-        Self {
+    /// Begins a copy of as many of the first slots of `rest` as fit into one, and removes them from `rest`. `None` if no slot
+    /// is left.
+    pub(crate) fn next(source: RingMember, rest: &mut &[Slot], store: &Store) -> Option<Self> {
+        let (mut slots, mut terms) = (SlotSet::new(), Vec::new());
+        while let Some((slot, later)) = rest.split_first()
+            && slots.len() < COPY_SLOTS_MAX
+            && terms.len() < HELD_RECORDS_USUAL
+        {
+            let room = HELD_RECORDS_MAX - terms.len();
+            match store.held(&SlotSet::from_iter([*slot]), room) {
+                Some(held) => terms.extend(held.terms()),
+                None if terms.is_empty() => {}
+                None => break,
+            }
+            slots.insert(*slot);
+            *rest = later;
+        }
+        (!slots.is_empty()).then(|| Self {
             source,
             slots,
-            held: held.unwrap_or_default(),
+            held: Inventory::of_terms(terms),
             cursor: Some(0),
             asked: None,
             remnants: Remnants::default(),
             with_risen_mark: SlotSet::new(),
             is_second_pass: false,
-        }
+        })
+    }
+
+    /// The slots of the present pass.
+    pub(crate) const fn slots(&self) -> &SlotSet {
+        &self.slots
     }
 
     /// Whether all pages have been merged.

@@ -3,7 +3,7 @@
 //! request because it is in another configuration of the slot, [`SlotPoller::follow_stale`] asks about this slot
 //! without waiting for the next round.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 
@@ -16,7 +16,6 @@ use crate::{
         RingMember,
         table::{Question, Reply},
     },
-    slot_set::SlotSet,
     transport::{CallError, LinkState},
 };
 
@@ -26,6 +25,9 @@ pub(super) const ROUND_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Each question in a round adds this much to the pause after the round. This is several times the CPU time that a
 /// question costs the two nodes, so polling uses only a small share of the CPU.
 const QUESTION_PAUSE: Duration = Duration::from_micros(10);
+/// For the same reason, the pause after a round is at least this long for each call, up to `CALLS_PAUSE_MAX`.
+const CALL_PAUSE: Duration = Duration::from_millis(2);
+const CALLS_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long a peer may take to reply. After that, the call fails.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -41,11 +43,19 @@ pub struct SlotPoller {
 pub(super) struct PollResult {
     pub(super) copies: Copies,
     pub(super) has_replies: bool,
-    pub(super) questions: u32,
+    questions: u32,
+    calls: u32,
+}
+
+impl PollResult {
+    /// The shortest pause before the next round.
+    pub(super) fn pause(&self) -> Duration {
+        pause_after(self.questions).max((CALL_PAUSE * self.calls).min(CALLS_PAUSE_MAX))
+    }
 }
 
 /// The pause after a round with this number of questions.
-pub(super) fn pause_after(questions: u32) -> Duration {
+fn pause_after(questions: u32) -> Duration {
     (QUESTION_PAUSE * questions).clamp(ROUND_PAUSE_MIN, ROUND_PAUSE_MAX)
 }
 
@@ -65,12 +75,12 @@ impl SlotPoller {
                 table.changes()
             };
             loop {
-                let rechecks = self.slots.table().rechecks();
-                if rechecks.is_empty() {
+                let batch = self.slots.table().recheck_questions(&peers);
+                if batch.slots.is_empty() {
                     break;
                 }
-                self.query_slots(&rechecks, &mut peers, &mut result).await;
-                self.slots.table().finish_rechecks(&rechecks);
+                self.ask_all(batch.questions, &mut peers, &mut result).await;
+                self.slots.table().finish_rechecks(&batch.slots);
             }
             if self.slots.table().changes() != before {
                 self.slots.has_news.notify_one();
@@ -87,11 +97,11 @@ impl SlotPoller {
     pub(super) async fn query_all(&self, mut peers: Vec<RingMember>) -> PollResult {
         let (mut result, mut from) = (PollResult::default(), Slot(0));
         loop {
-            let open = self.slots.table().open_slots(from);
-            let Some(last) = open.iter().last() else {
+            let batch = self.slots.table().round_questions(from, &peers);
+            let Some(last) = batch.slots.iter().last() else {
                 return result;
             };
-            self.query_slots(&open, &mut peers, &mut result).await;
+            self.ask_all(batch.questions, &mut peers, &mut result).await;
             match last.0.checked_add(1) {
                 Some(next) if !peers.is_empty() => from = Slot(next),
                 Some(_) | None => return result,
@@ -99,19 +109,16 @@ impl SlotPoller {
         }
     }
 
-    /// Asks all peers about some slots, and applies the replies. Removes peers that do not reply from `peers`.
-    async fn query_slots(
+    /// Sends each peer its questions, and applies the replies. Removes peers that do not reply from `peers`.
+    async fn ask_all(
         &self,
-        open: &SlotSet,
+        asks: BTreeMap<RingMember, Vec<Question>>,
         peers: &mut Vec<RingMember>,
         result: &mut PollResult,
     ) {
-        let asks: Vec<_> = peers
-            .iter()
-            .map(|peer| (*peer, self.slots.table().questions(*peer, open)))
-            .collect();
-        let questions: usize = asks.iter().map(|(_, questions)| questions.len()).sum();
+        let questions: usize = asks.values().map(Vec::len).sum();
         result.questions += u32::try_from(questions).unwrap_or(u32::MAX);
+        result.calls += u32::try_from(asks.len()).unwrap_or(u32::MAX);
         let asks = asks.into_iter();
         let asked = join_all(asks.map(|(peer, questions)| self.ask(peer, questions))).await;
         // A peer that did not reply is not asked again in this round, because another timeout would only delay the
@@ -148,9 +155,6 @@ impl SlotPoller {
         peer: RingMember,
         questions: Vec<Question>,
     ) -> (RingMember, Option<Vec<Reply>>) {
-        if questions.is_empty() {
-            return (peer, Some(Vec::new()));
-        }
         match self.exchange(peer, questions).await {
             Ok(replies) => (peer, Some(replies)),
             Err(error) => {

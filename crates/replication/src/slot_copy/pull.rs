@@ -5,7 +5,14 @@
 //! Failed pages are requested again after growing pauses of up to [`RETRY_PAUSE_MAX`]. Records whose timestamps are too
 //! far ahead of the local clock are merged when the clock has caught up.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use rand::rngs::StdRng;
 
@@ -16,7 +23,7 @@ use crate::{
     key::Slot,
     replica::RefusedRecord,
     ring::{Ring, RingMember, zone::ZonedMember},
-    slot_copy::copier::{COPY_SLOTS_MAX, HELD_RECORDS_MAX, SlotCopy},
+    slot_copy::copier::SlotCopy,
     slot_set::SlotSet,
     telemetry::RetryReason,
 };
@@ -66,7 +73,18 @@ impl PullPlan {
     }
 }
 
+/// Whether a pull has completed half of its plan. It then has most records, because each slot has several sources.
+#[derive(Clone, Default, Debug)]
+pub struct PullProgress(Arc<AtomicBool>);
+
+impl PullProgress {
+    pub fn is_past_half(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
 pub struct Pull {
+    pub progress: PullProgress,
     context: NodeContext,
     rng: StdRng,
     limiter: RateLimiter,
@@ -76,6 +94,7 @@ impl Pull {
     /// Copies at most `bytes_per_second_max` bytes of keys and values per second.
     pub fn new(context: NodeContext, bytes_per_second_max: u64, rng: StdRng) -> Self {
         Self {
+            progress: PullProgress::default(),
             limiter: RateLimiter::new(bytes_per_second_max, context.budget.clone()),
             context,
             rng,
@@ -94,24 +113,25 @@ impl Pull {
         }
         let mut records = 0;
         let until = self.context.clock.monotonic() + SOURCES_WAIT;
+        let planned: usize = plan.sources.values().map(SlotSet::len).sum();
+        let mut copied = 0;
         for (source, slots) in plan.sources {
             let slots: Vec<Slot> = slots.iter().collect();
-            for some in slots.chunks(COPY_SLOTS_MAX) {
+            let mut rest = slots.as_slice();
+            while let Some(copy) = SlotCopy::next(source, &mut rest, &self.context.store) {
                 if !self.wait_for(source, until).await {
                     tracing::info!(source = %source.node_id, "skipping a source of the bulk pull that is not present");
                     break;
                 }
-                records += self
-                    .pull_from(source, some.iter().copied().collect(), root)
-                    .await;
+                copied += copy.slots().len();
+                records += self.pull_from(source, copy, root).await;
+                (self.progress.0).store(2 * copied >= planned, Ordering::Relaxed);
             }
         }
         records
     }
 
-    async fn pull_from(&mut self, source: RingMember, slots: SlotSet, root: u64) -> u64 {
-        let held = self.context.store.held(&slots, HELD_RECORDS_MAX);
-        let mut copy = SlotCopy::new(source, slots, held);
+    async fn pull_from(&mut self, source: RingMember, mut copy: SlotCopy, root: u64) -> u64 {
         let (mut records, mut backoff) = (0, Backoff::new(RETRY_PAUSE_MAX));
         while !copy.is_complete() {
             if !self.is_present(source) {

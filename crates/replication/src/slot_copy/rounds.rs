@@ -19,8 +19,8 @@ use std::{collections::BTreeMap, time::Duration};
 use rand::rngs::StdRng;
 
 use super::{
-    copier::{COPY_SLOTS_MAX, CopiedPage, CopyError, HELD_RECORDS_MAX, SlotCopy, begin_span},
-    polling::{ROUND_PAUSE_MAX, ROUND_PAUSE_MIN, SlotPoller, pause_after, with_timeout},
+    copier::{COPY_SLOTS_MAX, CopiedPage, CopyError, SlotCopy, begin_span},
+    polling::{ROUND_PAUSE_MAX, ROUND_PAUSE_MIN, SlotPoller, with_timeout},
     slots::{Copies, status},
 };
 use crate::{
@@ -63,8 +63,8 @@ struct Outcome {
     /// Whether some slots were not copied, because the round's time limit for copying (see `ROUND_COPY_TIME`) was
     /// reached, or a request began to wait for another slot.
     is_cut_short: bool,
-    /// Number of questions that the round sent. Each asks one peer about one slot.
-    questions: u32,
+    /// The shortest pause that the round's questions require.
+    pause: Duration,
 }
 
 /// Slots that are copied from one source together.
@@ -105,7 +105,7 @@ impl SlotHandoff {
             let least = if outcome.failures > 0 {
                 pause
             } else {
-                pause_after(outcome.questions)
+                outcome.pause.max(ROUND_PAUSE_MIN)
             };
             self.context.clock.sleep(least).await;
             if outcome.is_cut_short {
@@ -125,7 +125,8 @@ impl SlotHandoff {
         let peers = self.poller.peers();
         {
             let mut table = self.poller.slots.table();
-            if table.is_settled() {
+            // While a cluster forms, no node has a ring, and none knows a slot.
+            if table.is_settled() || !table.has_ring() {
                 return Outcome::default();
             }
             table.begin_round();
@@ -137,22 +138,19 @@ impl SlotHandoff {
         let began = self.context.clock.monotonic();
         let polled = self.poller.query_all(peers).await;
         let asked_for = self.context.clock.monotonic().saturating_sub(began);
-        let questions = polled.questions;
+        let pause = polled.pause();
         if !polled.has_replies {
             // The only owner of a slot needs no reply.
             self.decide_slots();
             return Outcome {
-                questions,
+                pause,
                 ..Outcome::default()
             };
         }
         let copy_time = ROUND_COPY_TIME.max(asked_for * ROUND_COPY_TIMES);
         let outcome = self.copy_some(polled.copies, copy_time).await;
         self.decide_slots();
-        Outcome {
-            questions,
-            ..outcome
-        }
+        Outcome { pause, ..outcome }
     }
 
     /// Recovers the slots whose owners have ended, or declares them lost.
@@ -217,31 +215,31 @@ impl SlotHandoff {
             slots,
             is_awaited,
         } = batch;
-        let set: SlotSet = {
+        let wanting: Vec<Slot> = {
             // Slots in which this node has become full meanwhile, with the data of another source, need no copy.
             let table = self.poller.slots.table();
             let wanting = slots.keys().copied();
             wanting.filter(|slot| table.is_wanting(*slot)).collect()
         };
-        if set.is_empty() {
-            return Ok(());
-        }
-        let held = self.context.store.held(&set, HELD_RECORDS_MAX);
-        let mut copy = SlotCopy::new(source, set.clone(), held);
-        while !copy.is_complete() {
-            let page = self.next_page(&mut copy, &slots).await?;
-            copy.catch_up_with_marks(&self.context.store);
-            let metrics = &self.context.metrics;
-            metrics.slot_pages.inc();
-            metrics.slot_records.inc_by(page.records);
-            metrics.slot_bytes.inc_by(page.bytes);
-            self.check_drift(page.merged.refused.len())?;
-            if !is_awaited && self.is_interrupted_in_pause(page.pause).await {
-                return Ok(());
+        let mut rest = wanting.as_slice();
+        while let Some(mut copy) = SlotCopy::next(source, &mut rest, &self.context.store) {
+            let set = copy.slots().clone();
+            while !copy.is_complete() {
+                let page = self.next_page(&mut copy, &slots).await?;
+                copy.catch_up_with_marks(&self.context.store);
+                let metrics = &self.context.metrics;
+                metrics.slot_pages.inc();
+                metrics.slot_records.inc_by(page.records);
+                metrics.slot_bytes.inc_by(page.bytes);
+                self.check_drift(page.merged.refused.len())?;
+                if !is_awaited && self.is_interrupted_in_pause(page.pause).await {
+                    return Ok(());
+                }
             }
+            self.check_drift(copy.finish(&self.context, roots(&slots)))?;
+            self.count(source, &set, &slots).await?;
         }
-        self.check_drift(copy.finish(&self.context, roots(&slots)))?;
-        self.count(source, &set, &slots).await
+        Ok(())
     }
 
     /// Fails the copy unless `records` is 0. It is the number of copied records whose timestamps are too far ahead of

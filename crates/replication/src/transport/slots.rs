@@ -6,6 +6,7 @@
 
 use std::{collections::HashMap, hash::Hash};
 
+use foldhash::fast::FixedState;
 use shard_cache_membership::identity::{BootId, NodeId};
 use shard_cache_proto::peer;
 
@@ -22,14 +23,14 @@ use crate::{
 
 /// Collects the distinct values of a message during encoding, and assigns each a position. Positions start at 1.
 pub(super) struct Distinct<T> {
-    positions: HashMap<T, u32>,
+    positions: HashMap<T, u32, FixedState>,
     pub(super) values: Vec<T>,
 }
 
 impl<T: Clone + Eq + Hash> Distinct<T> {
     pub(super) fn new() -> Self {
         Self {
-            positions: HashMap::new(),
+            positions: HashMap::default(),
             values: Vec::new(),
         }
     }

@@ -11,7 +11,10 @@ use std::collections::{BTreeSet, HashMap};
 use shard_cache_membership::identity::NodeId;
 
 use super::{Cell, SlotTable};
-use crate::ring::{RingMember, slot::Quorums, slot::SlotState};
+use crate::{
+    ring::{RingMember, slot::Quorums, slot::SlotState},
+    slot_set::SlotSet,
+};
 
 /// Number of slots without a quorum, and what they wait for.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -47,17 +50,18 @@ impl SlotTable {
     /// node.
     pub fn availability(&self, reached: &BTreeSet<RingMember>) -> Availability {
         let members = self.ring.as_ref().map_or(&[][..], |ring| ring.members());
-        if self.unsettled.is_empty() && members.iter().all(|member| reached.contains(member)) {
-            // All slots have the owners that the ring wants, and all of them are full.
-            return Availability {
-                known: self.cells.len(),
-                ..Availability::default()
-            };
-        }
         let mut availability = Availability::default();
+        // A settled slot has the owners that the ring wants, and all of them are full.
+        let doubtful = if members.iter().all(|member| reached.contains(member)) {
+            availability.known = self.cells.len() - self.unsettled.len();
+            &self.unsettled
+        } else {
+            &SlotSet::all(self.slots())
+        };
         // The result is the same for all settled slots with equal owners.
         let mut settled: HashMap<u64, Missing> = HashMap::new();
-        for (slot, cell) in (0u16..).map(crate::key::Slot).zip(&self.cells) {
+        for slot in doubtful.iter() {
+            let cell = &self.cells[slot.index()];
             let Some(state) = &cell.state else { continue };
             availability.known += 1;
             let missing = if self.unsettled.contains(slot) {

@@ -3,6 +3,8 @@
 //! many slots. The comment of `ring::table` defines *full*, *settled* and *root*. A *pull* is a question of an owner
 //! that has to copy the slot. Its reply includes a digest of the slot's data, which is copied separately.
 
+use std::collections::BTreeMap;
+
 use shard_cache_membership::identity::BootId;
 
 use super::SlotTable;
@@ -17,6 +19,9 @@ use crate::{
 
 /// Maximum number of slots in one request to a peer. Further slots follow in the next request.
 pub const EXCHANGE_SLOTS_MAX: usize = 512;
+/// A [`QuestionBatch`] ends with the slot that brings it to this many questions. The node applies the replies in one step,
+/// which delays the requests of its thread.
+const BATCH_QUESTIONS_MAX: usize = 4096;
 /// Limits the backoff for a slot whose state does not change. A node asks about the slot in every second round, then in
 /// every fourth, and so on, up to an interval of 2^`INTERVAL_LOG2_MAX` rounds.
 const INTERVAL_LOG2_MAX: u8 = 3;
@@ -24,6 +29,10 @@ const INTERVAL_LOG2_MAX: u8 = 3;
 /// The value of `idle_rounds` for which [`is_due`] returns `true` in every fourth round. In these rounds, a node sends
 /// the pulls of a slot to all peers, and not only to the slot's current and former owners.
 const ALL_PEERS_IDLE_ROUNDS: u8 = 3;
+
+/// If a slot is still unknown after this many rounds with questions about it, a node asks all peers, and not only the
+/// owners that its ring names.
+const UNKNOWN_ROUNDS_MAX: u8 = 2;
 
 /// The state of a slot on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,6 +52,14 @@ pub struct Question {
     /// Whether a client request waits for the slot. If the peer still has to copy this slot, it copies it before other
     /// slots.
     pub is_awaited: bool,
+}
+
+/// All questions about some slots, with one request for each peer.
+#[derive(Default, Debug)]
+pub struct QuestionBatch {
+    pub slots: SlotSet,
+    /// At most [`EXCHANGE_SLOTS_MAX`] for each peer.
+    pub questions: BTreeMap<RingMember, Vec<Question>>,
 }
 
 /// The reply to a [`Question`].
@@ -92,26 +109,69 @@ impl SlotTable {
         self.cells.iter_mut().for_each(|cell| cell.idle_rounds = 0);
     }
 
-    /// Slots to ask peers about at once, outside the rounds, because requests wait for them; at most
-    /// [`EXCHANGE_SLOTS_MAX`].
-    pub fn rechecks(&self) -> SlotSet {
-        self.rechecks.iter().take(EXCHANGE_SLOTS_MAX).collect()
+    /// The next questions to send at once, outside the rounds, because requests wait for their slots.
+    pub fn recheck_questions(&self, peers: &[RingMember]) -> QuestionBatch {
+        self.batch(self.rechecks.iter(), peers)
     }
 
-    /// The next slots to ask about in this round, starting at `from`; at most [`EXCHANGE_SLOTS_MAX`].
-    pub fn open_slots(&self, from: Slot) -> SlotSet {
-        let is_due = |slot: &Slot| is_due(self.round, *slot, self.cells[slot.index()].idle_rounds);
-        let rechecks = self.rechecks.iter_from(from).take(EXCHANGE_SLOTS_MAX);
-        let unsettled = self.unsettled.iter_from(from).filter(is_due);
+    /// The next questions of this round, starting at the slot `from`.
+    pub fn round_questions(&self, from: Slot, peers: &[RingMember]) -> QuestionBatch {
+        let is_due = |slot: Slot| is_due(self.round, slot, self.cells[slot.index()].idle_rounds);
         // Includes `rechecks`, to which `observe` adds a slot if a peer reports a higher root. If that slot is settled
         // here and no request accesses it, this node would otherwise never ask about it and follow that root.
-        let open: SlotSet = rechecks.chain(unsettled.take(EXCHANGE_SLOTS_MAX)).collect();
-        open.iter().take(EXCHANGE_SLOTS_MAX).collect()
+        let is_open = |slot: &Slot| {
+            self.rechecks.contains(*slot) || (self.unsettled.contains(*slot) && is_due(*slot))
+        };
+        self.batch((from.0..self.slots()).map(Slot).filter(is_open), peers)
     }
 
-    pub fn questions(&self, peer: RingMember, slots: &SlotSet) -> Vec<Question> {
-        let questions = slots.iter().map(|slot| self.question(peer, slot));
-        questions.flatten().collect()
+    /// The questions about as many of these slots as fit into a batch.
+    fn batch(&self, slots: impl Iterator<Item = Slot>, peers: &[RingMember]) -> QuestionBatch {
+        let mut batch = QuestionBatch {
+            slots: SlotSet::new(),
+            questions: peers.iter().map(|peer| (*peer, Vec::new())).collect(),
+        };
+        let (mut total, mut longest, mut owners) = (0, 0, Vec::new());
+        for slot in slots {
+            owners.clear();
+            self.sufficient_peers(slot, &mut owners);
+            let lacks_source = || {
+                self.is_unknown(slot) && !owners.iter().any(|it| batch.questions.contains_key(it))
+            };
+            let asked = match owners.is_empty() || lacks_source() {
+                true => peers,
+                false => &owners,
+            };
+            for peer in asked {
+                if let Some(questions) = batch.questions.get_mut(peer)
+                    && let Some(question) = self.question(*peer, slot)
+                {
+                    questions.push(question);
+                    (total, longest) = (total + 1, longest.max(questions.len()));
+                }
+            }
+            batch.slots.insert(slot);
+            if total >= BATCH_QUESTIONS_MAX || longest >= EXCHANGE_SLOTS_MAX {
+                break;
+            }
+        }
+        batch.questions.retain(|_, questions| !questions.is_empty());
+        batch
+    }
+
+    /// Adds the slot's owners to `owners`, unless other peers may have to be asked as well.
+    fn sufficient_peers(&self, slot: Slot, owners: &mut Vec<RingMember>) {
+        if self.rechecks.contains(slot) || self.is_wanting(slot) {
+            return;
+        }
+        let cell = &self.cells[slot.index()];
+        match (&cell.state, &self.ring) {
+            (Some(state), _) => owners.extend(state.configuration().owners()),
+            (None, Some(ring)) if cell.idle_rounds <= UNKNOWN_ROUNDS_MAX => {
+                owners.extend(ring.owners(slot).iter());
+            }
+            (None, _) => {}
+        }
     }
 
     fn question(&self, peer: RingMember, slot: Slot) -> Option<Question> {

@@ -83,3 +83,17 @@ async fn a_failed_page_is_requested_again_after_growing_pauses() {
     );
     assert!(world.peers.holds(OWN, "a"));
 }
+
+#[tokio::test]
+async fn a_record_is_sent_once_although_both_sources_have_many() {
+    const RECORDS: u64 = 70_000;
+    let world = TestCluster::default();
+    let value = record(Duration::ZERO);
+    for number in 0..RECORDS {
+        for source in [PEER, OTHER] {
+            let store = world.peers.store(source);
+            store.merge(&key(&number.to_string()), value.clone(), 0);
+        }
+    }
+    assert_eq!(pull(&world).await, RECORDS);
+}

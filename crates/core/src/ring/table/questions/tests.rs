@@ -26,7 +26,8 @@ fn table(own: u64) -> SlotTable {
 
 /// The questions that the node with this table sends to `peer` in the current round.
 fn questions(table: &SlotTable, peer: u64) -> Vec<Question> {
-    table.questions(member(peer), &table.open_slots(Slot(0)))
+    let mut batch = table.round_questions(Slot(0), &[member(peer)]);
+    batch.questions.remove(&member(peer)).unwrap_or_default()
 }
 
 fn asked(table: &mut SlotTable) -> usize {
@@ -137,10 +138,7 @@ fn a_settled_slot_that_a_peer_has_in_a_higher_root_is_asked_about() {
         table.note_full(slot, member(2));
     }
     table.begin_round();
-    assert!(
-        table.open_slots(Slot(0)).is_empty(),
-        "all slots are settled"
-    );
+    assert_eq!(questions(&table, 2), [], "all slots are settled");
     let held = table.state(Slot(5)).expect("it has one").configuration();
     let root = Root {
         generation: 1,
@@ -151,6 +149,73 @@ fn a_settled_slot_that_a_peer_has_in_a_higher_root_is_asked_about() {
         is_full: true,
     };
     table.observe(member(2), Slot(5), &status);
-    let open: Vec<Slot> = table.open_slots(Slot(0)).iter().collect();
+    let open: Vec<Slot> = questions(&table, 2).iter().map(|it| it.slot).collect();
     assert_eq!(open, [Slot(5)]);
+}
+
+/// The table of a node that joins a ring of `nodes` members and knows no slot yet, and these members.
+fn joiner(slots: u16, nodes: u64) -> (SlotTable, Vec<RingMember>) {
+    let mut table = SlotTable::new(slots, member(0), QUORUMS);
+    let ring = ring(slots, &Vec::from_iter(1..=nodes));
+    let members = ring.members().to_vec();
+    table.set_ring(ring);
+    (table, members)
+}
+
+/// All batches of the next round.
+fn round(table: &mut SlotTable, peers: &[RingMember]) -> Vec<QuestionBatch> {
+    table.begin_round();
+    let (mut batches, mut from) = (Vec::new(), Slot(0));
+    loop {
+        let batch = table.round_questions(from, peers);
+        let Some(last) = batch.slots.iter().last() else {
+            return batches;
+        };
+        from = Slot(last.0 + 1);
+        batches.push(batch);
+    }
+}
+
+/// For each slot with questions in the next round, the number of peers that get one.
+fn peers_per_slot(table: &mut SlotTable, peers: &[RingMember]) -> Vec<usize> {
+    let mut counts: BTreeMap<Slot, usize> = BTreeMap::new();
+    for batch in round(table, peers) {
+        for question in batch.questions.values().flatten() {
+            *counts.entry(question.slot).or_default() += 1;
+        }
+    }
+    counts.into_values().collect()
+}
+
+#[test]
+fn a_joining_node_asks_the_owners_first_and_all_peers_later() {
+    let (mut table, peers) = joiner(SLOTS, 10);
+    assert_eq!(peers_per_slot(&mut table, &peers), [3; SLOTS as usize]);
+    for _ in 0..16 {
+        round(&mut table, &peers);
+    }
+    let late = (0..8).flat_map(|_| peers_per_slot(&mut table, &peers));
+    assert_eq!(Vec::from_iter(late), [10; SLOTS as usize]);
+}
+
+#[test]
+fn a_joining_node_asks_other_peers_at_once_if_no_owner_is_reachable() {
+    let (mut table, _owners) = joiner(SLOTS, 10);
+    let others = [member(11), member(12), member(13)];
+    assert_eq!(peers_per_slot(&mut table, &others), [3; SLOTS as usize]);
+}
+
+#[test]
+fn batches_are_bounded_and_fill_the_requests_to_many_peers() {
+    for nodes in [3, 48] {
+        let (mut table, peers) = joiner(16_384, nodes);
+        let batches = round(&mut table, &peers);
+        let sizes = |batch: &QuestionBatch| Vec::from_iter(batch.questions.values().map(Vec::len));
+        let requests = Vec::from_iter(batches.iter().flat_map(sizes));
+        assert_eq!(requests.iter().sum::<usize>(), 3 * 16_384);
+        assert!(requests.iter().all(|it| *it <= EXCHANGE_SLOTS_MAX));
+        assert!(requests.len() <= 12 * 48, "{} requests", requests.len());
+        let total = |batch| sizes(batch).iter().sum::<usize>();
+        assert!(batches.iter().all(|it| total(it) < BATCH_QUESTIONS_MAX + 3));
+    }
 }
