@@ -160,7 +160,7 @@ struct NodeState {
 impl NodeState {
     fn new(slots: u16, tracer: Tracer) -> Self {
         let store = Arc::new(Store::new(Limits {
-            capacity_entries: 10_000,
+            capacity_entries: 100_000,
             memory_bytes: 1 << 26,
             tombstone_bytes: 1 << 20,
             tombstone_life_millis: 1 << 40,
@@ -484,6 +484,7 @@ impl PeerTransport for Peers {
 
     fn peer_health(&self, peer: NodeId, _now: Monotonic) -> PeerHealth {
         PeerHealth {
+            has_batch: false,
             reach: self.reach(peer),
             round_trip: Duration::ZERO,
             late_after: None,

@@ -235,6 +235,12 @@ impl SlotSnapshot {
         std::hint::black_box(roots.fold(0, u64::wrapping_add));
     }
 
+    /// Like [`prefetch`](Self::prefetch), and also prefetches the owners. In a large cluster, few slots share their list.
+    pub fn prefetch_owners(&self, slots: impl Iterator<Item = Slot>) {
+        let owners = slots.filter_map(|slot| self.configuration(slot)?.owners().first());
+        std::hint::black_box(owners.fold(0, |sum, owner| sum ^ owner.node_id.0));
+    }
+
     /// The slots in which this node has become a full owner since the snapshot `before`. Includes slots in which it was
     /// already full, but in a different configuration.
     pub fn newly_full<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = Slot> + 'a {

@@ -27,9 +27,12 @@ pub(super) struct Preference {
 /// copies for the other owners, to send them together with later operations.
 const PROMPT_COPIES_MIN: u8 = 2;
 
+/// The round-trip time of a peer counts this many times if an operation for it needs a message of its own.
+const MESSAGE_PENALTY: u32 = 4;
+
 impl Preference {
     /// Ranks the owners: the node `own` first, then owners with a working link (shortest round-trip time first), then
-    /// owners whose link has stalled, then unreachable ones.
+    /// owners whose link has stalled, then unreachable ones. Peers that get a message anyway have an advantage.
     ///
     /// A link has stalled if an operation is unanswered after `server.peer.stall_timeout`. `peer_health` returns the
     /// state of a peer.
@@ -52,7 +55,12 @@ impl Preference {
                 late_after[usize::from(position)] = peer_health.late_after;
                 // A peer without measurements has a round-trip time of zero, but must still rank behind this node.
                 let round_trip = peer_health.round_trip.max(Duration::from_micros(1));
-                (peer_health.reach, round_trip)
+                let penalty = if peer_health.has_batch {
+                    1
+                } else {
+                    MESSAGE_PENALTY
+                };
+                (peer_health.reach, round_trip.saturating_mul(penalty))
             };
             reachable += u8::from(rank.0 != LinkState::Down);
             ranked[usize::from(position)] = (rank.0, rank.1, position);

@@ -4,9 +4,8 @@
 //! answers, and a monitor calls [`Link::tick`]. Each operation has a *token*, a number that matches it to its answer.
 //!
 //! **Batching.** Whenever the writer is ready, it sends everything that is queued as one batch. Batches therefore grow
-//! with load, and a single operation is sent without delay. An operation is deferrable if no request is likely to need
-//! its answer. On a busy link, deferrable operations wait up to two milliseconds to share a batch with later
-//! operations. The peer answers in the order of the operations.
+//! with load, and a single operation is sent without delay. Depending on their [`Urgency`], operations wait to share a
+//! batch with later ones. The peer answers in the order of the operations.
 //!
 //! **Circuit breaker.** While the link is disconnected, operations fail immediately. If the oldest operation stays
 //! unanswered for longer than `server.peer.stall_timeout`, the link counts as stalled. Waiting requests are notified,
@@ -35,7 +34,7 @@ use crate::{
         lock,
     },
     telemetry::PeerRequests,
-    transport::{LinkState, NotSent, PeerHealth, label::Label, wire::Malformed},
+    transport::{LinkState, NotSent, PeerHealth, deferral::Urgency, label::Label, wire::Malformed},
 };
 
 /// Maximum size of a batch, in bytes. A larger operation is sent as a batch of its own.
@@ -107,6 +106,8 @@ struct State {
     deferred_bytes: usize,
     /// Whether the queue is to be sent now. Otherwise its operations are deferred.
     is_flushing: bool,
+    /// Whether the queue has operations that wait for [`Link::release`].
+    is_holding: bool,
     /// Whether sending is paused until a new connection replaces the current one.
     is_paused: bool,
     /// When a batch was last sent on this connection.
@@ -114,6 +115,8 @@ struct State {
     in_flight: VecDeque<InFlight>,
     writer: Option<Waker>,
     round_trip: Duration,
+    /// The shortest round trip on this connection.
+    round_trip_min: Option<Duration>,
     hedge_delay: HedgeDelay,
     /// When the peer last answered on this connection.
     last_reply: Option<Monotonic>,
@@ -203,9 +206,9 @@ fn retained_bytes(operation: &Operation) -> usize {
 pub(super) struct Submitted {
     /// Tokens of the operations that were not queued.
     pub(super) refused: Vec<(u64, NotSent)>,
-    /// Whether the caller has to schedule a call of [`Link::flush`]. True if the operations were deferred and the queue
-    /// was empty before, so that no flush is scheduled yet.
-    pub(super) needs_flush: bool,
+    /// Whether the operations wait, and nothing is scheduled to send them yet. The caller then has to schedule a call of
+    /// [`Link::flush`] for deferrable operations, and of [`Link::release`] for held ones.
+    pub(super) needs_timer: bool,
 }
 
 /// What the writer has to do next.
@@ -228,14 +231,12 @@ impl Link {
         }
     }
 
-    /// Queues operations. `busy` is `Some(interval)` for deferrable operations. They are deferred if the link has sent
-    /// a batch within that interval. On a less busy link, deferring would only add latency, because no other operations
-    /// follow.
+    /// Queues operations.
     pub(super) fn submit(
         &self,
         operations: impl IntoIterator<Item = Operation>,
         now: Monotonic,
-        busy: Option<Duration>,
+        urgency: Urgency,
     ) -> Submitted {
         let mut state = lock(&self.state);
         let was_empty = state.queue.is_empty();
@@ -246,27 +247,55 @@ impl Link {
                 refused.push((token, refusal));
             }
         }
-        let is_deferred = busy.is_some_and(|busy| state.may_defer(now, busy));
-        let needs_flush = is_deferred && was_empty && !state.queue.is_empty();
-        let writer = if is_deferred { None } else { state.flush() };
+        let (writer, needs_timer) = match urgency {
+            Urgency::Deferrable { period } if state.may_wait() && state.is_busy(now, period) => {
+                (None, was_empty)
+            }
+            Urgency::Held if state.may_wait() => {
+                (None, !std::mem::replace(&mut state.is_holding, true))
+            }
+            Urgency::Prompt | Urgency::Deferrable { .. } | Urgency::Held => (state.flush(), false),
+        };
         drop(state);
         writer.into_iter().for_each(Waker::wake);
         Submitted {
             refused,
-            needs_flush,
+            needs_timer,
         }
     }
 
-    /// Sends deferred operations, and the repeated writes that are due. Returns whether further ones wait.
-    pub(super) fn flush(&self, now: Monotonic) -> bool {
+    /// Sends the queue if an operation has waited for `age`, or a repeated write is due. Returns whether operations or
+    /// repeated writes still wait.
+    pub(super) fn flush(&self, now: Monotonic, age: Duration) -> bool {
         let mut state = lock(&self.state);
         let State { repeats, queue, .. } = &mut *state;
+        let is_old = queue.front().is_some_and(|it| it.at + age <= now);
+        let deferred = queue.len();
         let due = repeats.extract_if(.., |(due, _)| *due <= now);
         queue.extend(due.map(|(_, write)| Queued { at: now, ..write }));
-        let (writer, has_repeats) = (state.flush(), !state.repeats.is_empty());
+        let is_due = is_old || queue.len() > deferred;
+        let writer = is_due.then(|| state.flush()).flatten();
+        let is_deferring = !state.is_flushing && !state.queue.is_empty();
+        let is_waiting = is_deferring || !state.repeats.is_empty();
         drop(state);
         writer.into_iter().for_each(Waker::wake);
-        has_repeats
+        is_waiting
+    }
+
+    /// Sends the queue if it has held operations.
+    pub(super) fn release(&self) {
+        let mut state = lock(&self.state);
+        let writer = state.is_holding.then(|| state.flush()).flatten();
+        drop(state);
+        writer.into_iter().for_each(Waker::wake);
+    }
+
+    /// How much the smoothed round-trip time exceeds twice the shortest one. Zero if the link has sent nothing within
+    /// `recent`.
+    pub(super) fn queueing_delay(&self, now: Monotonic, recent: Duration) -> Duration {
+        let state = lock(&self.state);
+        let shortest = state.round_trip_min.filter(|_| state.is_busy(now, recent));
+        shortest.map_or(Duration::ZERO, |it| state.round_trip.saturating_sub(it * 2))
     }
 
     fn queue(
@@ -463,6 +492,8 @@ impl Link {
         }
         let sample = match quickest {
             Some(quickest) => {
+                let shortest = state.round_trip_min.map_or(quickest, |it| it.min(quickest));
+                state.round_trip_min = Some(shortest);
                 state.last_reply = Some(now);
                 state.is_sample_due(now).then_some(quickest)
             }
@@ -477,20 +508,22 @@ impl Link {
     }
 
     /// Requests a clock probe if the peer has answered nothing for [`QUIET_MAX`] and no operation is queued or in
-    /// flight.
-    pub(super) fn probe_if_quiet(&self, now: Monotonic) {
+    /// flight. Returns whether the link was idle, without a probe either.
+    pub(super) fn probe_if_quiet(&self, now: Monotonic) -> bool {
         let mut state = lock(&self.state);
         let is_quiet = state
             .last_reply
             .is_none_or(|last| now.saturating_sub(last) >= QUIET_MAX);
-        let is_idle = state.queue.is_empty() && state.in_flight.is_empty();
-        if !(state.connected && is_quiet && is_idle && matches!(state.probe, Probe::None)) {
-            return;
+        let is_idle = state.queue.is_empty()
+            && state.in_flight.is_empty()
+            && matches!(state.probe, Probe::None);
+        if state.connected && is_quiet && is_idle {
+            state.probe = Probe::Wanted;
+            let writer = state.writer.take();
+            drop(state);
+            writer.into_iter().for_each(Waker::wake);
         }
-        state.probe = Probe::Wanted;
-        let writer = state.writer.take();
-        drop(state);
-        writer.into_iter().for_each(Waker::wake);
+        is_idle
     }
 
     /// Updates whether the link is stalled. If it is, returns the tokens of all queued and in-flight operations that no
@@ -544,6 +577,7 @@ impl Link {
             reach: state.reach(),
             round_trip: state.round_trip.max(unanswered),
             late_after: state.hedge_delay.after(),
+            has_batch: state.is_flushing || state.is_holding,
         }
     }
 }
@@ -589,18 +623,22 @@ impl State {
         }
     }
 
-    /// Whether the queued operations may be deferred. True if the link has sent a batch within the interval `busy`, and
-    /// the queue is below `DEFERRED_BYTES_MAX` and `BATCH_BYTES_MAX`.
-    fn may_defer(&self, now: Monotonic, busy: Duration) -> bool {
-        let is_busy = self
-            .last_sent
-            .is_some_and(|last| now.saturating_sub(last) < busy);
-        is_busy && self.deferred_bytes < DEFERRED_BYTES_MAX && self.queued_bytes < BATCH_BYTES_MAX
+    /// Whether the queue has operations, and is small enough to wait for more.
+    fn may_wait(&self) -> bool {
+        !self.queue.is_empty()
+            && self.deferred_bytes < DEFERRED_BYTES_MAX
+            && self.queued_bytes < BATCH_BYTES_MAX
+    }
+
+    /// Whether the link has sent a batch within `interval`.
+    fn is_busy(&self, now: Monotonic, interval: Duration) -> bool {
+        self.last_sent
+            .is_some_and(|last| now.saturating_sub(last) < interval)
     }
 
     /// Marks the queue to be sent now. Returns the writer's waker if it is waiting.
     fn flush(&mut self) -> Option<Waker> {
-        self.deferred_bytes = 0;
+        (self.deferred_bytes, self.is_holding) = (0, false);
         if self.queue.is_empty() {
             return None;
         }

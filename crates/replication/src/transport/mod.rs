@@ -20,6 +20,7 @@
 //! floor, mark and promise.
 
 mod connection_cache;
+mod deferral;
 pub mod dial;
 mod ended;
 mod frames;
@@ -83,7 +84,7 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// operation's deadline passes first. An operation for the node itself is answered before this returns.
     ///
     /// If the answer is probably not needed to complete a request, `is_awaited` is false. On a busy link, the operation
-    /// may then be delayed by up to two milliseconds, to share a batch with others.
+    /// may then be delayed by some milliseconds, to share a batch with others. Under overload, so may all operations.
     ///
     /// # Errors
     /// [`NotSent`]: the operation was not applied, and no completion follows.
@@ -259,6 +260,8 @@ pub struct PeerHealth {
     /// The 95th percentile of the peer's round-trip times, after which a read also asks another owner. `None` for the
     /// node itself, and until 32 round trips have been measured.
     pub late_after: Option<Duration>,
+    /// Whether a batch for the peer is about to be sent, so that a further operation needs no message of its own.
+    pub has_batch: bool,
 }
 
 /// Why an operation was not queued. It had no effect.

@@ -5,6 +5,8 @@
 //! and reconnects with exponential backoff when the connection breaks. Whenever the connection can send more, it sends
 //! the queued operations as one batch, up to the size limit of a batch.
 
+mod timers;
+
 use std::{
     collections::BTreeMap,
     future::poll_fn,
@@ -46,6 +48,7 @@ use crate::{
     transport::{
         CallError, Completions, HintBatch, LinkState, NotSent, Page, PageRequest, PeerHealth,
         PeerTransport, PushPull, SlotComparison,
+        deferral::{Deferral, Urgency},
         dial::{Connection, Dialer, LinkConnection},
         label::Label,
         link::{Link, LinkSettings},
@@ -63,12 +66,6 @@ use crate::{
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// First reconnect backoff. It doubles with each attempt.
 const RECONNECT_MIN: Duration = Duration::from_millis(20);
-/// How long a link defers operations whose answers no request is likely to need, to send them in one batch. The
-/// runtime's timers can lengthen this delay by up to a millisecond. A link defers operations only if its previous batch
-/// was sent less than this long ago.
-const DEFERRAL: Duration = Duration::from_millis(1);
-/// Interval between checks for stalled links.
-const MONITOR_INTERVAL: Duration = Duration::from_millis(25);
 /// Minimum interval between two reports of the same peer on `TransportParts::restarted_peers`.
 const RESTART_REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of unary calls to peers.
@@ -96,8 +93,7 @@ pub struct StreamTransportConfig {
 /// The transport over one long-lived connection per peer.
 pub struct StreamTransport {
     shared: Arc<Shared>,
-    /// Notified when a link begins to defer operations, or has a write to repeat.
-    deferring: Arc<Notify>,
+    deferral: Arc<Deferral>,
     /// Uses a fixed hash seed, so that simulations are deterministic.
     peers: DashMap<NodeId, Arc<PeerLink>, FixedState>,
 }
@@ -149,42 +145,8 @@ impl StreamTransport {
                 node: transport_parts,
                 warnings: LogLimiter::default(),
             }),
-            deferring: Arc::default(),
+            deferral: Arc::default(),
             peers: DashMap::with_hasher(FixedState::default()),
-        }
-    }
-
-    /// Sends deferred operations when their delay has passed. Runs until it is dropped.
-    pub async fn flush_deferred(self: Arc<Self>) {
-        loop {
-            self.deferring.notified().await;
-            self.shared.node.clock.sleep(DEFERRAL).await;
-            let now = self.shared.node.clock.monotonic();
-            for peer in &self.peers {
-                if peer.link.flush(now) {
-                    self.deferring.notify_one();
-                }
-            }
-        }
-    }
-
-    /// Checks for stalled links, and asks peers that have not answered recently for the time of their clocks. Runs
-    /// until it is dropped.
-    pub async fn monitor(self: Arc<Self>) {
-        loop {
-            self.shared.node.clock.sleep(MONITOR_INTERVAL).await;
-            let now = self.shared.node.clock.monotonic();
-            let peers: Vec<_> = self
-                .peers
-                .iter()
-                .map(|peer| Arc::clone(peer.value()))
-                .collect();
-            for peer in peers {
-                for token in peer.link.tick(now) {
-                    self.shared.node.completions.stall(token);
-                }
-                peer.link.probe_if_quiet(now);
-            }
         }
     }
 
@@ -222,10 +184,12 @@ impl StreamTransport {
         now: Now,
         is_awaited: bool,
     ) -> Vec<(u64, NotSent)> {
-        let busy = (!is_awaited).then_some(DEFERRAL);
-        let submitted = peer.link.submit(operations, now.monotonic, busy);
-        if submitted.needs_flush {
-            self.deferring.notify_one();
+        let urgency = self.deferral.urgency(is_awaited);
+        let submitted = peer.link.submit(operations, now.monotonic, urgency);
+        match urgency {
+            Urgency::Held if submitted.needs_timer => self.deferral.want_release(),
+            Urgency::Deferrable { .. } if submitted.needs_timer => self.deferral.want_flush(),
+            Urgency::Prompt | Urgency::Held | Urgency::Deferrable { .. } => {}
         }
         for (_token, refusal) in &submitted.refused {
             if let NotSent::QueueFull { .. } = refusal {
@@ -238,6 +202,7 @@ impl StreamTransport {
 
 impl PeerTransport for StreamTransport {
     fn retarget(&self, targets: &BTreeMap<NodeId, PeerTarget>) {
+        (self.deferral).set_peers(targets.len(), self.shared.config.stall_timeout);
         self.peers.retain(|node_id, peer| {
             let kept = targets.get(node_id) == Some(&peer.target);
             if !kept {
@@ -254,8 +219,8 @@ impl PeerTransport for StreamTransport {
                 link: Link::new(
                     LinkSettings {
                         want_flush: {
-                            let deferring = Arc::clone(&self.deferring);
-                            Box::new(move || deferring.notify_one())
+                            let deferral = Arc::clone(&self.deferral);
+                            Box::new(move || deferral.want_flush())
                         },
                         own: self.shared.config.own,
                         queue_bytes_max: self.shared.config.queue_bytes_max,
@@ -363,13 +328,17 @@ impl PeerTransport for StreamTransport {
             reach,
             round_trip: Duration::ZERO,
             late_after: None,
+            has_batch: false,
         };
         if peer == self.shared.config.own {
             return of(LinkState::Up);
         }
-        self.peers
-            .get(&peer)
-            .map_or(of(LinkState::Down), |peer| peer.link.peer_health(now))
+        let peer = self.peers.get(&peer);
+        let health = peer.map_or(of(LinkState::Down), |peer| peer.link.peer_health(now));
+        PeerHealth {
+            late_after: health.late_after.map(|it| it + self.deferral.hold()),
+            ..health
+        }
     }
 
     fn push_pull(

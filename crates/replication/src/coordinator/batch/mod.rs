@@ -26,7 +26,7 @@ struct Dispatch<'a> {
     coordinator: &'a Coordinator,
     now: Now,
     deadline: Monotonic,
-    /// The initial capacity of each group.
+    /// The most operations that a group can get.
     capacity: usize,
     health: SmallVec<[(NodeId, PeerHealth); 4]>,
     groups: SmallVec<[(Destination, Vec<Operation>); 4]>,
@@ -34,6 +34,12 @@ struct Dispatch<'a> {
 
 /// An owner, and whether a quorum probably needs its answers.
 type Destination = (NodeId, bool);
+
+/// The initial capacity of the group that follows `groups` others, if a group can get `most` operations. In a large
+/// cluster, a batch has many small groups.
+fn group_capacity(most: usize, groups: usize) -> usize {
+    if groups < 4 { most } else { most.div_ceil(4) }
+}
 
 impl<'a> Dispatch<'a> {
     fn new(coordinator: &'a Coordinator, capacity: usize, deadline: Monotonic) -> Self {
@@ -56,6 +62,16 @@ impl<'a> Dispatch<'a> {
             self.health.push((peer, health));
             health
         })
+    }
+
+    /// Records that the owners at these positions get a message, so that further keys prefer them.
+    fn address(&mut self, placement: &Placement, positions: &[u8]) {
+        let owners = placement.configuration.owners();
+        for owner in positions.iter().map(|it| owners[usize::from(*it)].node_id) {
+            if let Some((_, health)) = self.health.iter_mut().find(|(known, _)| *known == owner) {
+                health.has_batch = true;
+            }
+        }
     }
 
     /// Until the operation is sent, its token is only the position byte.
@@ -82,7 +98,8 @@ impl<'a> Dispatch<'a> {
         let group = (owner, is_awaited || owner == self.coordinator.own);
         let place = self.groups.iter().position(|(known, _)| *known == group);
         let place = place.unwrap_or_else(|| {
-            self.groups.push((group, Vec::with_capacity(self.capacity)));
+            let capacity = group_capacity(self.capacity, self.groups.len());
+            self.groups.push((group, Vec::with_capacity(capacity)));
             self.groups.len() - 1
         });
         self.groups[place].1.push(operation);

@@ -3,7 +3,7 @@
 use shard_cache_membership::identity::NodeId;
 use smallvec::SmallVec;
 
-use super::Dispatch;
+use super::{Dispatch, group_capacity};
 use crate::{
     coordinator::read_batch::{Place, ReadBatch},
     operation::{BATCH_KEYS_MAX, KeyRead, Kind, Operation},
@@ -15,7 +15,7 @@ const KEYS_BYTES_MAX: usize = 64 * 1024;
 
 /// The reads that a batch is about to send.
 pub(super) struct OwnerReads {
-    /// The initial capacity of each group.
+    /// The most reads that a group can get.
     capacity: usize,
     avoids_transactions: bool,
     groups: SmallVec<[Group; 3]>,
@@ -42,7 +42,7 @@ impl OwnerReads {
         let index = index.unwrap_or_else(|| {
             self.groups.push(Group {
                 owner,
-                reads: Vec::with_capacity(self.capacity),
+                reads: Vec::with_capacity(group_capacity(self.capacity, self.groups.len())),
                 places: SmallVec::new(),
             });
             self.groups.len() - 1

@@ -155,7 +155,7 @@ impl Coordinator {
         Plans { plans, of_keys }: &mut Plans,
     ) -> Option<()> {
         let snapshot = self.map.snapshot.load();
-        snapshot.prefetch(query.keys.iter().map(|key| snapshot.slot(key)));
+        snapshot.prefetch_owners(query.keys.iter().map(|key| snapshot.slot(key)));
         plans.reserve(PLANS_USUAL);
         for key in query.keys {
             let slot = snapshot.slot(key);
@@ -174,6 +174,7 @@ impl Coordinator {
             if preference.reachable < requirement.least {
                 return None;
             }
+            dispatch.address(&placement, preference.first(requirement.required));
             plans.push(Plan {
                 placement,
                 id,

@@ -226,6 +226,7 @@ impl Coordinator {
         let mut dispatch = Dispatch::new(self, sets.len(), options.deadline);
         let mut writes = Vec::with_capacity(sets.len());
         let snapshot = self.map.snapshot.load();
+        snapshot.prefetch_owners(sets.iter().map(|set| snapshot.slot(&set.key)));
         for (index, set) in sets.iter().enumerate() {
             let slot = snapshot.slot(&set.key);
             let (id, configuration) = snapshot.identified_configuration(slot)?;
@@ -239,6 +240,7 @@ impl Coordinator {
                 return None;
             }
             let awaited = preference.prompt_copies(requirement);
+            dispatch.address(&placement, preference.first(requirement.required));
             let body = Body::Value(set.value.clone());
             let record =
                 self.new_record(body, self.effective_ttl(set.ttl), dispatch.now.wall_millis);

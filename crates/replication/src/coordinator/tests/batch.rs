@@ -268,8 +268,8 @@ async fn batched_and_single_reads_have_the_same_results() {
 }
 
 #[tokio::test]
-async fn each_peer_gets_one_operation_unless_a_member_is_older() {
-    for (protocol, operations) in [(NEWEST, 2), (OLDER, 5)] {
+async fn one_peer_gets_all_reads_in_one_operation_unless_a_member_is_older() {
+    for (protocol, operations) in [(NEWEST, 1), (OLDER, 5)] {
         let world = TestCluster::new();
         world.peers.set_protocol(protocol);
         world.set_to_names().await;

@@ -86,10 +86,11 @@ fn submit(
     now: Monotonic,
     busy: Option<Duration>,
 ) -> Result<bool, NotSent> {
-    let mut submitted = link.submit([operation], now, busy);
+    let urgency = busy.map_or(Urgency::Prompt, |period| Urgency::Deferrable { period });
+    let mut submitted = link.submit([operation], now, urgency);
     match submitted.refused.pop() {
         Some((_token, refusal)) => Err(refusal),
-        None => Ok(submitted.needs_flush),
+        None => Ok(submitted.needs_timer),
     }
 }
 
@@ -210,11 +211,48 @@ fn on_a_busy_link_a_deferrable_operation_waits_for_others_or_for_a_flush() {
     assert!(waits(&link, session, &waker));
     assert_eq!(defer(5, at(10)), Ok(true));
     assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
-    link.flush(at(0));
+    assert!(link.flush(at(10), busy), "the operation is too young");
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+    assert!(!link.flush(at(11), busy));
     assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
     assert_eq!(drained(&link, session, at(11)), [5]);
     assert_eq!(defer(6, at(12)), Ok(false), "the link is not busy any more");
     assert_eq!(drained(&link, session, at(12)), [6]);
+}
+
+#[test]
+fn held_operations_wait_for_the_release_and_take_deferred_ones_along() {
+    let (link, session) = up();
+    let hold = |token| (link.submit([operation(token, 1)], at(0), Urgency::Held)).needs_timer;
+    assert!(hold(1));
+    assert!(!hold(2), "the release is scheduled");
+    assert!(link.peer_health(at(0)).has_batch);
+    assert!(drained(&link, session, at(0)).is_empty());
+    link.release();
+    assert_eq!(drained(&link, session, at(0)), [1, 2]);
+
+    submit(&link, operation(3, 1), at(0), Some(at(1))).unwrap();
+    link.release();
+    assert!(drained(&link, session, at(0)).is_empty());
+    assert!(!link.peer_health(at(0)).has_batch);
+    assert!(hold(4));
+    link.release();
+    assert_eq!(drained(&link, session, at(0)), [3, 4]);
+}
+
+#[test]
+fn a_link_that_is_always_slow_or_is_idle_has_no_queueing_delay() {
+    let (link, session) = up();
+    let exchange = |token, sent, answered| {
+        submit(&link, operation(token, 1), at(sent), None).unwrap();
+        assert_eq!(drained(&link, session, at(sent)), [token]);
+        reply(&link, &[token], at(answered)).unwrap();
+        link.queueing_delay(at(answered), at(1000))
+    };
+    assert_eq!(exchange(1, 0, 40), at(0));
+    // The smoothed round trip rises by an eighth of 400 ms, to 90 ms.
+    assert_eq!(exchange(2, 100, 540), at(10));
+    assert_eq!(link.queueing_delay(at(1100), at(1000)), at(0));
 }
 
 #[test]
@@ -233,7 +271,7 @@ fn large_operations_are_not_deferred() {
 #[test]
 fn flushing_an_empty_queue_sends_nothing() {
     let (link, session) = up();
-    link.flush(at(0));
+    assert!(!link.flush(at(0), at(0)));
     assert!(waits(&link, session, Waker::noop()));
 }
 
@@ -625,9 +663,9 @@ fn a_peer_without_the_base_of_a_patch_gets_references_until_the_deadline() {
     assert!(!refuse(&link, at(1)));
     assert_eq!(drained_as_patches(&link, session), [false]);
     assert!(!refuse(&link, at(80)));
-    assert!(link.flush(at(89)));
+    assert!(link.flush(at(89), at(10)));
     assert!(drained_as_patches(&link, session).is_empty());
-    assert!(!link.flush(at(90)));
+    assert!(!link.flush(at(90), at(10)));
     assert_eq!(drained_as_patches(&link, session), [false]);
     assert!(refuse(&link, deadline));
     assert!(submit(&link, patch_write(2), deadline, None).is_ok());
