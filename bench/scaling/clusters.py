@@ -1,0 +1,134 @@
+"""Clusters of any size on loopback, as processes or in containers, and the counters of their nodes."""
+
+import contextlib
+import dataclasses
+import io
+import pathlib
+import re
+import subprocess
+import tarfile
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Sequence
+
+import launcher
+
+# The settings of `shard-cache local up`, for nodes that share a machine.
+FLAGS = ("--bind=127.0.0.1", "--set=server.threads=1", "--set=server.limits.cpu_threshold=1")
+WAIT_SECONDS = 900
+IMAGE = "shard-cache-empty"
+# The period of CPU quotas. With Docker's default of 100 ms, the pauses of nodes would determine the throughput.
+PERIOD_MICROS = 20_000
+QUOTA_MICROS_MIN = 1000
+
+
+@dataclasses.dataclass(frozen=True)
+class Metrics:
+    """One scrape of a node."""
+
+    text: str
+
+    def total(self, name: str, label: str = "") -> float:
+        """The sum of all series of a metric whose labels contain `label`."""
+        series = re.findall(rf"^shardcache_{name}(\{{.*\}})? (\S+)$", self.text, re.MULTILINE)
+        return sum(float(value) for labels, value in series if label in labels)
+
+
+@dataclasses.dataclass(frozen=True)
+class Member:
+    """A running node. In a container, `pid` is not that of `node.process`."""
+
+    node: launcher.Node
+    pid: int
+
+    def cpu_seconds(self) -> float:
+        # The id that clock_getcpuclockid(3) returns on Linux.
+        return time.clock_gettime(~self.pid << 3 | 2)
+
+    def metrics(self) -> Metrics:
+        with urllib.request.urlopen(f"http://{self.node.addresses['http']}/metrics", timeout=WAIT_SECONDS) as response:
+            return Metrics(response.read().decode())
+
+
+def cpu_seconds(members: Sequence[Member]) -> float:
+    return sum(member.cpu_seconds() for member in members)
+
+
+def wait_until(what: str, is_reached: Callable[[], bool], seconds: float = WAIT_SECONDS) -> None:
+    deadline = time.monotonic() + seconds
+    while not is_reached():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"not within {seconds} s: {what}")
+        time.sleep(0.5)
+
+
+def await_settled(members: Sequence[Member]) -> None:
+    """Waits until all nodes own slots in the same ring, and no slot is changing its owners."""
+    def is_settled() -> bool:
+        # Stops at the first unsettled node, because scrapes cost CPU time.
+        hashes, owned = set(), 0.0
+        for metrics in (member.metrics() for member in reversed(members)):
+            hashes.add(metrics.total("ring_hash"))
+            share = metrics.total("ring_owned_ratio")
+            if len(hashes) > 1 or share == 0 or metrics.total("slots_unsettled") > 0:
+                return False
+            owned += share
+        return abs(owned - min(len(members), 3)) < 0.01
+
+    wait_until(f"{len(members)} nodes settle", is_settled)
+
+
+class Cluster:
+    """Starts nodes one after another, with the first as their seed. They end with `stack`."""
+
+    def __init__(self, binary: str, stack: contextlib.ExitStack, flags: Sequence[str] = ()) -> None:
+        self.binary, self.stack, self.flags = str(pathlib.Path(binary).resolve()), stack, flags
+        self.folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shard-cache-")))
+        self.members: list[Member] = []
+
+    def add(self, count: int) -> list[Member]:
+        """Starts further nodes, and waits until the cluster is settled."""
+        for _ in range(count):
+            name = f"node-{len(self.members) + 1}"
+            seed = [f"--seed={first.node.addresses['peer']}" for first in self.members[:1]]
+            arguments = ["serve", "--print-addresses", f"--node-name={name}", *FLAGS, *self.flags, *seed]
+            self.members.append(self.start(name, arguments))
+        await_settled(self.members)
+        return self.members[-count:]
+
+    def start(self, name: str, arguments: Sequence[str]) -> Member:
+        node = self.stack.enter_context(launcher.running([self.binary, *arguments], self.folder / name))
+        return Member(node, node.process.pid)
+
+
+def docker(*words: str, stdin: bytes = b"") -> str:
+    return subprocess.run(["docker", *words], input=stdin, check=True, capture_output=True).stdout.decode().strip()
+
+
+class Containers(Cluster):
+    """A cluster with a container for each node, on the network of the host."""
+
+    def __init__(self, binary: str, stack: contextlib.ExitStack, flags: Sequence[str] = ()) -> None:
+        super().__init__(binary, stack, flags)
+        self.names: list[str] = []
+        empty = io.BytesIO()
+        tarfile.open(fileobj=empty, mode="w").close()
+        self.image = f"{IMAGE}:{self.folder.name}"
+        docker("import", "-", self.image, stdin=empty.getvalue())
+        stack.callback(docker, "rmi", "--force", self.image)
+
+    def start(self, name: str, arguments: Sequence[str]) -> Member:
+        container = f"{self.folder.name}-{name}"
+        # A dynamically linked binary needs the libraries of the host.
+        shared = [it for it in (self.binary, "/lib", "/lib64") if pathlib.Path(it).exists()]
+        run = ["docker", "run", "--name", container, "--network=host", *(f"--volume={it}:{it}:ro" for it in shared)]
+        self.stack.callback(docker, "rm", "--force", container)
+        node = self.stack.enter_context(launcher.running([*run, self.image, self.binary, *arguments], self.folder / name))
+        self.names.append(container)
+        return Member(node, int(docker("inspect", "--format={{.State.Pid}}", container)))
+
+    def limit(self, cores: float) -> None:
+        """Gives each node this CPU quota."""
+        period = max(PERIOD_MICROS, round(QUOTA_MICROS_MIN / cores) + 1)
+        docker("update", f"--cpu-period={period}", f"--cpu-quota={round(cores * period)}", *self.names)

@@ -1,0 +1,74 @@
+"""Doubles a full cluster under load, and halves it again."""
+
+import contextlib
+import json
+import signal
+import subprocess
+import time
+from collections.abc import Sequence
+
+from scaling.clusters import WAIT_SECONDS, Cluster, Member, await_settled, wait_until
+from scaling.loads import generator
+from scaling.report import Report
+
+NODES = 6
+REPLICATION_FACTOR = 3
+PEAK_SECONDS = 10
+# How long the load runs before the first change, between the changes, and after the last one.
+CALM_SECONDS = 5
+# Hints and repair deliver the last copies within this time.
+REPAIR_SECONDS = 70
+
+
+def copies(members: Sequence[Member]) -> int:
+    return round(sum(it.metrics().total("entries") for it in members))
+
+
+def resize(cluster: Cluster) -> tuple[float, float, int]:
+    """Returns the seconds to grow and to shrink, and the number of nodes that did not exit with code 0."""
+    staying = list(cluster.members)
+    time.sleep(CALM_SECONDS)
+    began = time.monotonic()
+    added = cluster.add(NODES)
+    grown = time.monotonic() - began
+    time.sleep(CALM_SECONDS)
+    began = time.monotonic()
+    for member in added:
+        member.node.process.terminate()
+    unclean = sum(member.node.process.wait(WAIT_SECONDS) != 0 for member in added)
+    await_settled(staying)
+    shrunk = time.monotonic() - began
+    time.sleep(CALM_SECONDS)
+    return grown, shrunk, unclean
+
+
+def measure(report: Report, binary: str, keys: int) -> None:
+    with contextlib.ExitStack() as stack:
+        cluster = Cluster(binary, stack)
+        staying = cluster.add(NODES)
+        mixed = generator(binary, staying, "mixed", f"--keys={keys}", "--ttl=0s", "--output=json")
+        filled = subprocess.run([*mixed, f"--duration={PEAK_SECONDS}s"], check=True, capture_output=True, text=True)
+        rate = round(json.loads(filled.stdout)["all"]["throughput"] / 2)
+        # In a session of its own, the generator does not compete with each node for an equal share of the CPU.
+        with subprocess.Popen([*mixed, "--load=false", f"--rate={rate}", "--duration=1h"], stdout=subprocess.PIPE,
+                              start_new_session=True) as load:
+            try:
+                grown, shrunk, unclean = resize(cluster)
+            finally:
+                load.send_signal(signal.SIGINT)
+            result = json.loads(load.communicate()[0])
+        wanted = keys * REPLICATION_FACTOR
+        with contextlib.suppress(TimeoutError):
+            wait_until("all copies exist", lambda: copies(staying) == wanted, REPAIR_SECONDS)
+        missing = wanted - copies(staying)
+    requests = result["all"]
+    for failures in result["failures"]:
+        print(f"  {failures['count']} requests: {failures['code']} {failures['reason']}", flush=True)
+    report.table(f"From {NODES} to {2 * NODES} nodes and back, with {keys} keys",
+                 ("requests/s", "requests", "p99 ms", "seconds to grow", "seconds to shrink"),
+                 [(str(rate), str(requests["ended"]), f"{requests['latency']['p99_us'] / 1000:.0f}", f"{grown:.0f}",
+                   f"{shrunk:.0f}")])
+    report.at_most("resizing: failed requests", requests["ended"] - requests["ok"], 0)
+    report.at_most("resizing: reads that missed their key", requests["misses"], 0)
+    report.at_most("resizing: missing or surplus copies", abs(missing), 0)
+    report.at_most("resizing: nodes that stopped without a complete handoff", unclean, 0)
