@@ -28,18 +28,18 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 .DEFAULT_GOAL := help
 .PHONY: help build run-local quick stop-local docker deb deb-installed kubernetes installed containers chaos-smoke chaos \
 	compose-variants chaos-pods chaos-mutants planted soak chaos-soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
-	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-mutants model bench \
-	bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
+	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-traffic sim-mutants model bench \
+	bench-scale bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
 	profiles prometheus redis external engine ci clean
 
 # The groups of `make help`. A target with a description that is in no group appears at the end.
 define GROUPS
 Start here: run-local stop-local build test docker chaos-smoke fmt ci
 Develop: full lint verify external proto readme cover clean help
-Simulate: sim sim-disks sim-blackouts sim-mutants sim-scale model race fuzz test-long
+Simulate: sim sim-disks sim-blackouts sim-mutants sim-scale sim-traffic model race fuzz test-long
 Inject faults: soak chaos chaos-soak chaos-processes chaos-mutants chaos-scripts chaos-views chaos-interrupted power-cuts upgrade
 Package and integrate: deb deb-installed containers compose-variants kubernetes engine installed redis prometheus profiles test-profiling
-Measure: bench-load bench bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost observed timings figures pgo
+Measure: bench-load bench-scale bench bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost observed timings figures pgo
 endef
 
 help: export HELP_GROUPS = $(GROUPS)
@@ -210,9 +210,16 @@ bench-load: build ## Compare clusters with Redis, Valkey, memcached, etcd and a 
 		$$(before=$$(bench/before) && echo "--before $$before") \
 		$$(released=$$(bench/before 21aaf0c5) && echo "--released $$released") $(LOAD)
 
+SCALE ?= --write
+bench-scale: build ## Measure clusters of 3 to 48 nodes, and write bench/SCALING.md (SCALE="--only costs")
+	$(PYTHON) bench/scale --released "$$(bench/before 21aaf0c5)" $(SCALE)
+
 NODES ?= 1000
 sim-scale: ## Simulate membership with a thousand nodes (NODES=250), and update the table in sim/scale.md
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- scale --nodes $(NODES) --write sim/scale.md
+
+sim-traffic: ## Simulate clusters of up to 200 complete nodes, and update the table in sim/traffic.md
+	$(CARGO) run --profile sim --locked --package shard-cache-sim -- traffic --write sim/traffic.md
 
 sim-mutants: ## Plant known bugs in simulated nodes and in the model of disks, and check that each is detected
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- mutants --seeds 200 --jobs 2

@@ -61,6 +61,7 @@ mod seed_options;
 pub mod shrink;
 pub mod span;
 mod task;
+pub mod traffic;
 mod transactions;
 mod turnover;
 mod updates;

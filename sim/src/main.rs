@@ -11,6 +11,7 @@ use shard_cache_sim::cli::{
     scenario::{self, ReplayArguments, ScenarioArguments},
     shrink::{self, ShrinkArguments},
     sweep::{self, SweepArguments},
+    traffic::{self, TrafficArguments},
 };
 
 /// Simulated nodes make many small allocations, for which this allocator is fast.
@@ -33,6 +34,8 @@ enum Command {
     Sweep(SweepArguments),
     /// Measure membership with many nodes, compared with foca's defaults.
     Scale(ScaleArguments),
+    /// Measure the messages, bytes and convergence of large clusters.
+    Traffic(TrafficArguments),
     /// Verify that the checker finds known bugs.
     Mutants(MutantsArguments),
     /// Run a scenario file: cluster, load and faults.
@@ -51,6 +54,7 @@ fn main() -> ExitCode {
         Command::Run(arguments) => run::run(&arguments),
         Command::Sweep(arguments) => sweep::run(&arguments),
         Command::Scale(arguments) => Ok(scale::run(&arguments)),
+        Command::Traffic(arguments) => Ok(traffic::run(&arguments)),
         Command::Mutants(arguments) => Ok(mutants::run(&arguments)),
         Command::Scenario(arguments) => scenario::run(&arguments),
         Command::Replay(arguments) => scenario::replay(&arguments),

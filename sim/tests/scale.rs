@@ -1,4 +1,4 @@
-//! Runs the membership measurements of `shard-cache-sim scale` with only a few nodes.
+//! Runs the membership measurements of `shard-cache-sim scale`, and those of `traffic`, with only a few nodes.
 //!
 //! The results must be deterministic and plausible, and their table must have the same rows and columns as the one in
 //! `sim/scale.md`.
@@ -6,7 +6,11 @@
 
 use std::time::Duration;
 
-use shard_cache_sim::scale::{PhaseTime, Variant, VariantResults, measure, table};
+use shard_cache::config::Config;
+use shard_cache_sim::{
+    scale::{PhaseTime, Variant, VariantResults, measure, table},
+    traffic,
+};
 
 const NODES: u16 = 8;
 const DOCUMENT: &str = include_str!("../scale.md");
@@ -47,4 +51,21 @@ fn the_documented_table_has_the_shape_that_the_command_prints() {
     let drift = "run `make sim-scale` to update the table";
     assert_eq!(table::shape(documented), table::shape(&fresh), "{drift}");
     assert!(table::insert(DOCUMENT, &fresh).unwrap().contains(&fresh));
+}
+
+#[test]
+fn the_traffic_of_a_request_does_not_grow_with_the_cluster() {
+    let mut config = Config::default();
+    config.cluster.slots = 256;
+    let columns = [4, 8].map(|nodes| traffic::measure(&config, nodes, 1, &mut |_| {}).unwrap());
+    for results in &columns {
+        // At most a request and a reply for each of three owners, or for two.
+        assert!(results.sets.messages < 6.0, "{results:?}");
+        assert!(results.gets.messages < 4.0, "{results:?}");
+        assert!(results.sets.bytes > 200.0, "two copies: {results:?}");
+        assert!(results.gets.bytes > 100.0, "one value: {results:?}");
+    }
+    let (documented, fresh) = (include_str!("../traffic.md"), traffic::render(&columns));
+    let (_, documented) = documented.split_once(table::BEGIN).unwrap();
+    assert_eq!(table::shape(documented)[2..], table::shape(&fresh)[2..]);
 }

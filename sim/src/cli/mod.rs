@@ -10,3 +10,4 @@ pub mod scale;
 pub mod scenario;
 pub mod shrink;
 pub mod sweep;
+pub mod traffic;

@@ -1,6 +1,9 @@
 //! `scale`: measures membership with many nodes, and prints a table.
 
-use std::{fs, io, path::PathBuf};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 
@@ -36,8 +39,13 @@ pub fn run(arguments: &ScaleArguments) -> Exit {
         }
     }
     let rendered = table::render(nodes, seed, &columns);
+    publish(&rendered, arguments.write.as_deref())
+}
+
+/// Prints a table, and inserts it into the document `file`.
+pub(super) fn publish(rendered: &str, file: Option<&Path>) -> Exit {
     print!("{rendered}");
-    let Some(file) = &arguments.write else {
+    let Some(file) = file else {
         return Exit::Kept;
     };
     let written = fs::read_to_string(file).and_then(|document| {
@@ -50,7 +58,7 @@ pub fn run(arguments: &ScaleArguments) -> Exit {
         };
         fs::write(
             file,
-            table::insert(&document, &rendered).ok_or_else(missing)?,
+            table::insert(&document, rendered).ok_or_else(missing)?,
         )
     });
     match written {

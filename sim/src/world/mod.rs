@@ -49,6 +49,7 @@ use executor::{ReadyList, Tasks};
 use hosts::Host;
 use network::Network;
 use streams::Listener;
+pub use trace::Arrivals;
 use trace::Trace;
 
 /// Mixed into the seed of the generator for the task order, so that it differs from the generator for the network.
@@ -208,6 +209,10 @@ impl World {
 
     pub fn events(&self) -> u64 {
         self.shared.state().trace.events()
+    }
+
+    pub fn arrivals(&self) -> Arrivals {
+        self.shared.state().trace.arrivals()
     }
 
     /// Prints all further events.

@@ -4,7 +4,16 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{HostId, Nanos, events::Event, segment::Segment};
 
+/// The datagrams, and the messages on connections, that have arrived at hosts. Excludes keep-alives and the headers of the
+/// network's protocols.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Arrivals {
+    pub messages: u64,
+    pub bytes: u64,
+}
+
 pub(crate) struct Trace {
+    arrivals: Arrivals,
     hash: u64,
     events: u64,
     print: bool,
@@ -13,6 +22,10 @@ pub(crate) struct Trace {
 impl Trace {
     pub(crate) const fn new(seed: u64) -> Self {
         Self {
+            arrivals: Arrivals {
+                messages: 0,
+                bytes: 0,
+            },
             hash: seed,
             events: 0,
             print: false,
@@ -27,6 +40,10 @@ impl Trace {
         self.events
     }
 
+    pub(crate) const fn arrivals(&self) -> Arrivals {
+        self.arrivals
+    }
+
     pub(crate) const fn print(&mut self) {
         self.print = true;
     }
@@ -35,6 +52,15 @@ impl Trace {
         self.events += 1;
         if self.print {
             println!("{at:>14} {}", EventText(event));
+        }
+        if let Event::Datagram { bytes, .. }
+        | Event::Segment {
+            segment: Segment::Bytes(bytes),
+            ..
+        } = event
+        {
+            self.arrivals.messages += 1;
+            self.arrivals.bytes += bytes.len() as u64;
         }
         self.fold(at);
         match event {
