@@ -72,8 +72,8 @@ pub(crate) struct CopiedPage {
 }
 
 impl SlotCopy {
-    /// Begins a copy of as many of the first slots of `rest` as fit into one, and removes them from `rest`. `None` if no slot
-    /// is left.
+    /// Takes slots from the front of `rest`, up to `COPY_SLOTS_MAX` slots or about `HELD_RECORDS_USUAL` hashes, and begins
+    /// their copy. `None` if `rest` is empty.
     pub(crate) fn next(source: RingMember, rest: &mut &[Slot], store: &Store) -> Option<Self> {
         let (mut slots, mut terms) = (SlotSet::new(), Vec::new());
         while let Some((slot, later)) = rest.split_first()

@@ -25,7 +25,7 @@ pub(super) const ROUND_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Each question in a round adds this much to the pause after the round. This is several times the CPU time that a
 /// question costs the two nodes, so polling uses only a small share of the CPU.
 const QUESTION_PAUSE: Duration = Duration::from_micros(10);
-/// For the same reason, the pause after a round is at least this long for each call, up to `CALLS_PAUSE_MAX`.
+/// The pause after a round is at least this long for each call to a peer, up to a total of `CALLS_PAUSE_MAX`.
 const CALL_PAUSE: Duration = Duration::from_millis(2);
 const CALLS_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long a peer may take to reply. After that, the call fails.

@@ -508,7 +508,7 @@ impl Link {
     }
 
     /// Requests a clock probe if the peer has answered nothing for [`QUIET_MAX`] and no operation is queued or in
-    /// flight. Returns whether the link was idle, without a probe either.
+    /// flight. Returns whether the link had no pending operation or probe.
     pub(super) fn probe_if_quiet(&self, now: Monotonic) -> bool {
         let mut state = lock(&self.state);
         let is_quiet = state

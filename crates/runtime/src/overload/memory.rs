@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Time between readings of resident memory.
 pub const INTERVAL: Duration = Duration::from_millis(20);
-/// The same while resident memory is more than `AMPLE_BYTES` below the limit.
+/// Time between readings while resident memory is more than `AMPLE_BYTES` below the limit.
 const AMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const AMPLE_BYTES: u64 = 512 << 20;
 

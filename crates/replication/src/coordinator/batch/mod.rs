@@ -35,8 +35,8 @@ struct Dispatch<'a> {
 /// An owner, and whether a quorum probably needs its answers.
 type Destination = (NodeId, bool);
 
-/// The initial capacity of the group that follows `groups` others, if a group can get `most` operations. In a large
-/// cluster, a batch has many small groups.
+/// The initial capacity of a new group. `most` is its largest possible size, and `groups` the number of existing groups.
+/// If there are many groups, each is probably small.
 fn group_capacity(most: usize, groups: usize) -> usize {
     if groups < 4 { most } else { most.div_ceil(4) }
 }

@@ -7,7 +7,7 @@ use crate::telemetry::Direction;
 
 /// Interval between checks of the links.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(25);
-/// The same after a check that found all links idle, unless the stall timeout is shorter.
+/// Interval between checks while all links are idle. A shorter stall timeout replaces it.
 const MONITOR_INTERVAL_IDLE: Duration = Duration::from_millis(100);
 /// A link that has sent nothing for this long has no queueing delay.
 const RECENT: Duration = Duration::from_millis(100);
