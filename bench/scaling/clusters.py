@@ -112,6 +112,7 @@ class Containers(Cluster):
     def __init__(self, binary: str, stack: contextlib.ExitStack, flags: Sequence[str] = ()) -> None:
         super().__init__(binary, stack, flags)
         self.names: list[str] = []
+        self.quota: list[str] = []
         empty = io.BytesIO()
         tarfile.open(fileobj=empty, mode="w").close()
         self.image = f"{IMAGE}:{self.folder.name}"
@@ -122,13 +123,15 @@ class Containers(Cluster):
         container = f"{self.folder.name}-{name}"
         # A dynamically linked binary needs the libraries of the host.
         shared = [it for it in (self.binary, "/lib", "/lib64") if pathlib.Path(it).exists()]
-        run = ["docker", "run", "--name", container, "--network=host", *(f"--volume={it}:{it}:ro" for it in shared)]
+        run = ["docker", "run", "--name", container, "--network=host", *self.quota,
+               *(f"--volume={it}:{it}:ro" for it in shared)]
         self.stack.callback(docker, "rm", "--force", container)
         node = self.stack.enter_context(launcher.running([*run, self.image, self.binary, *arguments], self.folder / name))
         self.names.append(container)
         return Member(node, int(docker("inspect", "--format={{.State.Pid}}", container)))
 
     def limit(self, cores: float) -> None:
-        """Gives each node this CPU quota."""
+        """Gives each node this CPU quota, including those that start later."""
         period = max(PERIOD_MICROS, round(QUOTA_MICROS_MIN / cores) + 1)
-        docker("update", f"--cpu-period={period}", f"--cpu-quota={round(cores * period)}", *self.names)
+        self.quota = [f"--cpu-period={period}", f"--cpu-quota={round(cores * period)}"]
+        docker("update", *self.quota, *self.names)

@@ -2,18 +2,23 @@
 
 import contextlib
 import json
+import os
 import signal
 import subprocess
 import time
 from collections.abc import Sequence
 
-from scaling.clusters import WAIT_SECONDS, Cluster, Member, await_settled, wait_until
+from scaling.clusters import WAIT_SECONDS, Cluster, Containers, Member, await_settled, wait_until
 from scaling.loads import generator
 from scaling.report import Report
 
 NODES = 6
 REPLICATION_FACTOR = 3
 PEAK_SECONDS = 10
+# The share of the machine that the quotas of all twelve nodes take. The load generator needs the rest.
+NODES_SHARE = 0.9
+# The default of `server.limits.max_concurrent_requests`.
+CONCURRENT_REQUESTS = 1000
 # How long the load runs before the first change, between the changes, and after the last one.
 CALM_SECONDS = 5
 # Hints and repair deliver the last copies within this time.
@@ -43,15 +48,19 @@ def resize(cluster: Cluster) -> tuple[float, float, int]:
 
 
 def measure(report: Report, binary: str, keys: int) -> None:
+    quota = min(1.0, len(os.sched_getaffinity(0)) * NODES_SHARE / (2 * NODES))
+    # A node with a quota below one core multiplies its limit by half of the quota. This keeps the default in effect.
+    limit = CONCURRENT_REQUESTS if quota == 1 else round(CONCURRENT_REQUESTS * 2 / quota)
     with contextlib.ExitStack() as stack:
-        cluster = Cluster(binary, stack)
+        cluster = Containers(binary, stack, [f"--set=server.limits.max_concurrent_requests={limit}"])
         staying = cluster.add(NODES)
         mixed = generator(binary, staying, "mixed", f"--keys={keys}", "--ttl=0s", "--output=json")
-        filled = subprocess.run([*mixed, f"--duration={PEAK_SECONDS}s"], check=True, capture_output=True, text=True)
-        rate = round(json.loads(filled.stdout)["all"]["throughput"] / 2)
-        # In a session of its own, the generator does not compete with each node for an equal share of the CPU.
-        with subprocess.Popen([*mixed, "--load=false", f"--rate={rate}", "--duration=1h"], stdout=subprocess.PIPE,
-                              start_new_session=True) as load:
+        subprocess.run([*mixed, "--duration=1s"], check=True, capture_output=True)
+        cluster.limit(quota)
+        mixed.append("--load=false")
+        peak = subprocess.run([*mixed, f"--duration={PEAK_SECONDS}s"], check=True, capture_output=True, text=True)
+        rate = round(json.loads(peak.stdout)["all"]["throughput"] / 2)
+        with subprocess.Popen([*mixed, f"--rate={rate}", "--duration=1h"], stdout=subprocess.PIPE) as load:
             try:
                 grown, shrunk, unclean = resize(cluster)
             finally:
@@ -64,7 +73,7 @@ def measure(report: Report, binary: str, keys: int) -> None:
     requests = result["all"]
     for failures in result["failures"]:
         print(f"  {failures['count']} requests: {failures['code']} {failures['reason']}", flush=True)
-    report.table(f"From {NODES} to {2 * NODES} nodes and back, with {keys} keys",
+    report.table(f"From {NODES} to {2 * NODES} nodes and back, with {keys} keys and {quota:.2f} cores per node",
                  ("requests/s", "requests", "p99 ms", "seconds to grow", "seconds to shrink"),
                  [(str(rate), str(requests["ended"]), f"{requests['latency']['p99_us'] / 1000:.0f}", f"{grown:.0f}",
                    f"{shrunk:.0f}")])
