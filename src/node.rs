@@ -459,6 +459,7 @@ impl Node {
     /// The components that handle requests of peers.
     pub fn peer_parts(&self) -> Arc<PeerParts> {
         Arc::new(PeerParts {
+            cpu_share: self.context.cpu_share.clone(),
             replica: Arc::clone(&self.context.replica),
             wal: self.context.wal.clone(),
             coordinator: Arc::clone(&self.status.coordinator),

@@ -55,7 +55,7 @@ config:
 clock_skew: clock
 workers: clock
 pacer: clock
-background: clock
+background: clock overload
 overload: clock
 profiles: workers
 telemetry: clock config

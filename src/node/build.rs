@@ -33,7 +33,7 @@ use super::{
     traces::Traces,
 };
 use crate::{
-    background::Budget,
+    background::{Budget, CpuShare},
     clock::{BoxFuture, Clock, node_clock::NodeClock},
     clock_skew::PeerClocks,
     cluster_map::ClusterMap,
@@ -207,7 +207,11 @@ impl Node {
         };
         let links = transport_config(config, own.node_id);
         let transport = Arc::new(StreamTransport::new(links, transport_parts));
+        let limits = config.server.limits;
+        let admission = Admission::new(limits.max_concurrent_requests, limits.cpu_threshold);
+        let pauses = metrics.background_pauses.clone();
         let context = NodeContext {
+            cpu_share: CpuShare::new(Arc::clone(&clock), Arc::clone(&admission), pauses),
             own: own.node_id,
             boot,
             process: Arc::new(AtomicU64::new(process_id.0)),
@@ -270,8 +274,6 @@ impl Node {
             found,
         };
 
-        let limits = config.server.limits;
-        let admission = Admission::new(limits.max_concurrent_requests, limits.cpu_threshold);
         let coordinator = coordinator(config, &context, &in_flight);
         let status = NodeStatus {
             histories: Histories::new(&name),

@@ -23,6 +23,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Interval at which the node checks whether its requests have finished, its hints are delivered, and other owners have
 /// copied its slots.
 pub(super) const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
+/// Each slot that the node waits for lengthens the interval by this much, because counting them takes milliseconds.
+const SLOT_INTERVAL: Duration = Duration::from_micros(20);
 /// Part of the drain timeout that is reserved for leaving gossip and closing connections.
 const DRAIN_RESERVE: Duration = LEAVE_LINGER
     .saturating_add(DRAIN_CONNECTIONS_TIMEOUT)
@@ -192,7 +194,10 @@ impl Node {
                 return remaining;
             }
             clear = remaining.is_empty();
-            self.context.clock.sleep(SETTLE_INTERVAL).await;
+            let slots = u32::try_from(remaining.slots).unwrap_or(u32::MAX);
+            let left = deadline.saturating_sub(self.context.clock.monotonic());
+            let pause = SETTLE_INTERVAL + (SLOT_INTERVAL * slots).min(left);
+            self.context.clock.sleep(pause).await;
         }
     }
 

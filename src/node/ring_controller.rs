@@ -3,6 +3,7 @@
 //! which decides which members are in the ring. `docs/glossary.md` defines terms such as
 //! boot id and slot configuration.
 
+mod postponement;
 mod recovery;
 mod saved_ring;
 
@@ -23,7 +24,10 @@ use shard_cache_membership::{
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use self::recovery::Waiting;
+use self::{
+    postponement::{Expected, Postponement},
+    recovery::Waiting,
+};
 use super::{
     data_directory::DataDirectory,
     push_pull::{
@@ -40,7 +44,7 @@ use crate::{
     ring::{
         Bootstrap, Ring, RingMember,
         operator_commands::OperatorCommands,
-        roster::{AdoptError, RECOVERING, Roster, RosterEffect, RosterState},
+        roster::{AdoptError, RECOVERING, Roster, RosterEffect, RosterState, members_in_phase},
         slot::Quorums,
         zone::{ZoneId, ZonedMember},
     },
@@ -125,6 +129,7 @@ pub(super) struct RingController {
     push_pulls: PushPulls,
     pull: PullState,
     pull_progress: PullProgress,
+    postponement: Postponement,
     /// When the node noticed that all members of the ring have lost their data.
     void_since: Option<Monotonic>,
     /// Time of the last push-pulls that `sync_choice` started.
@@ -208,6 +213,7 @@ impl RingController {
             push_pulls,
             pull: PullState::NotStarted,
             pull_progress: PullProgress::default(),
+            postponement: Postponement::default(),
             void_since: None,
             choice_synced: Monotonic::default(),
             pull_superseded: CancellationToken::new(),
@@ -250,10 +256,9 @@ impl RingController {
 
     fn next_pause(&self) -> Duration {
         let now = self.context.clock.monotonic();
-        let due = self
-            .roster
-            .next_deadline()
-            .map(|due| due.saturating_sub(now));
+        let deadlines = [self.roster.next_deadline(), self.postponement.end()];
+        let due = deadlines.into_iter().flatten().min();
+        let due = due.map(|due| due.saturating_sub(now));
         let tick = until_tick(self.context.clock.wall_millis(), TICK);
         due.map_or(tick, |due| due.min(tick))
             .max(Duration::from_millis(1))
@@ -289,6 +294,7 @@ impl RingController {
         }
         self.abandon_if_void(&view);
         self.update_present_members(&view);
+        self.postpone_moves(&view);
         self.publish().await;
         self.lacks_writes &= !(self.roster.is_member(self.own) && self.parts.slots.is_settled());
         self.sync_choice(&view);
@@ -348,6 +354,28 @@ impl RingController {
         self.parts
             .slots
             .set_present_members(is_gradual.then(|| lives.collect()));
+    }
+
+    /// Begins, extends or ends the postponement of moves. Call it before a new ring is published.
+    fn postpone_moves(&mut self, view: &View) {
+        let now = self.context.clock.monotonic();
+        let was_postponing = self.postponement.end().is_some();
+        let published = self.context.map.ring.load_full();
+        let rings = self.roster.ring().zip(published);
+        let has_any = |phase| members_in_phase(view, phase).next().is_some();
+        if let Some((ring, published)) = rings.filter(|(ring, it)| !Arc::ptr_eq(ring, it)) {
+            let has_grown = ring.members().len() > published.members().len();
+            let expected = match (has_any(Phase::Joining), has_any(Phase::Leaving)) {
+                (true, false) if has_grown => Expected::Followers,
+                (false, false) => Expected::Nothing,
+                _ => Expected::Changes,
+            };
+            self.postponement.note_change(expected, now);
+        }
+        let is_postponing = self.postponement.continues(now);
+        if is_postponing != was_postponing {
+            self.parts.slots.postpone_moves(is_postponing);
+        }
     }
 
     /// Starts a push-pull with each member that is alive or suspect.
@@ -467,7 +495,7 @@ impl RingController {
                         ring_hash: ring.hash(),
                         members: ring.members().len(),
                     };
-                    self.start_pull(&ring, *attempt);
+                    self.start_pull(&ring, view, *attempt);
                 }
                 PullState::NotStarted | PullState::Running { .. } | PullState::Done { .. } => {}
             },
@@ -503,7 +531,7 @@ impl RingController {
         self.parts.slots.needing_former_self(&linked.collect())
     }
 
-    fn start_pull(&mut self, ring: &Ring, attempt: u64) {
+    fn start_pull(&mut self, ring: &Ring, view: &View, attempt: u64) {
         self.pull_superseded.cancel();
         self.pull_superseded = CancellationToken::new();
         let plan = PullPlan::new(
@@ -512,6 +540,7 @@ impl RingController {
                 member: self.own,
                 zone: self.parts.zone,
             },
+            &Vec::from_iter(members_in_phase(view, Phase::Joining)),
         );
         let sources = plan.sources().count();
         tracing::info!(sources, "joining: copying this node's slots");

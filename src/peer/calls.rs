@@ -90,6 +90,10 @@ impl PeerParts {
         &self,
         request: peer::PullSlotsRequest,
     ) -> Reply<peer::PullSlotsResponse> {
+        self.cpu_share.run(false, || self.read_page(request)).await
+    }
+
+    fn read_page(&self, request: peer::PullSlotsRequest) -> Reply<peer::PullSlotsResponse> {
         self.expect_boot(request.receiver)?;
         let slots = SlotSet::from_bytes(&request.slots);
         let bytes_max = (request.bytes_max as usize).clamp(1, PAGE_BYTES_MAX);
@@ -146,7 +150,9 @@ impl PeerParts {
         self.observe(request.clock);
         let (sender, questions) = slots::decode_questions(request)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let (own, replies) = self.slots.reply_to(sender, &questions);
+        let is_awaited = questions.iter().any(|it| it.is_awaited);
+        let reply = || self.slots.reply_to(sender, &questions);
+        let (own, replies) = self.cpu_share.run(is_awaited, reply).await;
         let replies = self.wal.write(replies);
         self.wal.sync_slots().await;
         let clocks = (self.present_clock(), self.replica.seal());

@@ -22,6 +22,7 @@ use tonic::Status;
 
 pub use self::service::PeerApi;
 use crate::{
+    background::CpuShare,
     clock::{BoxFuture, Clock, Now},
     coordinator::Coordinator,
     frontend::{
@@ -92,6 +93,7 @@ pub struct PeerParts {
     pub slots: Arc<Slots>,
     /// Answers queries about membership and status.
     pub queries: Arc<dyn PeerQueries>,
+    pub cpu_share: CpuShare,
     pub clock: Arc<dyn Clock>,
     pub hybrid: Arc<HybridClock>,
     pub security: Arc<PeerSecurity>,

@@ -74,6 +74,7 @@ fn api(queries: SingleNode) -> (PeerApi, Arc<Store>) {
     let notifications = Notifications::new(context.clone(), settings);
     let NodeContext {
         replica,
+        cpu_share,
         clock,
         hybrid,
         metrics,
@@ -82,6 +83,7 @@ fn api(queries: SingleNode) -> (PeerApi, Arc<Store>) {
     } = context;
     let parts = PeerParts {
         security: PeerSecurity::off(),
+        cpu_share,
         wal: crate::wal::Wal::default(),
         replica,
         coordinator,

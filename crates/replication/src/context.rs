@@ -6,7 +6,7 @@ use shard_cache_membership::{identity::NodeId, view::View};
 use tokio::sync::watch;
 
 use crate::{
-    background::Budget,
+    background::{Budget, CpuShare},
     clock::{Clock, node_clock::NodeClock},
     clock_skew::PeerClocks,
     cluster_map::ClusterMap,
@@ -47,5 +47,7 @@ pub struct NodeContext {
     pub metrics: Arc<Metrics>,
     /// The rate limit that all background work shares.
     pub budget: Budget,
+    /// Lets background work give way to client requests.
+    pub cpu_share: CpuShare,
     pub tracer: Tracer,
 }

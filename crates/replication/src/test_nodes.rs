@@ -20,7 +20,7 @@ use shard_cache_membership::{
 use tokio::sync::watch;
 
 use crate::{
-    background::Budget,
+    background::{Budget, CpuShare},
     clock::{BoxFuture, Clock, Monotonic, Now, node_clock::NodeClock},
     clock_skew::PeerClocks,
     cluster_map::ClusterMap,
@@ -266,6 +266,7 @@ impl Peers {
             view: self.view.subscribe(),
             metrics: Arc::new(Metrics::new()),
             budget: Budget::ample(),
+            cpu_share: CpuShare::idle(Arc::clone(&self.clock) as Arc<dyn Clock>),
             tracer: self.tracer.clone(),
         }
     }

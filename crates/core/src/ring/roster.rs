@@ -302,6 +302,12 @@ fn current_record(member: &Member) -> Option<&NodeRecord> {
         .filter(|record| record.boot_id == member.boot_id)
 }
 
+/// The present members that have announced this phase under their present boot id.
+pub fn members_in_phase(view: &View, phase: Phase) -> impl Iterator<Item = ZonedMember> {
+    let is_in_it = move |it: &&Member| current_record(it).is_some_and(|it| it.phase == phase);
+    view.present().filter(is_in_it).filter_map(zoned)
+}
+
 /// The member with its zone; `None` until it has announced a record under its present boot id.
 fn zoned(member: &Member) -> Option<ZonedMember> {
     Some(ZonedMember {

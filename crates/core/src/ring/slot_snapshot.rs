@@ -14,7 +14,10 @@ use std::sync::{
 use arc_swap::ArcSwap;
 use shard_cache_membership::identity::NodeId;
 
-use super::slot::{Carry, Configuration, SlotConfiguration, Vote};
+use super::{
+    RingMember,
+    slot::{Carry, Configuration, SlotConfiguration, Vote},
+};
 use crate::{
     key::{Key, Slot},
     slot_set::SlotSet,
@@ -50,9 +53,36 @@ pub(super) struct Role {
     /// The slot is about to change its configuration, or its data is about to be deleted. Meanwhile, this node does not
     /// answer operations on it.
     pub(super) is_closed: bool,
+    pub(super) newcomers: Newcomers,
     /// The earlier configuration that this node carries. Boxed because few slots have one, and smaller entries cause
     /// fewer CPU cache misses when requests look up slots.
     pub(super) carry: Option<Box<Carry>>,
+}
+
+/// The owners of an unsettled slot that did not own it before, and may still lack its data. Requests prefer the others,
+/// because a read from a newcomer often needs a write-back or a third answer. No guarantee depends on this set.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Newcomers(u8);
+
+impl Newcomers {
+    /// The owners in `configuration` that match.
+    pub(super) fn among(
+        configuration: &Configuration,
+        matches: impl Fn(RingMember) -> bool,
+    ) -> Self {
+        let owners = (0..u8::BITS).zip(configuration.owners());
+        let matching = owners.filter(|(_, owner)| matches(**owner));
+        Self(matching.fold(0, |bits, (position, _)| bits | 1 << position))
+    }
+
+    pub(super) const fn without(self, others: Self) -> Self {
+        Self(self.0 & !others.0)
+    }
+
+    /// `position` is the index of an owner in the configuration.
+    pub fn contains(self, position: u8) -> bool {
+        self.0.checked_shr(position.into()).unwrap_or(0) & 1 == 1
+    }
 }
 
 /// Consecutive slots. Slots with equal configurations share one copy of the configuration, so that the data that
@@ -199,6 +229,12 @@ impl SlotSnapshot {
         Some((shared.id, &shared.configuration))
     }
 
+    #[inline]
+    pub fn newcomers(&self, slot: Slot) -> Newcomers {
+        let access = self.access(slot);
+        access.map_or_else(Newcomers::default, |(role, _)| role.newcomers)
+    }
+
     /// Hash of the slot's root. Requests between nodes include this hash.
     pub fn root(&self, slot: Slot) -> Option<u64> {
         Some(self.access(slot)?.1.id.root)
@@ -307,6 +343,14 @@ impl PublishedSlots {
         Some((slot, snapshot.configuration(slot)?.clone()))
     }
 
+    /// Like [`of_key`](Self::of_key), and also returns the newcomers.
+    pub fn with_newcomers(&self, key: &Key) -> Option<(Slot, Configuration, Newcomers)> {
+        let snapshot = self.snapshot.load();
+        let slot = snapshot.slot(key);
+        let (role, shared) = snapshot.access(slot)?;
+        Some((slot, shared.configuration.clone(), role.newcomers))
+    }
+
     /// Returns the slot of a key and its configuration if this node is the only owner, is full, and has not closed the
     /// slot. `owner` must be the id of this node. Unlike [`of_key`](Self::of_key), this does not clone the
     /// configuration, because all threads would contend for its reference count.
@@ -412,6 +456,7 @@ mod tests {
                 is_owner: true,
                 is_full: true,
                 is_closed: false,
+                newcomers: Newcomers::default(),
                 carry: None,
             },
         })

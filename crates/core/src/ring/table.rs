@@ -20,7 +20,7 @@
 //! - A slot is settled only after all of its owners have reported that they are full in its configuration.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
 };
 
@@ -31,17 +31,19 @@ use super::{
     slot::{
         Configuration, JoinState, LossEvidence, OnSettled, Quorums, SlotState, state::AfterLoss,
     },
-    slot_snapshot::{Role, SlotAccess, SlotSnapshot},
+    slot_snapshot::{Newcomers, Role, SlotAccess, SlotSnapshot},
 };
 use crate::{key::Slot, slot_set::SlotSet};
 
 mod availability;
+mod copy_queue;
 mod moves;
 mod questions;
 mod saved;
 mod successors;
 
 pub use availability::Availability;
+pub use copy_queue::Urgency;
 pub use moves::Move;
 pub use questions::{EXCHANGE_SLOTS_MAX, Question, QuestionBatch, Reply, SlotStatus};
 pub use saved::SavedSlot;
@@ -52,7 +54,8 @@ pub struct SlotCounts {
     pub unknown: usize,
     /// Slots that this node owns but has not copied completely.
     pub wanting: usize,
-    /// Slots that are not settled, as far as this node knows. Includes `unknown` and `wanting`.
+    /// Slots that are not settled, as far as this node knows. Includes `unknown`, `wanting`, and slots whose move
+    /// is postponed.
     pub unsettled: usize,
 }
 
@@ -66,6 +69,8 @@ pub struct SlotTable {
     cells: Vec<Cell>,
     /// Slots that may have to move to another configuration.
     dirty: SlotSet,
+    /// The slots that would have moved, while [moves are postponed](Self::postpone_moves).
+    postponed: Option<SlotSet>,
     /// Slots that are not settled, as far as this node knows.
     unsettled: SlotSet,
     /// Slots to ask peers about even if they seem to be settled, because a peer may be in another configuration or
@@ -73,8 +78,8 @@ pub struct SlotTable {
     rechecks: SlotSet,
     /// Slots that this node has to copy, and that requests on this or another node wait for.
     awaited: SlotSet,
-    /// Number of times that a slot has been added to `awaited`.
-    await_count: u64,
+    /// The slots to copy from each source.
+    copy_queue: BTreeMap<RingMember, SlotSet>,
     /// Slots whose data has to be deleted. They are closed until then.
     drops: SlotSet,
     /// Members that operators have declared permanently lost. Bounded by
@@ -102,6 +107,10 @@ struct Cell {
     state: Option<SlotState>,
     /// Owners that are known to be full in the current configuration. Emptied when the slot is settled.
     full: Vec<RingMember>,
+    newcomers: Newcomers,
+    /// Whether a recheck asks all peers. The first one in a configuration asks only its owners, which are usually the
+    /// nodes that have rejected a request.
+    rechecks_all_peers: bool,
     /// The highest configuration number seen in this root.
     number: u32,
     /// The highest configuration above the current one that a peer has reported.
@@ -124,10 +133,11 @@ impl SlotTable {
             present: None,
             cells: vec![Cell::default(); usize::from(slots)],
             dirty: SlotSet::new(),
+            postponed: None,
             unsettled: SlotSet::all(slots),
             rechecks: SlotSet::new(),
             awaited: SlotSet::new(),
-            await_count: 0,
+            copy_queue: BTreeMap::new(),
             drops: SlotSet::new(),
             forgotten: BTreeSet::new(),
             stale: SlotSet::all(slots),
@@ -198,7 +208,6 @@ impl SlotTable {
     /// Records that a request waits for a slot.
     fn await_slot(&mut self, slot: Slot) {
         if self.is_wanting(slot) && self.awaited.insert(slot) {
-            self.await_count += 1;
             self.changes += 1;
         }
     }
@@ -206,12 +215,6 @@ impl SlotTable {
     /// Whether a request waits for a slot that this node has to copy.
     pub fn is_awaited(&self, slot: Slot) -> bool {
         self.awaited.contains(slot)
-    }
-
-    /// Number of times that requests have begun to wait for a slot that this node has to copy. The caller watches this
-    /// number while it copies slots that no request waits for. If the number rises, the caller interrupts that copy.
-    pub const fn await_count(&self) -> u64 {
-        self.await_count
     }
 
     /// Replaces the state of a slot, because this node has learned its first configuration or enters another root.
@@ -234,7 +237,8 @@ impl SlotTable {
         cell.full.clear();
         cell.idle_rounds = 0;
         cell.is_peer_staying_below = false;
-        self.awaited.remove(slot);
+        cell.rechecks_all_peers = false;
+        self.cancel_copies(slot);
         self.unsettled.insert(slot);
         self.stale.insert(slot);
         self.unsaved.insert(slot);
@@ -283,6 +287,7 @@ impl SlotTable {
         };
         self.changes += 1;
         cell.full = Vec::new();
+        cell.newcomers = Newcomers::default();
         self.unsettled.remove(slot);
         // Checks the slot for a move again, because the next step of a gradual move waits until the slot is settled.
         self.dirty.insert(slot);
@@ -431,7 +436,7 @@ impl SlotTable {
 
     /// Whether all slots are settled, so that there is nothing to ask peers.
     pub fn is_settled(&self) -> bool {
-        self.unsettled.is_empty() && self.rechecks.is_empty()
+        self.unsettled.is_empty() && self.rechecks.is_empty() && !self.has_postponed_moves()
     }
 
     pub const fn has_ring(&self) -> bool {
@@ -439,12 +444,14 @@ impl SlotTable {
     }
 
     pub fn are_moving(&self) -> bool {
-        self.ring.is_some() && !self.unsettled.is_empty()
+        self.ring.is_some() && (!self.unsettled.is_empty() || self.has_postponed_moves())
     }
 
     pub fn counts(&self) -> SlotCounts {
+        let postponed = self.postponed.iter().flat_map(SlotSet::iter);
         let mut counts = SlotCounts {
-            unsettled: self.unsettled.len(),
+            unsettled: self.unsettled.len()
+                + postponed.filter(|it| !self.unsettled.contains(*it)).count(),
             ..SlotCounts::default()
         };
         for slot in self.unsettled.iter() {
@@ -503,13 +510,16 @@ impl SlotTable {
     }
 
     fn access(&self, slot: Slot, closed: &SlotSet) -> Option<SlotAccess> {
-        let state = self.cells.get(slot.index())?.state.as_ref()?;
+        let cell = self.cells.get(slot.index())?;
+        let state = cell.state.as_ref()?;
+        let full = Newcomers::among(state.configuration(), |it| cell.full.contains(&it));
         Some(SlotAccess {
             configuration: state.configuration().clone(),
             role: Role {
                 is_owner: state.configuration().names(self.own),
                 is_full: state.is_full(),
                 is_closed: closed.contains(slot) || self.drops.contains(slot),
+                newcomers: cell.newcomers.without(full),
                 carry: state.carry(self.quorums).map(Box::new),
             },
         })

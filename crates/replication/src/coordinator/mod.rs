@@ -97,7 +97,10 @@ use crate::{
     },
     key::{Key, Slot},
     operation::{Lease, Projection, Substitute},
-    ring::slot::{Configuration, Quorums},
+    ring::{
+        slot::{Configuration, Quorums},
+        slot_snapshot::Newcomers,
+    },
     staging::Staging,
     store::{Body, Record, Store},
     telemetry::{Lookup, Metrics, Op, OperationOutcome, PeerRequests, traces::Tracer},
@@ -263,6 +266,7 @@ impl<'a> Attempt<'a> {
 struct Placement {
     slot: Slot,
     configuration: Configuration,
+    newcomers: Newcomers,
 }
 
 impl Placement {
@@ -522,10 +526,12 @@ impl Coordinator {
     }
 
     fn placement(&self, key: &Key) -> Result<Placement, Unavailable> {
-        let (slot, configuration) = self.map.snapshot.of_key(key).ok_or(Unavailable::Joining)?;
+        let placed = self.map.snapshot.with_newcomers(key);
+        let (slot, configuration, newcomers) = placed.ok_or(Unavailable::Joining)?;
         Ok(Placement {
             slot,
             configuration,
+            newcomers,
         })
     }
 
@@ -614,25 +620,45 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Pauses before a retry after a change of owners. The pause ends early if this node learns of a change of any slot
-    /// or of the ring. Returns whether the deadline allows another attempt.
+    /// Pauses before a retry after a change of owners. The pause ends early if the slot moves, or this node becomes full
+    /// in it. Returns whether the deadline allows another attempt.
     async fn await_reconfiguration(
         &self,
-        slot: Slot,
+        placement: &Placement,
         attempts: u32,
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> bool {
         recorder.enter(Stage::Reconfiguration);
         recorder.note(Event::Reconfigured);
-        self.map.stale.mark([slot]);
+        let slot = placement.slot;
+        let was_full = self.map.snapshot.load().is_full(slot);
+        let has_changed = || {
+            let snapshot = self.map.snapshot.load();
+            snapshot.configuration(slot) != Some(&placement.configuration)
+                || snapshot.is_full(slot) != was_full
+        };
+        let change = async {
+            let mut changed = self.map.changed.notified();
+            if has_changed() {
+                return;
+            }
+            self.map.stale.mark([slot]);
+            loop {
+                changed.await;
+                changed = self.map.changed.notified();
+                if has_changed() {
+                    return;
+                }
+            }
+        };
         let left = options.deadline.saturating_sub(self.clock.monotonic());
         let pause = RECONFIGURE_PAUSE
             .saturating_mul(attempts)
             .min(RECONFIGURE_PAUSE_MAX);
         tokio::select! {
             biased;
-            () = self.map.changed.notified() => {}
+            () = change => {}
             () = self.clock.sleep(pause.min(left)) => {}
         }
         self.clock.monotonic() < options.deadline

@@ -33,6 +33,7 @@ const MESSAGE_PENALTY: u32 = 4;
 impl Preference {
     /// Ranks the owners: the node `own` first, then owners with a working link (shortest round-trip time first), then
     /// owners whose link has stalled, then unreachable ones. Peers that get a message anyway have an advantage.
+    /// Newcomers, which may lack the slot's data, follow the other owners with the same state of their link.
     ///
     /// A link has stalled if an operation is unanswered after `server.peer.stall_timeout`. `peer_health` returns the
     /// state of a peer.
@@ -41,7 +42,7 @@ impl Preference {
         own: NodeId,
         mut peer_health: impl FnMut(NodeId) -> PeerHealth,
     ) -> Self {
-        let mut ranked = [(LinkState::Down, Duration::MAX, u8::MAX); OWNERS_MAX];
+        let mut ranked = [(LinkState::Down, true, Duration::MAX, u8::MAX); OWNERS_MAX];
         let (mut late_after, mut owners, mut reachable) = ([None; OWNERS_MAX], 0, 0);
         for (position, owner) in (0u8..)
             .zip(placement.configuration.owners())
@@ -63,12 +64,13 @@ impl Preference {
                 (peer_health.reach, round_trip.saturating_mul(penalty))
             };
             reachable += u8::from(rank.0 != LinkState::Down);
-            ranked[usize::from(position)] = (rank.0, rank.1, position);
+            let is_newcomer = placement.newcomers.contains(position);
+            ranked[usize::from(position)] = (rank.0, is_newcomer, rank.1, position);
             owners += 1;
         }
         ranked[..owners].sort_unstable();
         let mut positions = [0; OWNERS_MAX];
-        for (slot, (_reach, _round_trip, position)) in positions.iter_mut().zip(ranked) {
+        for (slot, (.., position)) in positions.iter_mut().zip(ranked) {
             *slot = position;
         }
         Self {

@@ -266,7 +266,7 @@ impl Coordinator {
                 }
             };
             // Boxed because it is rare: it would enlarge the future of every read.
-            let changed = self.await_reconfiguration(placement.slot, attempts, options, recorder);
+            let changed = self.await_reconfiguration(&placement, attempts, options, recorder);
             if !Box::pin(changed).await {
                 return Err(unresolved);
             }

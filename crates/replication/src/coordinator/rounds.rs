@@ -295,7 +295,7 @@ impl Coordinator {
             PrepareResult::Leased => return Ok(RoundsOutcome::Leased),
             PrepareResult::TombstonesFull => return Ok(RoundsOutcome::TombstonesFull),
             PrepareResult::Reconfigured | PrepareResult::InDoubt => {
-                let changed = self.await_reconfiguration(placement.slot, 1, options, &recorder);
+                let changed = self.await_reconfiguration(&placement, 1, options, &recorder);
                 Box::pin(changed).await;
                 return Ok(RoundsOutcome::NotStored);
             }

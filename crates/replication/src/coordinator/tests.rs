@@ -12,10 +12,13 @@ use crate::{
     coordinator::explanation::{OwnerAnswer, Purpose},
     hints::PendingHints,
     operation::{Failure, Operation, OperationReply},
-    ring::{Bootstrap, Ring, RingMember, Shape, slot_snapshot::SlotSnapshot, zone::ZonedMember},
+    ring::{
+        Bootstrap, Ring, RingMember, Shape, slot_snapshot::SlotSnapshot, table::SlotTable,
+        zone::ZonedMember,
+    },
     store::{Absence, Form, Lookup, Record, Value},
     telemetry::traces::Tracer,
-    test_nodes::{Behaviour, Peers, coordinator_with, hints_of},
+    test_nodes::{Behaviour, Peers, QUORUMS, coordinator_with, hints_of},
     transport::Completions,
     update::{Change, Condition},
     version::Stamp,
@@ -402,6 +405,26 @@ async fn a_read_writes_the_newest_version_back_before_it_returns() {
         |node| matches!(world.held(*node), Lookup::Hit(record) if record.version == newest.version),
     );
     assert!(holders.count() >= 2);
+}
+
+#[tokio::test]
+async fn a_read_avoids_a_new_owner_that_has_not_copied_the_slot() {
+    let world = TestCluster::new();
+    // The coordinator has restarted without its data.
+    let (before, after) = (ring([99, 12, 13]), ring([11, 12, 13]));
+    for (node, member) in world.nodes.iter().zip(after.members()) {
+        let mut table = SlotTable::new(SHAPE.slots, *member, QUORUMS);
+        table.form(&before);
+        table.set_ring(Arc::clone(&after));
+        let moves = table.moves();
+        table.apply_moves(moves);
+        node.map.snapshot.publish(table.snapshot(), |_| {});
+    }
+    let value = record(&world.clock, 0, "one");
+    (1..3).for_each(|node| world.put(node, value.clone()));
+    let outcome = world.ask(Command::Get, world.options(100)).await;
+    assert_eq!(value_of(&outcome.result.unwrap()), Some(&b"one"[..]));
+    assert_eq!(outcome.explain.unwrap().requests.len(), 2);
 }
 
 #[tokio::test]

@@ -200,7 +200,7 @@ impl Coordinator {
                 // Boxed because it is rare: it would enlarge the future of every write.
                 Some(WriteOutcome::Reconfigured)
                     if Box::pin(self.await_reconfiguration(
-                        placement.slot,
+                        &placement,
                         attempts,
                         options.for_transfer(record.payload_bytes()),
                         recorder,

@@ -59,6 +59,8 @@ pub(crate) struct SlotCopy {
     with_risen_mark: SlotSet,
     /// Whether the pages belong to the second pass over these slots.
     is_second_pass: bool,
+    /// Whether requests wait for the slots. Their pages then do not give way to other requests.
+    pub(super) is_awaited: bool,
 }
 
 /// The result of one page.
@@ -98,6 +100,7 @@ impl SlotCopy {
             remnants: Remnants::default(),
             with_risen_mark: SlotSet::new(),
             is_second_pass: false,
+            is_awaited: false,
         })
     }
 
@@ -146,8 +149,11 @@ impl SlotCopy {
             records.push((key, record));
         }
         let count = records.len() as u64;
-        (context.store).complete_listing(&mut page.remnants, &records);
-        let merged = merge(records, clock.now());
+        let step = || {
+            (context.store).complete_listing(&mut page.remnants, &records);
+            merge(records, clock.now())
+        };
+        let merged = context.cpu_share.run(self.is_awaited, step).await;
         let now = clock.monotonic();
         let took = now.saturating_sub(self.asked.take().unwrap_or(now));
         let pause = limiter.charge(bytes, took, now);

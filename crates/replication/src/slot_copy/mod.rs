@@ -5,10 +5,12 @@
 //! - [`polling`]: asks peers about the state of unsettled slots, in which an owner may still lack acknowledged writes.
 //! - [`rounds`]: slot handoff, in which this node copies the data that it lacks after the owners of a slot have
 //!   changed.
+//! - `queued`: the copies of slot handoff.
 //! - [`slots`]: this node's state of each slot, and the effects of its changes, such as deleting data.
 
 pub(crate) mod copier;
 pub mod polling;
 pub mod pull;
+mod queued;
 pub mod rounds;
 pub mod slots;

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 
-use super::slots::{Copies, Slots};
+use super::slots::Slots;
 use crate::{
     clock::Clock,
     context::NodeContext,
@@ -28,6 +28,12 @@ const QUESTION_PAUSE: Duration = Duration::from_micros(10);
 /// The pause after a round is at least this long for each call to a peer, up to a total of `CALLS_PAUSE_MAX`.
 const CALL_PAUSE: Duration = Duration::from_millis(2);
 const CALLS_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Each slot that is asked about repeatedly without news adds this much to the pause, up to `REPEATS_PAUSE_MAX`. Copies can
+/// take minutes, and all nodes would otherwise poll at full speed meanwhile.
+const REPEAT_PAUSE: Duration = Duration::from_micros(200);
+const REPEATS_PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Lets requests run between the steps in which replies are applied.
+const STEP_PAUSE: Duration = Duration::from_millis(1);
 /// How long a peer may take to reply. After that, the call fails.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -38,20 +44,11 @@ pub struct SlotPoller {
     pub slots: Arc<Slots>,
 }
 
-/// The result of asking peers about slots.
+/// What was sent to peers.
 #[derive(Default)]
-pub(super) struct PollResult {
-    pub(super) copies: Copies,
-    pub(super) has_replies: bool,
+struct Effort {
     questions: u32,
     calls: u32,
-}
-
-impl PollResult {
-    /// The shortest pause before the next round.
-    pub(super) fn pause(&self) -> Duration {
-        pause_after(self.questions).max((CALL_PAUSE * self.calls).min(CALLS_PAUSE_MAX))
-    }
 }
 
 /// The pause after a round with this number of questions.
@@ -63,11 +60,11 @@ impl SlotPoller {
     /// If an owner rejects a request because it is in another configuration (numbered owner list) of the slot, asks the
     /// peers about this slot at once.
     ///
-    /// Runs for the lifetime of the node. Slot handoff (`rounds`) then copies the data that this node lacks.
+    /// Runs for the lifetime of the node. Slot handoff then copies the data that this node lacks.
     pub async fn follow_stale(self) {
         loop {
             self.context.map.stale.marked.notified().await;
-            let (mut result, mut peers) = (PollResult::default(), self.peers());
+            let (mut effort, mut peers) = (Effort::default(), self.peers());
             let before = {
                 let mut table = self.slots.table();
                 let stale = self.context.map.stale.take();
@@ -79,7 +76,7 @@ impl SlotPoller {
                 if batch.slots.is_empty() {
                     break;
                 }
-                self.ask_all(batch.questions, &mut peers, &mut result).await;
+                self.ask_all(batch.questions, &mut peers, &mut effort).await;
                 self.slots.table().finish_rechecks(&batch.slots);
             }
             if self.slots.table().changes() != before {
@@ -87,38 +84,49 @@ impl SlotPoller {
             }
             self.context
                 .clock
-                .sleep(pause_after(result.questions))
+                .sleep(pause_after(effort.questions))
                 .await;
         }
     }
 
     /// Asks peers about all slots that are due in this round, in batches, and applies the replies. An unsettled slot is
-    /// due in every round while its state changes, and less often otherwise.
-    pub(super) async fn query_all(&self, mut peers: Vec<RingMember>) -> PollResult {
-        let (mut result, mut from) = (PollResult::default(), Slot(0));
+    /// due in every round while its state changes, and less often otherwise. Returns the shortest pause before the next
+    /// round.
+    pub(super) async fn query_all(&self, mut peers: Vec<RingMember>) -> Duration {
+        let (mut effort, mut from, mut repeats) = (Effort::default(), Slot(0), 0);
+        let before = self.slots.table().changes();
         loop {
             let batch = self.slots.table().round_questions(from, &peers);
             let Some(last) = batch.slots.iter().last() else {
-                return result;
+                break;
             };
-            self.ask_all(batch.questions, &mut peers, &mut result).await;
+            repeats += batch.repeats;
+            self.ask_all(batch.questions, &mut peers, &mut effort).await;
             match last.0.checked_add(1) {
                 Some(next) if !peers.is_empty() => from = Slot(next),
-                Some(_) | None => return result,
+                Some(_) | None => break,
             }
         }
+        let news = u32::try_from(self.slots.table().changes() - before).unwrap_or(u32::MAX);
+        let for_repeats = (REPEAT_PAUSE * repeats.saturating_sub(news)).min(REPEATS_PAUSE_MAX);
+        let for_calls = (CALL_PAUSE * effort.calls).min(CALLS_PAUSE_MAX);
+        pause_after(effort.questions)
+            .max(for_calls)
+            .max(for_repeats)
     }
 
-    /// Sends each peer its questions, and applies the replies. Removes peers that do not reply from `peers`.
+    /// Sends each peer its questions, applies the replies, and queues the slots that differ. Removes peers that do not
+    /// reply from `peers`.
     async fn ask_all(
         &self,
         asks: BTreeMap<RingMember, Vec<Question>>,
         peers: &mut Vec<RingMember>,
-        result: &mut PollResult,
+        effort: &mut Effort,
     ) {
         let questions: usize = asks.values().map(Vec::len).sum();
-        result.questions += u32::try_from(questions).unwrap_or(u32::MAX);
-        result.calls += u32::try_from(asks.len()).unwrap_or(u32::MAX);
+        effort.questions += u32::try_from(questions).unwrap_or(u32::MAX);
+        effort.calls += u32::try_from(asks.len()).unwrap_or(u32::MAX);
+        let is_awaited = asks.values().flatten().any(|it| it.is_awaited);
         let asks = asks.into_iter();
         let asked = join_all(asks.map(|(peer, questions)| self.ask(peer, questions))).await;
         // A peer that did not reply is not asked again in this round, because another timeout would only delay the
@@ -129,9 +137,12 @@ impl SlotPoller {
             .filter_map(|(peer, replies)| Some((peer, replies?)))
             .filter(|(_, replies)| !replies.is_empty())
             .collect();
-        result.has_replies |= !replies.is_empty();
-        for (source, slots) in self.slots.take(&replies) {
-            result.copies.entry(source).or_default().extend(slots);
+        for (index, replies) in self.slots.steps(replies).iter().enumerate() {
+            if index > 0 {
+                self.context.clock.sleep(STEP_PAUSE).await;
+            }
+            let take = || self.slots.take(replies);
+            self.context.cpu_share.run(is_awaited, take).await;
         }
     }
 

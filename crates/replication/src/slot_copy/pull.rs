@@ -43,14 +43,13 @@ pub struct PullPlan {
 }
 
 impl PullPlan {
-    /// Finds the slots that the node `entering` will own after it has entered `ring`, and groups them by their present
-    /// owners.
-    pub fn new(ring: &Ring, entering: ZonedMember) -> Self {
+    /// Finds the slots that the node `entering` will own after it and the `others` have entered `ring`, and groups them by
+    /// their present owners.
+    pub fn new(ring: &Ring, entering: ZonedMember, others: &[ZonedMember]) -> Self {
         let own = entering.member;
-        let remaining = ring
-            .zoned_members()
-            .filter(|zoned| zoned.member.node_id != own.node_id);
-        let members = remaining.chain([entering]).collect();
+        let all = others.iter().copied().chain(ring.zoned_members());
+        let by_id = all.chain([entering]).map(|it| (it.member.node_id, it));
+        let members = BTreeMap::from_iter(by_id).into_values().collect();
         let future = Ring::build(ring.shape(), ring.bootstrap(), members);
         let mut sources: BTreeMap<RingMember, SlotSet> = BTreeMap::new();
         for slot in (0..ring.shape().slots).map(Slot) {

@@ -45,6 +45,12 @@ use crate::{
 /// The slots to copy from each source, with their state on the source.
 pub(super) type Copies = BTreeMap<RingMember, BTreeMap<Slot, SlotStatus>>;
 
+/// The replies of some peers.
+pub(super) type Replies = Vec<(RingMember, Vec<Reply>)>;
+
+/// About this many records are deleted in one step, which takes a few milliseconds.
+const STEP_RECORDS: usize = 4096;
+
 pub struct Slots {
     table: Mutex<SlotTable>,
     map: ClusterMap,
@@ -54,6 +60,8 @@ pub struct Slots {
     metrics: Arc<Metrics>,
     /// Notified after changes of slots, because this node may have to ask its peers about them.
     pub(super) has_news: Notify,
+    /// Notified when slots may have been queued for copying, or have become awaited.
+    pub(super) has_copies: Notify,
     on_loss: OnLoss,
     /// Until when slots may be declared lost with [`OnLoss::Manual`], in milliseconds since the Unix epoch.
     losses_accepted_until: AtomicU64,
@@ -85,6 +93,7 @@ impl Slots {
             hints,
             metrics: Arc::clone(&context.metrics),
             has_news: Notify::new(),
+            has_copies: Notify::new(),
             on_loss,
             losses_accepted_until: AtomicU64::new(0),
             losses_waiting: AtomicUsize::new(0),
@@ -103,6 +112,11 @@ impl Slots {
     /// Sets the ring, which determines the owners that each slot should have.
     pub fn set_ring(&self, ring: Arc<Ring>) {
         self.change(|table| table.set_ring(ring));
+    }
+
+    /// See [`SlotTable::postpone_moves`].
+    pub fn postpone_moves(&self, is_postponing: bool) {
+        self.change(|table| table.postpone_moves(is_postponing));
     }
 
     /// Sets the members that are alive or suspect. The table needs them for gradual moves, which change the owners of a
@@ -182,8 +196,7 @@ impl Slots {
         lock(&self.table).counts()
     }
 
-    /// Marks this node as shutting down. From then on, it asks peers about all unsettled slots in every round, to learn
-    /// early when they have copied its data. This call does not wait.
+    /// Marks this node as shutting down. See [`SlotTable::leave`]. This call does not wait.
     pub fn leave(&self) {
         self.change(SlotTable::leave);
     }
@@ -233,6 +246,7 @@ impl Slots {
         drop(table);
         if is_changed {
             self.has_news.notify_one();
+            self.has_copies.notify_waiters();
         }
         // `summary` is a digest of this node's data of the slot. It is computed only now, after the table has answered
         // the pulls. It therefore includes every write that this node has acknowledged in a configuration below the one
@@ -309,8 +323,44 @@ impl Slots {
         lock(&self.table)
     }
 
-    /// Applies the replies of peers. Returns the slots whose data this node must copy from a peer before that peer's
-    /// reply counts towards making this node full.
+    /// Splits replies into steps for [`take`](Self::take), because a slot that has settled with other owners is deleted
+    /// at once. All replies about one slot are in the same step.
+    pub(super) fn steps(&self, replies: Replies) -> Vec<Replies> {
+        let own = lock(&self.table).own();
+        let all = replies.iter().flat_map(|(_, replies)| grants(replies));
+        let deleted: SlotSet = all
+            .filter(|(reply, grant)| reply.is_settled && !grant.configuration.names(own))
+            .map(|(reply, _)| reply.slot)
+            .filter(|slot| self.store.slot_digest(*slot) != 0)
+            .collect();
+        if deleted.len() <= 1 {
+            return vec![replies];
+        }
+        let slots_max = (STEP_RECORDS / self.records_per_slot().max(1)).max(1);
+        let deleted = Vec::from_iter(deleted.iter());
+        let empty = Vec::from_iter(replies.iter().map(|(peer, _)| (*peer, Vec::new())));
+        let mut steps = vec![empty; deleted.len().div_ceil(slots_max)];
+        for (peer, (_, replies)) in replies.into_iter().enumerate() {
+            for reply in replies {
+                let step = deleted.binary_search(&reply.slot).unwrap_or(0) / slots_max;
+                steps[step][peer].1.push(reply);
+            }
+        }
+        steps
+    }
+
+    /// An estimate for the slots that this node stores.
+    fn records_per_slot(&self) -> usize {
+        let Some(ring) = self.map.ring.load_full() else {
+            return 0;
+        };
+        let (shape, members) = (ring.shape(), ring.members().len());
+        let copies = usize::from(shape.slots) * members.min(shape.replication_factor.into());
+        self.store.stats().entries * members / copies.max(1)
+    }
+
+    /// Applies the replies of peers. Queues and returns the slots whose data this node must copy from a peer before that
+    /// peer's reply counts towards making this node full.
     pub(super) fn take(&self, replies: &[(RingMember, Vec<Reply>)]) -> Copies {
         let mut table = lock(&self.table);
         self.join(&mut table, replies);
@@ -324,9 +374,10 @@ impl Slots {
         }
         self.apply_changes(&mut table);
         self.follow(&mut table, replies);
-        let copies = self.count_equal(&mut table, replies);
+        let copies = self.count_merged(&mut table, replies);
         self.apply_changes(&mut table);
         drop(table);
+        self.has_copies.notify_waiters();
         copies
     }
 
@@ -374,10 +425,10 @@ impl Slots {
         self.hints.forget(|key| slots.contains(snapshot.slot(key)));
     }
 
-    /// Processes the answers to pulls. If the peer's data of a slot equals this node's, the answer counts at once
-    /// towards making this node full. Returns the slots whose data differs, which must be copied before the answer
+    /// Processes the answers to pulls. If the peer has no data of a slot, or the same as this node, the answer counts at
+    /// once towards making this node full. Queues and returns the other slots, which must be copied before the answer
     /// counts. Answers of full owners are processed first, because one of them is enough.
-    fn count_equal(&self, table: &mut SlotTable, replies: &[(RingMember, Vec<Reply>)]) -> Copies {
+    fn count_merged(&self, table: &mut SlotTable, replies: &[(RingMember, Vec<Reply>)]) -> Copies {
         let mut answers: Vec<(RingMember, &Reply)> = replies
             .iter()
             .flat_map(|(peer, replies)| replies.iter().map(|reply| (*peer, reply)))
@@ -393,10 +444,11 @@ impl Slots {
             // `summary` is a digest of the slot's data. It also includes the versions that nodes keep of removed values
             // (ghosts, floor and mark). If this node lacked these versions, it would accept older records from other
             // owners.
-            let is_equal = reply.summary == self.store.slot_summary(reply.slot);
+            let is_merged =
+                reply.summary == 0 || reply.summary == self.store.slot_summary(reply.slot);
             #[cfg(feature = "planted-bugs")]
-            let is_equal = is_equal || planted::Bug::EmptyIsFull.is_planted();
-            if is_equal {
+            let is_merged = is_merged || planted::Bug::EmptyIsFull.is_planted();
+            if is_merged {
                 table.take_reply(peer, reply);
             } else {
                 differing.push((peer, reply));
@@ -422,6 +474,7 @@ impl Slots {
             if grant.is_full {
                 from_full.insert(slot);
             }
+            table.queue_copy(peer, slot);
             copies.entry(peer).or_default().insert(slot, status(grant));
         }
         copies

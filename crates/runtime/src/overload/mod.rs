@@ -199,6 +199,11 @@ impl Admission {
         (self.in_flight_max.load(Ordering::Relaxed) / 2).saturating_sub(self.in_flight())
     }
 
+    /// Whether so many requests are in flight that background work should give way to them.
+    pub fn has_backlog(&self) -> bool {
+        self.in_flight() > self.in_flight_max.load(Ordering::Relaxed) / UNSHED_FRACTION
+    }
+
     fn is_lightly_loaded(&self) -> bool {
         self.in_flight() < self.requests_max.load(Ordering::Relaxed) / UNSHED_FRACTION
     }

@@ -248,6 +248,8 @@ metrics! {
     /// Times that this node delayed hints, anti-entropy or slot copies, because together they had reached
     /// background.bytes_per_second_max.
     background_waits: Counter,
+    /// Times that this node paused a step of a slot copy or of anti-entropy, because client requests were piling up.
+    background_pauses: Counter,
     /// Slots that this node declared lost, because too many of their owners had lost their memory. The cluster deletes
     /// the entries of a lost slot.
     slots_lost: Counter,

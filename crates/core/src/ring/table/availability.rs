@@ -51,8 +51,9 @@ impl SlotTable {
     pub fn availability(&self, reached: &BTreeSet<RingMember>) -> Availability {
         let members = self.ring.as_ref().map_or(&[][..], |ring| ring.members());
         let mut availability = Availability::default();
-        // A settled slot has the owners that the ring wants, and all of them are full.
-        let doubtful = if members.iter().all(|member| reached.contains(member)) {
+        // Unless its move is postponed, a settled slot has the owners that the ring wants, and all of them are full.
+        let are_reached = members.iter().all(|member| reached.contains(member));
+        let doubtful = if are_reached && !self.has_postponed_moves() {
             availability.known = self.cells.len() - self.unsettled.len();
             &self.unsettled
         } else {

@@ -19,6 +19,7 @@ use crate::{
     ring::{
         Ring, RingMember,
         slot::{Configuration, Quorums, SlotConfiguration},
+        slot_snapshot::Newcomers,
     },
     slot_set::SlotSet,
 };
@@ -46,6 +47,22 @@ impl SlotTable {
         self.present = present;
         // Only unsettled slots depend on the presence of their owners.
         self.dirty.extend(self.unsettled.iter());
+    }
+
+    /// Begins or ends a time in which this node creates no configurations, because further changes of the ring are
+    /// expected. It still adopts those of its peers.
+    pub fn postpone_moves(&mut self, is_postponing: bool) {
+        if is_postponing {
+            self.postponed.get_or_insert_default();
+        } else if let Some(slots) = self.postponed.take() {
+            self.dirty.extend(slots.iter());
+        }
+    }
+
+    pub(super) fn has_postponed_moves(&self) -> bool {
+        self.postponed
+            .as_ref()
+            .is_some_and(|slots| !slots.is_empty())
     }
 
     /// Returns the moves that are due (rule 1).
@@ -93,6 +110,10 @@ impl SlotTable {
         }
         let is_peer_staying_below = cell.is_peer_staying_below;
         if is_wanted || !(may_leave || is_peer_staying_below) {
+            return None;
+        }
+        if let Some(slots) = &mut self.postponed {
+            slots.insert(slot);
             return None;
         }
         let create = || {
@@ -151,8 +172,10 @@ impl SlotTable {
                 continue;
             };
             let number = to.number();
+            let newcomers = Newcomers::among(&to, |it| !state.configuration().names(it));
             if state.adopt(to, own, quorums) {
                 cell.number = cell.number.max(number);
+                cell.newcomers = newcomers;
                 self.configuration_changed(slot);
             }
         }

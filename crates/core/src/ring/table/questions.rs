@@ -34,6 +34,12 @@ const ALL_PEERS_IDLE_ROUNDS: u8 = 3;
 /// owners that its ring names.
 const UNKNOWN_ROUNDS_MAX: u8 = 2;
 
+/// A slot counts as [repeated](QuestionBatch::repeats) after this many rounds with questions about it and without news.
+const FRESH_ROUNDS: u8 = 2;
+
+/// A node that shuts down asks about all unsettled slots in every round, once at most this many are left.
+const LEAVING_SLOTS_MAX: usize = 2048;
+
 /// The state of a slot on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SlotStatus {
@@ -58,6 +64,8 @@ pub struct Question {
 #[derive(Default, Debug)]
 pub struct QuestionBatch {
     pub slots: SlotSet,
+    /// How many of the slots were asked about before, without news.
+    pub repeats: u32,
     /// At most [`EXCHANGE_SLOTS_MAX`] for each peer.
     pub questions: BTreeMap<RingMember, Vec<Question>>,
 }
@@ -86,7 +94,8 @@ pub struct Reply {
 }
 
 impl SlotTable {
-    /// Marks this node as shutting down. From now on, it asks about all unsettled slots in every round.
+    /// Marks this node as shutting down. To learn early that it may exit, it then asks about the last unsettled slots in
+    /// every round.
     pub fn leave(&mut self) {
         self.is_leaving = true;
         self.query_all_next_round();
@@ -95,7 +104,7 @@ impl SlotTable {
     /// Begins a round of questions. If nothing has changed about a slot in the last round, this node asks about it less
     /// often.
     pub fn begin_round(&mut self) {
-        for slot in self.unsettled.iter().filter(|_| !self.is_leaving) {
+        for slot in self.unsettled.iter() {
             let cell = &mut self.cells[slot.index()];
             if is_due(self.round, slot, cell.idle_rounds) {
                 cell.idle_rounds = (cell.idle_rounds + 1).min(INTERVAL_LOG2_MAX + 1);
@@ -110,13 +119,20 @@ impl SlotTable {
     }
 
     /// The next questions to send at once, outside the rounds, because requests wait for their slots.
-    pub fn recheck_questions(&self, peers: &[RingMember]) -> QuestionBatch {
-        self.batch(self.rechecks.iter(), peers)
+    pub fn recheck_questions(&mut self, peers: &[RingMember]) -> QuestionBatch {
+        let batch = self.batch(self.rechecks.iter(), peers);
+        for slot in batch.slots.iter() {
+            self.cells[slot.index()].rechecks_all_peers = true;
+        }
+        batch
     }
 
     /// The next questions of this round, starting at the slot `from`.
     pub fn round_questions(&self, from: Slot, peers: &[RingMember]) -> QuestionBatch {
-        let is_due = |slot: Slot| is_due(self.round, slot, self.cells[slot.index()].idle_rounds);
+        let are_all_due = self.is_leaving && self.unsettled.len() <= LEAVING_SLOTS_MAX;
+        let is_due = |slot: Slot| {
+            are_all_due || is_due(self.round, slot, self.cells[slot.index()].idle_rounds)
+        };
         // Includes `rechecks`, to which `observe` adds a slot if a peer reports a higher root. If that slot is settled
         // here and no request accesses it, this node would otherwise never ask about it and follow that root.
         let is_open = |slot: &Slot| {
@@ -129,6 +145,7 @@ impl SlotTable {
     fn batch(&self, slots: impl Iterator<Item = Slot>, peers: &[RingMember]) -> QuestionBatch {
         let mut batch = QuestionBatch {
             slots: SlotSet::new(),
+            repeats: 0,
             questions: peers.iter().map(|peer| (*peer, Vec::new())).collect(),
         };
         let (mut total, mut longest, mut owners) = (0, 0, Vec::new());
@@ -151,6 +168,7 @@ impl SlotTable {
                 }
             }
             batch.slots.insert(slot);
+            batch.repeats += u32::from(self.cells[slot.index()].idle_rounds > FRESH_ROUNDS);
             if total >= BATCH_QUESTIONS_MAX || longest >= EXCHANGE_SLOTS_MAX {
                 break;
             }
@@ -161,10 +179,11 @@ impl SlotTable {
 
     /// Adds the slot's owners to `owners`, unless other peers may have to be asked as well.
     fn sufficient_peers(&self, slot: Slot, owners: &mut Vec<RingMember>) {
-        if self.rechecks.contains(slot) || self.is_wanting(slot) {
+        let cell = &self.cells[slot.index()];
+        let is_wide = cell.rechecks_all_peers || cell.state.is_none();
+        if (is_wide && self.rechecks.contains(slot)) || self.is_wanting(slot) {
             return;
         }
-        let cell = &self.cells[slot.index()];
         match (&cell.state, &self.ring) {
             (Some(state), _) => owners.extend(state.configuration().owners()),
             (None, Some(ring)) if cell.idle_rounds <= UNKNOWN_ROUNDS_MAX => {
@@ -188,15 +207,17 @@ impl SlotTable {
         let is_pull = state.is_wanting(self.own);
         let configuration = state.configuration();
         let owners = configuration.owners();
-        // Pulls go to peers that may have data of the slot, and in every fourth round to all others.
+        // Pulls go to peers that may have data of the slot, and in every fourth round to all others, unless a copy
+        // is queued.
         let is_source = || {
             let mut held = state.predecessors().iter();
-            is_due(self.round, slot, ALL_PEERS_IDLE_ROUNDS)
-                || owners.contains(&peer)
+            owners.contains(&peer)
                 || held.any(|held| held.names(peer))
+                || (is_due(self.round, slot, ALL_PEERS_IDLE_ROUNDS) && !self.is_queued(slot))
         };
-        let is_pull = is_pull && (is_recheck || is_source());
-        let is_asked = if owners.contains(&self.own) {
+        let is_wide = is_recheck && cell.rechecks_all_peers;
+        let is_pull = is_pull && (is_wide || is_source());
+        let is_asked = if is_recheck || owners.contains(&self.own) {
             // Also asks owners that are known to be full. If this node cannot reach all owners, one of them may still
             // know that the slot is settled.
             owners.contains(&peer)
@@ -205,7 +226,7 @@ impl SlotTable {
             let turn = self.round as usize + slot.index();
             owners.get(turn % owners.len().max(1)) == Some(&peer)
         };
-        (is_recheck || is_pull || is_asked).then(|| Question {
+        (is_wide || is_pull || is_asked).then(|| Question {
             slot,
             status: Some(status(state)),
             is_pull,
@@ -222,7 +243,7 @@ impl SlotTable {
             slot,
             status: Some(status(state)),
             is_pull: true,
-            is_awaited: false,
+            is_awaited: self.is_awaited(slot),
         })
     }
 
@@ -234,16 +255,17 @@ impl SlotTable {
         let Some(state) = &cell.state else { return };
         let (own, theirs) = (state.configuration(), &status.configuration);
         if theirs.root() != own.root() {
-            if theirs.root() > own.root() && self.rechecks.insert(slot) {
-                self.changes += 1;
+            if theirs.root() > own.root() {
+                cell.rechecks_all_peers = true;
+                self.changes += u64::from(self.rechecks.insert(slot));
             }
             return;
         }
         cell.number = cell.number.max(theirs.number());
         if theirs == own {
             let is_new = || !state.answers().iter().any(|answer| answer.by == peer);
-            if state.is_wanting(self.own) && is_new() {
-                cell.idle_rounds = 0;
+            if state.is_wanting(self.own) && is_new() && !self.is_queued(slot) {
+                self.cells[slot.index()].idle_rounds = 0;
             }
             if status.is_full {
                 self.note_full(slot, peer);
@@ -270,7 +292,10 @@ impl SlotTable {
     /// configuration that the pull names (rule 9).
     pub fn reply(&mut self, question: &Question) -> Option<Reply> {
         let own = self.own;
-        if question.is_awaited {
+        // A request from another configuration will be repeated, and usually finds a quorum without this node's copy.
+        let held = self.state(question.slot).map(SlotState::configuration);
+        let mut asked = question.status.iter();
+        if question.is_awaited && asked.all(|it| Some(&it.configuration) == held) {
             self.await_slot(question.slot);
         }
         let cell = self.cells.get_mut(question.slot.index())?;
@@ -341,7 +366,7 @@ impl SlotTable {
     }
 
     pub(super) fn note_became_full(&mut self, slot: Slot) {
-        self.awaited.remove(slot);
+        self.cancel_copies(slot);
         self.stale.insert(slot);
         self.unsaved.insert(slot);
         self.note_self_full(slot);

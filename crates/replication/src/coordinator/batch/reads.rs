@@ -168,6 +168,7 @@ impl Coordinator {
             let placement = Placement {
                 slot,
                 configuration: configuration.clone(),
+                newcomers: snapshot.newcomers(slot),
             };
             let requirement = self.requirement(&placement, query.options, self.policy.read_quorum);
             let preference = dispatch.preference(&placement);

@@ -233,6 +233,7 @@ impl Coordinator {
             let placement = Placement {
                 slot,
                 configuration: configuration.clone(),
+                newcomers: snapshot.newcomers(slot),
             };
             let requirement = self.write_requirement(&placement, options);
             let preference = dispatch.preference(&placement);

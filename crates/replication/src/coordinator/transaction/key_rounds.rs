@@ -169,12 +169,9 @@ impl Transaction<'_> {
                     }
                 }
                 PrepareResult::Reconfigured => {
-                    Box::pin(coordinator.await_reconfiguration(
-                        placement.slot,
-                        attempts,
-                        options,
-                        &recorder,
-                    ))
+                    Box::pin(
+                        coordinator.await_reconfiguration(&placement, attempts, options, &recorder),
+                    )
                     .await;
                 }
             }

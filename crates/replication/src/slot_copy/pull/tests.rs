@@ -1,11 +1,12 @@
 use std::sync::Arc;
 
 use rand::SeedableRng as _;
+use shard_cache_membership::identity::NodeId;
 
 use super::*;
 use crate::{
     clock::Clock as _,
-    test_nodes::{OTHER, OWN, PEER, TestCluster, key, member, record},
+    test_nodes::{FORMER, OTHER, OWN, PEER, SLOTS, TestCluster, key, member, record, ring_of},
 };
 
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
@@ -16,7 +17,7 @@ async fn pull(world: &TestCluster) -> u64 {
     let ring = world.context.map.ring.load_full().expect("there is a ring");
     let pull = Pull::new(world.context.clone(), 1 << 30, StdRng::seed_from_u64(1));
     pull.run(
-        PullPlan::new(&ring, ZonedMember::without_zone(member(OWN))),
+        PullPlan::new(&ring, ZonedMember::without_zone(member(OWN)), &[]),
         ring.root(),
     )
     .await
@@ -96,4 +97,17 @@ async fn a_record_is_sent_once_although_both_sources_have_many() {
         }
     }
     assert_eq!(pull(&world).await, RECORDS);
+}
+
+#[test]
+fn the_plan_leaves_out_the_slots_that_other_joining_nodes_will_own() {
+    let ring = ring_of(&[PEER, OTHER, FORMER]);
+    let joining = [OWN, NodeId(5), NodeId(6), NodeId(7)];
+    let others = joining.map(|it| ZonedMember::without_zone(member(it)));
+    let plan = PullPlan::new(&ring, others[0], &others);
+    let future = ring_of(&[&[PEER, OTHER, FORMER][..], &joining].concat());
+    let is_owned = |slot: &Slot| future.owners(*slot).position(OWN).is_some();
+    let owned = SlotSet::from_iter((0..SLOTS).map(Slot).filter(is_owned));
+    assert_eq!(Vec::from_iter(plan.sources.values()), [&owned; 3]);
+    assert_ne!(plan, PullPlan::new(&ring, others[0], &[]));
 }

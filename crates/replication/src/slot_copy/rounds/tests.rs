@@ -1,12 +1,15 @@
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
-use rand::SeedableRng as _;
+use futures_util::FutureExt as _;
 use shard_cache_membership::{identity::NodeId, record::Phase, view::Liveness};
 
 use super::*;
 use crate::{
+    context::NodeContext,
+    key::Slot,
     ring::table::SlotTable,
     slot_copy::slots::Slots,
+    slot_set::SlotSet,
     store::{Body, Form, Inventory, Lookup, Record, Value},
     telemetry::traces::Tracer,
     test_nodes::{
@@ -56,6 +59,121 @@ impl Node {
     }
 }
 
+/// Runs a round, and copies what it has queued.
+async fn round(handoff: &mut SlotHandoff) {
+    handoff.rounds.round().await;
+    while handoff.background.copy_next().await.is_some() {}
+}
+
+/// `OWN` replaces `FORMER`. The other owners have values in each slot, and are full.
+fn replacement() -> (Arc<Peers>, Node) {
+    let nodes = [OWN, PEER, OTHER, FORMER];
+    let peers = Peers::new(SLOTS, &nodes, Arc::default(), Tracer::off());
+    let [own, peer, other, former] = nodes.map(|node| Node::new(&peers, node));
+    let (value, second) = (record(Duration::ZERO), ring_of(&[OWN, PEER, OTHER]));
+    for node in [&peer, &other, &former] {
+        for number in 0..500 {
+            (node.context.store).merge(&key(&number.to_string()), value.clone(), 0);
+        }
+        node.slots.form(&ring_of(&[PEER, OTHER, FORMER]));
+        node.slots.set_ring(Arc::clone(&second));
+    }
+    own.slots.set_ring(second);
+    for slot in (0..SLOTS).map(Slot) {
+        peer.pull(slot, &other);
+        other.pull(slot, &peer);
+    }
+    (peers, own)
+}
+
+#[tokio::test]
+async fn awaited_slots_and_rounds_do_not_wait_for_a_slow_copy() {
+    let (peers, own) = replacement();
+    let mut handoff = own.handoff();
+    handoff.rounds.round().await;
+    handoff.rounds.round().await;
+    assert_eq!(own.slots.counts().wanting, usize::from(SLOTS));
+
+    // A copy of all slots has its first page, and waits to ask for the next one. It makes no progress until it is polled.
+    for key in (0..20).map(|number| key(&format!("large-{number}"))) {
+        let body = Body::Value(Value::Flat {
+            bytes: vec![0; 40_000].into(),
+            form: Form::Bytes,
+        });
+        let mut large = record(Duration::ZERO);
+        large.body = body;
+        peers.store(PEER).merge(&key, large, 0);
+    }
+    let mut slow = pin!(handoff.background.copy_next());
+    assert!((&mut slow).now_or_never().is_none());
+    assert_eq!(peers.pages_of(PEER).len(), 1);
+
+    let last = Slot(SLOTS - 1);
+    own.slots.table().recheck(last);
+    handoff.rounds.round().await;
+    assert!(matches!(handoff.awaited.copy_next().await, Some(Ok(()))));
+    assert!(!own.slots.table().is_wanting(last));
+    assert!(matches!(slow.await, Some(Ok(()))));
+    assert_eq!(own.slots.counts().wanting, 0);
+    assert_eq!(own.context.store.stats().entries, 520);
+}
+
+#[tokio::test]
+async fn a_failed_copy_is_repeated_in_a_later_round() {
+    let (peers, own) = replacement();
+    let mut handoff = own.handoff();
+    peers.set_broken(&[PEER, OTHER, FORMER]);
+    for _ in 0..3 {
+        round(&mut handoff).await;
+    }
+    assert_eq!(own.slots.counts().wanting, usize::from(SLOTS));
+    peers.set_broken(&[]);
+    for _ in 0..8 {
+        round(&mut handoff).await;
+    }
+    assert_eq!(own.slots.counts().wanting, 0);
+    assert_eq!(own.context.store.stats().entries, 500);
+}
+
+#[tokio::test]
+async fn the_answer_of_an_empty_source_counts_without_a_copy() {
+    let peers = Peers::new(SLOTS, &[OWN, PEER], Arc::default(), Tracer::off());
+    let [own, peer] = [OWN, PEER].map(|node| Node::new(&peers, node));
+    let value = record(Duration::ZERO);
+    own.context.store.merge(&key("a"), value, 0);
+    for node in [&own, &peer] {
+        node.slots.form(&ring_of(&[OWN, PEER, FORMER]));
+        node.slots.set_ring(ring_of(&[OWN, PEER, OTHER]));
+    }
+    round(&mut own.handoff()).await;
+    assert_eq!(own.slots.counts().wanting, 0);
+    assert_eq!(peers.pages_of(PEER), []);
+    assert!(peers.holds(OWN, "a"));
+}
+
+#[tokio::test]
+async fn a_former_owner_deletes_large_slots_in_separate_steps() {
+    let peers = Peers::new(SLOTS, &[OWN, PEER], Arc::default(), Tracer::off());
+    let [own, peer] = [OWN, PEER].map(|node| Node::new(&peers, node));
+    let value = record(Duration::ZERO);
+    for number in 0..40_000 {
+        (own.context.store).merge(&key(&number.to_string()), value.clone(), 0);
+    }
+    let ring = ring_of(&[PEER]);
+    own.context.map.ring.store(Some(Arc::clone(&ring)));
+    own.slots.form(&ring);
+    peer.slots.form(&ring);
+    let mut batch = own.slots.table().round_questions(Slot(0), &[member(PEER)]);
+    let questions = batch.questions.remove(&member(PEER)).unwrap_or_default();
+    let replies = peer.slots.reply_to(member(OWN), &questions);
+    for step in own.slots.steps(vec![replies]) {
+        let before = own.context.store.stats().entries;
+        own.slots.take(&step);
+        assert!(before - own.context.store.stats().entries < 5000);
+    }
+    assert_eq!(own.context.store.stats().entries, 0);
+}
+
 /// The node under test (`OWN`) copies a slot from `PEER`. `PEER` sends its page first, and only then receives the
 /// records that make it full. The page therefore lacks an acknowledged write.
 #[tokio::test]
@@ -98,7 +216,7 @@ async fn a_source_that_becomes_full_during_the_copy_is_copied_again() {
     });
     let mut handoff = own.handoff();
     for _ in 0..10 {
-        handoff.round().await;
+        round(&mut handoff).await;
         if !own.slots.table().is_wanting(slot) && !own.slots.table().is_unknown(slot) {
             break;
         }
@@ -162,7 +280,7 @@ async fn a_mark_that_rises_during_the_copy_hides_no_value() {
     });
     let mut handoff = own.handoff();
     for _ in 0..10 {
-        handoff.round().await;
+        round(&mut handoff).await;
     }
     assert!(own.context.store.mark(slot).is_some());
     for key in written {

@@ -145,3 +145,54 @@ fn higher_configurations_of_peers_are_adopted() {
     table.observe(member(2), Slot(0), &status);
     assert_eq!(table.moves(), vec![]);
 }
+
+#[test]
+fn postponed_moves_skip_the_rings_in_between_and_count_as_unsettled() {
+    let mut table = settled();
+    table.postpone_moves(true);
+    for nodes in [&[1, 2, 4][..], &[1, 2, 5]] {
+        table.set_ring(ring(SLOTS, nodes));
+        assert_eq!(table.moves(), []);
+    }
+    assert!(!table.is_settled());
+    assert_eq!(table.counts().unsettled, usize::from(SLOTS));
+    table.postpone_moves(false);
+    let moves = table.moves();
+    assert_eq!(moves.len(), usize::from(SLOTS));
+    assert!(moves.iter().all(|it| it.to.names(member(5))));
+}
+
+#[test]
+fn a_node_that_postpones_its_moves_follows_its_peers() {
+    let [mut waiting, mut peer] = [settled(), settled()];
+    waiting.postpone_moves(true);
+    for table in [&mut waiting, &mut peer] {
+        table.set_ring(ring(SLOTS, &[1, 2, 4]));
+    }
+    let first = peer.moves().remove(0);
+    let status = crate::ring::table::SlotStatus {
+        configuration: first.to.clone(),
+        is_full: false,
+    };
+    waiting.observe(member(2), first.slot, &status);
+    assert_eq!(waiting.moves(), [first]);
+}
+
+#[test]
+fn a_new_owner_is_a_newcomer_until_the_slot_is_settled() {
+    let mut table = settled();
+    let newcomers = |table: &SlotTable| {
+        let snapshot = table.snapshot();
+        let owners = snapshot.configuration(Slot(0)).map(Configuration::owners);
+        let owners = (0..).zip(owners.unwrap_or_default());
+        let new = owners.filter(|(position, _)| snapshot.newcomers(Slot(0)).contains(*position));
+        Vec::from_iter(new.map(|(_, owner)| *owner))
+    };
+    assert_eq!(newcomers(&table), []);
+    table.set_ring(ring(SLOTS, &[1, 2, 4]));
+    let moves = table.moves();
+    table.apply_moves(moves);
+    assert_eq!(newcomers(&table), [member(4)]);
+    settle(&mut table);
+    assert_eq!(newcomers(&table), []);
+}

@@ -111,11 +111,11 @@ fn a_slot_is_awaited_until_it_is_full_or_moves() {
     table.set_ring(ring(SLOTS, &[1, 3]));
     let moves = table.moves();
     table.apply_moves(moves);
-    assert_eq!(table.await_count(), 0);
+    let before = table.changes();
     table.recheck(Slot(3));
     table.recheck(Slot(3));
     assert!(table.is_awaited(Slot(3)));
-    assert_eq!(table.await_count(), 1);
+    assert_eq!(table.changes(), before + 1);
     // A peer reports that one of its client requests waits for slot 4. This node then marks slot 4 as awaited too.
     let asked = Question {
         slot: Slot(4),
@@ -125,6 +125,14 @@ fn a_slot_is_awaited_until_it_is_full_or_moves() {
     };
     table.reply(&asked);
     assert!(table.is_awaited(Slot(4)));
+    // A request in another configuration is repeated, and may not need this node.
+    let outdated = Question {
+        slot: Slot(5),
+        status: self::table(2).state(Slot(5)).map(status),
+        ..asked
+    };
+    table.reply(&outdated);
+    assert!(!table.is_awaited(Slot(5)));
     table.set_ring(ring(SLOTS, &[1, 4]));
     let moves = table.moves();
     table.apply_moves(moves);
@@ -151,6 +159,18 @@ fn a_settled_slot_that_a_peer_has_in_a_higher_root_is_asked_about() {
     table.observe(member(2), Slot(5), &status);
     let open: Vec<Slot> = questions(&table, 2).iter().map(|it| it.slot).collect();
     assert_eq!(open, [Slot(5)]);
+}
+
+#[test]
+fn a_recheck_asks_the_owners_first_and_all_peers_if_it_is_repeated() {
+    let mut table = table(1);
+    let peers = [member(2), member(3)];
+    for expected in [&peers[..1], &peers] {
+        table.recheck(Slot(3));
+        let batch = table.recheck_questions(&peers);
+        table.finish_rechecks(&batch.slots);
+        assert_eq!(Vec::from_iter(batch.questions.into_keys()), expected);
+    }
 }
 
 /// The table of a node that joins a ring of `nodes` members and knows no slot yet, and these members.

@@ -1,0 +1,227 @@
+//! Copies the slots in the queue that [`polling`](super::polling) fills, so that this node becomes *full* in them: it then
+//! has every write that was acknowledged under earlier owners.
+//!
+//! A copy lies between two *pulls*, which ask the source for its state of the slots. A *root* identifies the origin of a
+//! slot's data, and nodes reject records of another root than their own.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use rand::rngs::StdRng;
+
+use super::{
+    copier::{COPY_SLOTS_MAX, CopiedPage, CopyError, SlotCopy, begin_span},
+    polling::{ROUND_PAUSE_MAX, SlotPoller, with_timeout},
+    slots::status,
+};
+use crate::{
+    background::{Backoff, RateLimiter},
+    clock::Monotonic,
+    context::NodeContext,
+    key::Slot,
+    ring::{
+        RingMember,
+        slot::SlotState,
+        table::{Question, SlotStatus, Urgency},
+    },
+    slot_set::SlotSet,
+    telemetry::traces,
+};
+
+/// Maximum number of requests for the same page in one copy, and the longest pause between them.
+const PAGE_TRIES_MAX: u32 = 4;
+const PAGE_PAUSE_MAX: Duration = Duration::from_millis(400);
+
+/// A copy takes as many slots as fill about this many pages, because its slots become full only when it has ended.
+const COPY_PAGES: usize = 8;
+/// The number of slots in the first copy, whose size is unknown.
+const FIRST_SLOTS: usize = 64;
+
+/// Copies the queued slots of one urgency. Awaited slots are copied without pauses, and the others below a maximum rate.
+pub(super) struct QueuedCopies {
+    context: NodeContext,
+    poller: SlotPoller,
+    urgency: Urgency,
+    rng: StdRng,
+    limiter: RateLimiter,
+    /// When the next page may be requested.
+    due: Monotonic,
+    /// The source of the last copy. Nodes begin at their own place among the members, and so with different sources.
+    previous: RingMember,
+    /// The number of slots in the next copy.
+    slots_max: usize,
+}
+
+impl QueuedCopies {
+    pub(super) fn new(
+        poller: SlotPoller,
+        urgency: Urgency,
+        bytes_per_second_max: u64,
+        rng: StdRng,
+    ) -> Self {
+        let (context, previous) = (poller.context.clone(), poller.slots.table().own());
+        Self {
+            limiter: RateLimiter::new(bytes_per_second_max, context.budget.clone()),
+            context,
+            poller,
+            urgency,
+            rng,
+            due: Monotonic::ZERO,
+            previous,
+            slots_max: FIRST_SLOTS,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let (slots, clock) = (self.poller.slots.clone(), self.context.clock.clone());
+        let mut backoff = Backoff::new(ROUND_PAUSE_MAX);
+        loop {
+            let queued = slots.has_copies.notified();
+            match self.copy_next().await {
+                None => queued.await,
+                Some(Ok(())) => backoff.succeed(),
+                Some(Err(_)) => {
+                    let pause = backoff.fail(clock.monotonic(), &mut self.rng);
+                    clock.sleep(pause).await;
+                }
+            }
+        }
+    }
+
+    /// Copies some slots from one source. `None` if the queue has none.
+    pub(super) async fn copy_next(&mut self) -> Option<Result<(), CopyError>> {
+        let (source, slots) = {
+            let mut table = self.poller.slots.table();
+            table.next_copy(self.urgency, self.previous, self.slots_max)?
+        };
+        self.previous = source;
+        let mut span = begin_span(&self.context, "slot.handoff", source, slots.len());
+        let copied = self.copy(source, &slots).await;
+        traces::end(&mut span, [], copied.as_ref().err().map(CopyError::word));
+        match &copied {
+            Ok(()) => self.poller.slots.table().end_copy(source, &slots),
+            Err(error) => {
+                tracing::info!(source = %source.node_id, %error, "copying slots failed; retrying in a later round");
+                self.poller.slots.table().abandon_source(source);
+            }
+        }
+        self.poller.slots.has_news.notify_one();
+        Some(copied)
+    }
+
+    /// Pulls the slots, because the source may have changed while they were queued, and copies those that still differ.
+    async fn copy(&mut self, source: RingMember, queued: &[Slot]) -> Result<(), CopyError> {
+        let pulls = {
+            let table = self.poller.slots.table();
+            queued.iter().filter_map(|slot| table.pull(*slot)).collect()
+        };
+        let replies = self.poller.exchange(source, pulls).await?;
+        let mut differing = self.poller.slots.take(&[(source, replies)]);
+        let slots = differing.remove(&source).unwrap_or_default();
+        let listed = Vec::from_iter(slots.keys().copied());
+        let mut rest = listed.as_slice();
+        while let Some(mut copy) = SlotCopy::next(source, &mut rest, &self.context.store) {
+            copy.is_awaited = self.urgency == Urgency::Awaited;
+            let set = copy.slots().clone();
+            let mut pages = 0;
+            while !copy.is_complete() {
+                pages += 1;
+                self.await_due().await;
+                let page = self.next_page(&mut copy, &slots).await?;
+                self.due = self.context.clock.monotonic() + page.pause;
+                copy.catch_up_with_marks(&self.context.store);
+                let metrics = &self.context.metrics;
+                metrics.slot_pages.inc();
+                metrics.slot_records.inc_by(page.records);
+                metrics.slot_bytes.inc_by(page.bytes);
+                self.check_drift(page.merged.refused.len())?;
+            }
+            self.slots_max = match pages {
+                1 => self.slots_max * 2,
+                _ => set.len() * COPY_PAGES / pages,
+            }
+            .clamp(1, COPY_SLOTS_MAX);
+            self.check_drift(copy.finish(&self.context, roots(&slots)))?;
+            self.count(source, &set, &slots).await?;
+        }
+        Ok(())
+    }
+
+    async fn await_due(&self) {
+        let pause = self.due.saturating_sub(self.context.clock.monotonic());
+        if self.urgency == Urgency::Background && !pause.is_zero() {
+            self.context.clock.sleep(pause).await;
+        }
+    }
+
+    /// Fails the copy unless `records` is 0. It is the number of copied records whose timestamps are too far ahead of
+    /// the local clock.
+    fn check_drift(&self, records: usize) -> Result<(), CopyError> {
+        if records == 0 {
+            return Ok(());
+        }
+        self.context.metrics.hlc_rejected.inc_by(records as u64);
+        Err(CopyError::Drifted { records })
+    }
+
+    /// Copies the next page. If calls fail, it is requested up to [`PAGE_TRIES_MAX`] times.
+    async fn next_page(
+        &mut self,
+        copy: &mut SlotCopy,
+        slots: &BTreeMap<Slot, SlotStatus>,
+    ) -> Result<CopiedPage, CopyError> {
+        let NodeContext { replica, clock, .. } = &self.context;
+        let mut backoff = Backoff::new(PAGE_PAUSE_MAX);
+        let mut tries = 1;
+        loop {
+            let merge = |records, now| replica.take_over(roots(slots), records, now);
+            let page = async {
+                let page = with_timeout(&**clock, copy.request_page(&self.context)).await?;
+                (copy.merge_page(page, (&self.context, &mut self.limiter), merge)).await
+            };
+            match page.await {
+                Err(CopyError::Call(_)) if tries < PAGE_TRIES_MAX => {
+                    tries += 1;
+                    let pause = backoff.fail(clock.monotonic(), &mut self.rng);
+                    clock.sleep(pause).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// After a copy, asks the source again for its state of the copied slots. An answer counts towards making this node
+    /// full only if the source is still in the same configuration, and has not become full during the copy. Otherwise
+    /// the source may have received records after it sent the first pages, so the next round copies the slot again.
+    async fn count(
+        &self,
+        source: RingMember,
+        set: &SlotSet,
+        slots: &BTreeMap<Slot, SlotStatus>,
+    ) -> Result<(), CopyError> {
+        let questions: Vec<Question> = {
+            let table = self.poller.slots.table();
+            let stayed = |slot: Slot| {
+                let state = table.state(slot);
+                let before = slots.get(&slot).map(|before| &before.configuration);
+                before.is_some() && before == state.map(SlotState::configuration)
+            };
+            let here = set.iter().filter(|slot| stayed(*slot));
+            here.filter_map(|slot| table.pull(slot)).collect()
+        };
+        if questions.is_empty() {
+            return Ok(());
+        }
+        let mut replies = self.poller.exchange(source, questions).await?;
+        replies.retain(|reply| {
+            let now = reply.grant.as_ref().map(status);
+            now.is_some() && now.as_ref() == slots.get(&reply.slot)
+        });
+        self.poller.slots.count_copied(source, &replies);
+        Ok(())
+    }
+}
+
+/// Returns a function from a copied slot to its root on the source. It returns `None` for other slots.
+fn roots(slots: &BTreeMap<Slot, SlotStatus>) -> impl Fn(Slot) -> Option<u64> {
+    move |slot| Some(slots.get(&slot)?.configuration.id().root)
+}
