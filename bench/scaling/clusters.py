@@ -97,6 +97,15 @@ class Cluster:
         await_settled(self.members)
         return self.members[-count:]
 
+    def remove(self, leaving: Sequence[Member]) -> int:
+        """Stops nodes at once, and waits until the others are settled. Returns how many did not exit with code 0."""
+        for member in leaving:
+            member.node.process.terminate()
+        unclean = sum(member.node.process.wait(WAIT_SECONDS) != 0 for member in leaving)
+        self.members = [it for it in self.members if it not in leaving]
+        await_settled(self.members)
+        return unclean
+
     def start(self, name: str, arguments: Sequence[str]) -> Member:
         node = self.stack.enter_context(launcher.running([self.binary, *arguments], self.folder / name))
         return Member(node, node.process.pid)

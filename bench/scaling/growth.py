@@ -8,7 +8,7 @@ import subprocess
 import time
 from collections.abc import Sequence
 
-from scaling.clusters import WAIT_SECONDS, Cluster, Containers, Member, await_settled, wait_until
+from scaling.clusters import Cluster, Containers, Member, wait_until
 from scaling.loads import generator
 from scaling.report import Report
 
@@ -17,8 +17,9 @@ REPLICATION_FACTOR = 3
 PEAK_SECONDS = 10
 # The share of the machine that the quotas of all twelve nodes take. The load generator needs the rest.
 NODES_SHARE = 0.9
-# The default of `server.limits.max_concurrent_requests`.
-CONCURRENT_REQUESTS = 1000
+# The default timeouts. They are divided by the quota, because it slows down a node by this factor.
+REQUEST_MILLIS = 500
+DRAIN_SECONDS = 60
 # How long the load runs before the first change, between the changes, and after the last one.
 CALM_SECONDS = 5
 # Hints and repair deliver the last copies within this time.
@@ -29,32 +30,30 @@ def copies(members: Sequence[Member]) -> int:
     return round(sum(it.metrics().total("entries") for it in members))
 
 
-def resize(cluster: Cluster) -> tuple[float, float, int]:
-    """Returns the seconds to grow and to shrink, and the number of nodes that did not exit with code 0."""
-    staying = list(cluster.members)
+def resize(cluster: Cluster, step: int) -> tuple[float, float, int]:
+    """Adds and removes `step` nodes at a time.
+
+    Returns the seconds to grow and to shrink, and the number of nodes that did not exit with code 0.
+    """
     time.sleep(CALM_SECONDS)
     began = time.monotonic()
-    added = cluster.add(NODES)
+    groups = [cluster.add(step) for _ in range(NODES // step)]
     grown = time.monotonic() - began
     time.sleep(CALM_SECONDS)
     began = time.monotonic()
-    for member in added:
-        member.node.process.terminate()
-    unclean = sum(member.node.process.wait(WAIT_SECONDS) != 0 for member in added)
-    await_settled(staying)
+    unclean = sum(cluster.remove(group) for group in reversed(groups))
     shrunk = time.monotonic() - began
     time.sleep(CALM_SECONDS)
     return grown, shrunk, unclean
 
 
-def measure(report: Report, binary: str, keys: int) -> None:
+def measure(report: Report, binary: str, keys: int, step: int) -> None:
     quota = min(1.0, len(os.sched_getaffinity(0)) * NODES_SHARE / (2 * NODES))
-    # A node with a quota below one core multiplies its limit by half of the quota. This keeps the default in effect.
-    limit = CONCURRENT_REQUESTS if quota == 1 else round(CONCURRENT_REQUESTS * 2 / quota)
     with contextlib.ExitStack() as stack:
-        cluster = Containers(binary, stack, [f"--set=server.limits.max_concurrent_requests={limit}"])
+        cluster = Containers(binary, stack, [f"--set=node.drain_timeout={DRAIN_SECONDS / quota:.0f}s"])
         staying = cluster.add(NODES)
-        mixed = generator(binary, staying, "mixed", f"--keys={keys}", "--ttl=0s", "--output=json")
+        mixed = generator(binary, staying, "mixed", f"--keys={keys}", "--ttl=0s", "--output=json",
+                          f"--timeout={REQUEST_MILLIS / quota:.0f}ms")
         subprocess.run([*mixed, "--duration=1s"], check=True, capture_output=True)
         cluster.limit(quota)
         mixed.append("--load=false")
@@ -62,7 +61,7 @@ def measure(report: Report, binary: str, keys: int) -> None:
         rate = round(json.loads(peak.stdout)["all"]["throughput"] / 2)
         with subprocess.Popen([*mixed, f"--rate={rate}", "--duration=1h"], stdout=subprocess.PIPE) as load:
             try:
-                grown, shrunk, unclean = resize(cluster)
+                grown, shrunk, unclean = resize(cluster, step)
             finally:
                 load.send_signal(signal.SIGINT)
             result = json.loads(load.communicate()[0])
@@ -73,7 +72,7 @@ def measure(report: Report, binary: str, keys: int) -> None:
     requests = result["all"]
     for failures in result["failures"]:
         print(f"  {failures['count']} requests: {failures['code']} {failures['reason']}", flush=True)
-    report.table(f"From {NODES} to {2 * NODES} nodes and back, with {keys} keys and {quota:.2f} cores per node",
+    report.table(f"From {NODES} to {2 * NODES} nodes and back, {step} at a time, with {keys} keys and {quota:.2f} cores per node",
                  ("requests/s", "requests", "p99 ms", "seconds to grow", "seconds to shrink"),
                  [(str(rate), str(requests["ended"]), f"{requests['latency']['p99_us'] / 1000:.0f}", f"{grown:.0f}",
                    f"{shrunk:.0f}")])
