@@ -146,11 +146,12 @@ pub(super) struct RingController {
 enum PullState {
     NotStarted,
     /// The pull with the number `attempt` is running. It was planned from the ring with `ring_hash` and this number of
-    /// `members`.
+    /// `members`, while this number of nodes was `joining`.
     Running {
         attempt: u64,
         ring_hash: u64,
         members: usize,
+        joining: usize,
     },
     /// The pull that was planned from the ring with `ring_hash` is complete.
     Done {
@@ -466,6 +467,7 @@ impl RingController {
             self.node_phase
                 .send_modify(|it| it.slots_awaiting_log = slots);
         }
+        let joiners = || Vec::from_iter(members_in_phase(view, Phase::Joining));
         match self.phase() {
             Phase::Leaving | Phase::Active => {}
             Phase::Joining if slots > 0 => {}
@@ -483,19 +485,25 @@ impl RingController {
                 self.sync_all_members(view);
             }
             Phase::Joining => match self.pull {
-                PullState::Running { ring_hash, .. } if ring_hash == ring.hash() => {}
+                // With more joining nodes, this one has less to copy. With equal plans, they finish at about the same time.
+                PullState::Running {
+                    ring_hash, joining, ..
+                } if ring_hash == ring.hash()
+                    && (joiners().len() <= joining || self.pull_progress.is_past_half()) => {}
                 // Starts to copy only when the node knows the configurations of all slots, because it rejects records
                 // of slots whose configuration it does not know.
                 PullState::NotStarted | PullState::Running { .. } | PullState::Done { .. }
                     if self.parts.slots.counts().unknown == 0 =>
                 {
                     *attempt += 1;
+                    let joiners = joiners();
                     self.pull = PullState::Running {
                         attempt: *attempt,
                         ring_hash: ring.hash(),
                         members: ring.members().len(),
+                        joining: joiners.len(),
                     };
-                    self.start_pull(&ring, view, *attempt);
+                    self.start_pull(&ring, &joiners, *attempt);
                 }
                 PullState::NotStarted | PullState::Running { .. } | PullState::Done { .. } => {}
             },
@@ -531,7 +539,7 @@ impl RingController {
         self.parts.slots.needing_former_self(&linked.collect())
     }
 
-    fn start_pull(&mut self, ring: &Ring, view: &View, attempt: u64) {
+    fn start_pull(&mut self, ring: &Ring, joiners: &[ZonedMember], attempt: u64) {
         self.pull_superseded.cancel();
         self.pull_superseded = CancellationToken::new();
         let plan = PullPlan::new(
@@ -540,7 +548,7 @@ impl RingController {
                 member: self.own,
                 zone: self.parts.zone,
             },
-            &Vec::from_iter(members_in_phase(view, Phase::Joining)),
+            joiners,
         );
         let sources = plan.sources().count();
         tracing::info!(sources, "joining: copying this node's slots");

@@ -114,7 +114,11 @@ impl Pull {
         let until = self.context.clock.monotonic() + SOURCES_WAIT;
         let planned: usize = plan.sources.values().map(SlotSet::len).sum();
         let mut copied = 0;
-        for (source, slots) in plan.sources {
+        // Nodes that join together begin with different sources.
+        let mut sources = Vec::from_iter(plan.sources);
+        let first = sources.partition_point(|(source, _)| source.node_id < self.context.own);
+        sources.rotate_left(first);
+        for (source, slots) in sources {
             let slots: Vec<Slot> = slots.iter().collect();
             let mut rest = slots.as_slice();
             while let Some(copy) = SlotCopy::next(source, &mut rest, &self.context.store) {
