@@ -72,7 +72,7 @@ def measure(report: Report, binary: str, keys: int, step: int) -> None:
     requests = result["all"]
     for failures in result["failures"]:
         print(f"  {failures['count']} requests: {failures['code']} {failures['reason']}", flush=True)
-    report.table(f"From {NODES} to {2 * NODES} nodes and back, {step} at a time, with {keys} keys and {quota:.2f} cores per node",
+    report.table(f"From {NODES} to {2 * NODES} nodes and back, {step} at a time: {keys} keys, {quota:.2f} cores per node",
                  ("requests/s", "requests", "p99 ms", "seconds to grow", "seconds to shrink"),
                  [(str(rate), str(requests["ended"]), f"{requests['latency']['p99_us'] / 1000:.0f}", f"{grown:.0f}",
                    f"{shrunk:.0f}")])
