@@ -57,8 +57,8 @@ pub(crate) struct SlotCopy {
     remnants: Remnants,
     /// The slots whose mark has risen between two of their pages.
     with_risen_mark: SlotSet,
-    /// Whether the pages belong to the second pass over these slots.
-    is_second_pass: bool,
+    /// The slots of the first pass, while the pages belong to the second pass over those with a risen mark.
+    first_pass: Option<SlotSet>,
     /// Whether requests wait for the slots. Their pages then do not give way to other requests.
     pub(super) is_awaited: bool,
 }
@@ -99,7 +99,7 @@ impl SlotCopy {
             asked: None,
             remnants: Remnants::default(),
             with_risen_mark: SlotSet::new(),
-            is_second_pass: false,
+            first_pass: None,
             is_awaited: false,
         })
     }
@@ -192,7 +192,7 @@ impl SlotCopy {
     }
 
     fn add_remnants(&mut self, mut remnants: Remnants) {
-        if self.is_second_pass {
+        if self.first_pass.is_some() {
             remnants.remove_marks_and_cutoffs();
         }
         let continued = self.cursor.and_then(ScanPage::continued_slot);
@@ -206,11 +206,12 @@ impl SlotCopy {
     /// pages lack the values that were written meanwhile, and [`finish`](Self::finish) would take these for deleted.
     pub(crate) fn catch_up_with_marks(&mut self, store: &Store) {
         if self.is_complete() && !self.with_risen_mark.is_empty() {
-            self.slots = std::mem::take(&mut self.with_risen_mark);
+            let risen = std::mem::take(&mut self.with_risen_mark);
+            self.first_pass = Some(std::mem::replace(&mut self.slots, risen));
             self.held = store
                 .held(&self.slots, HELD_RECORDS_MAX)
                 .unwrap_or_default();
-            (self.cursor, self.is_second_pass) = (Some(0), true);
+            self.cursor = Some(0);
         }
     }
 
@@ -235,7 +236,8 @@ impl SlotCopy {
     ) -> usize {
         let NodeContext { replica, clock, .. } = context;
         let now = clock.now();
-        if replica.shares_root(&self.slots, &root_of) {
+        let slots = self.first_pass.as_ref().unwrap_or(&self.slots);
+        if replica.shares_root(slots, &root_of) {
             replica.take_flushed(&self.remnants.flushed, now);
         }
         replica.take_remnants(root_of, &self.remnants, now)

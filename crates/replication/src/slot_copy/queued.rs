@@ -20,8 +20,8 @@ use crate::{
     key::Slot,
     ring::{
         RingMember,
-        slot::SlotState,
-        table::{Question, SlotStatus, Urgency},
+        slot::{Configuration, SlotState},
+        table::{Question, SlotStatus, SlotTable, Urgency},
     },
     slot_set::SlotSet,
     telemetry::traces,
@@ -140,8 +140,7 @@ impl QueuedCopies {
                 _ => set.len() * COPY_PAGES / pages,
             }
             .clamp(1, COPY_SLOTS_MAX);
-            self.check_drift(copy.finish(&self.context, roots(&slots)))?;
-            self.count(source, &set, &slots).await?;
+            self.finish((source, copy), &set, &slots).await?;
         }
         Ok(())
     }
@@ -189,33 +188,47 @@ impl QueuedCopies {
         }
     }
 
-    /// After a copy, asks the source again for its state of the copied slots. An answer counts towards making this node
-    /// full only if the source is still in the same configuration, and has not become full during the copy. Otherwise
-    /// the source may have received records after it sent the first pages, so the next round copies the slot again.
-    async fn count(
+    /// After the last page, asks the source again for its state of the copied slots, and finishes the copy.
+    ///
+    /// This node takes over the source's marks only if it is not full yet, and both nodes are still in the configuration in
+    /// which the copy began. Otherwise one of them may have deleted the slot meanwhile. The marks would then remove, or
+    /// reject for good, the records that the pages lack.
+    ///
+    /// An answer counts towards making this node full only if the source has not become full during the copy. Otherwise it
+    /// may have received records after it sent the first pages, so a later round copies the slot again.
+    async fn finish(
         &self,
-        source: RingMember,
+        (source, copy): (RingMember, SlotCopy),
         set: &SlotSet,
         slots: &BTreeMap<Slot, SlotStatus>,
     ) -> Result<(), CopyError> {
+        let has_stayed = |slot: Slot, now: Option<&Configuration>| {
+            now.is_some() && now == slots.get(&slot).map(|before| &before.configuration)
+        };
+        let is_wanted = |table: &SlotTable, slot: Slot| {
+            table.is_wanting(slot)
+                && has_stayed(slot, table.state(slot).map(SlotState::configuration))
+        };
         let questions: Vec<Question> = {
             let table = self.poller.slots.table();
-            let stayed = |slot: Slot| {
-                let state = table.state(slot);
-                let before = slots.get(&slot).map(|before| &before.configuration);
-                before.is_some() && before == state.map(SlotState::configuration)
-            };
-            let here = set.iter().filter(|slot| stayed(*slot));
-            here.filter_map(|slot| table.pull(slot)).collect()
+            let wanted = set.iter().filter(|slot| is_wanted(&table, *slot));
+            wanted.filter_map(|slot| table.pull(slot)).collect()
         };
         if questions.is_empty() {
             return Ok(());
         }
         let mut replies = self.poller.exchange(source, questions).await?;
-        replies.retain(|reply| {
-            let now = reply.grant.as_ref().map(status);
-            now.is_some() && now.as_ref() == slots.get(&reply.slot)
-        });
+        replies.retain(|it| has_stayed(it.slot, it.grant.as_ref().map(|it| &it.configuration)));
+        let confirmed: SlotSet = replies.iter().map(|reply| reply.slot).collect();
+        let ahead = {
+            // The lock keeps the slots from moving.
+            let table = self.poller.slots.table();
+            copy.finish(&self.context, |slot| {
+                roots(slots)(slot).filter(|_| confirmed.contains(slot) && is_wanted(&table, slot))
+            })
+        };
+        self.check_drift(ahead)?;
+        replies.retain(|reply| reply.grant.as_ref().map(status).as_ref() == slots.get(&reply.slot));
         self.poller.slots.count_copied(source, &replies);
         Ok(())
     }

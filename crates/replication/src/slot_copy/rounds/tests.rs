@@ -135,6 +135,36 @@ async fn a_failed_copy_is_repeated_in_a_later_round() {
     assert_eq!(own.context.store.stats().entries, 500);
 }
 
+/// The page leaves out a value that `OWN` has. Before it arrives, `OWN` loses the slot and deletes that value.
+#[tokio::test]
+async fn a_slot_that_was_deleted_during_its_copy_gets_no_mark() {
+    let (peers, own) = replacement();
+    let (held, value) = (key("0"), record(Duration::ZERO));
+    let slot = held.slot(SLOTS);
+    own.context.store.merge(&held, value.clone(), 0);
+    peers.store(PEER).raise_mark(slot, value.version);
+    let mut handoff = own.handoff();
+    handoff.rounds.round().await;
+    handoff.rounds.round().await;
+    let slots = Arc::clone(&own.slots);
+    peers.after_page(move || {
+        let ring = ring_of(&[PEER, OTHER, FORMER]);
+        slots.set_ring(Arc::clone(&ring));
+        let moved = slots
+            .table()
+            .state(slot)
+            .map(|it| it.configuration().clone());
+        slots
+            .table()
+            .note_settled(slot, &moved.expect("it has one"));
+        slots.set_ring(ring);
+    });
+    assert!(matches!(handoff.background.copy_next().await, Some(Ok(()))));
+    assert!(!peers.holds(OWN, "0"));
+    own.context.store.merge(&held, value, 0);
+    assert!(peers.holds(OWN, "0"), "a later copy is rejected");
+}
+
 #[tokio::test]
 async fn the_answer_of_an_empty_source_counts_without_a_copy() {
     let peers = Peers::new(SLOTS, &[OWN, PEER], Arc::default(), Tracer::off());
