@@ -47,7 +47,7 @@ pub struct NodeContext {
     pub metrics: Arc<Metrics>,
     /// The rate limit that all background work shares.
     pub budget: Budget,
-    /// Lets background work give way to client requests.
+    /// Pauses background work while client requests pile up.
     pub cpu_share: CpuShare,
     pub tracer: Tracer,
 }

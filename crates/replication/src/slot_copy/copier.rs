@@ -59,7 +59,7 @@ pub(crate) struct SlotCopy {
     with_risen_mark: SlotSet,
     /// The slots of the first pass, while the pages belong to the second pass over those with a risen mark.
     first_pass: Option<SlotSet>,
-    /// Whether requests wait for the slots. Their pages then do not give way to other requests.
+    /// Whether requests wait for the slots. Their pages are then merged without pauses.
     pub(super) is_awaited: bool,
 }
 

@@ -349,7 +349,7 @@ impl Slots {
         steps
     }
 
-    /// An estimate for the slots that this node stores.
+    /// Estimates the mean number of values in the slots that this node owns.
     fn records_per_slot(&self) -> usize {
         let Some(ring) = self.map.ring.load_full() else {
             return 0;

@@ -199,7 +199,7 @@ impl Admission {
         (self.in_flight_max.load(Ordering::Relaxed) / 2).saturating_sub(self.in_flight())
     }
 
-    /// Whether so many requests are in flight that background work should give way to them.
+    /// Whether the requests in flight exceed 1 / `UNSHED_FRACTION` of the current limit. Background work then pauses.
     pub fn has_backlog(&self) -> bool {
         self.in_flight() > self.in_flight_max.load(Ordering::Relaxed) / UNSHED_FRACTION
     }
