@@ -304,6 +304,11 @@ impl Peers {
         slots
     }
 
+    /// The result of [`serve_slots`](Self::serve_slots) for a node.
+    pub fn slots(&self, node: NodeId) -> Arc<Slots> {
+        Arc::clone(&lock(&self.slots)[&node])
+    }
+
     pub fn after_page(&self, event: impl FnOnce() + Send + 'static) {
         *lock(&self.after_page) = Some(Box::new(event));
     }

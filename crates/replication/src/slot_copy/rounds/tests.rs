@@ -135,6 +135,16 @@ async fn a_failed_copy_is_repeated_in_a_later_round() {
     assert_eq!(own.context.store.stats().entries, 500);
 }
 
+/// Lets a node learn that a slot has settled with other owners, so that it deletes the slot.
+fn lose_slot(slots: &Slots, slot: Slot, owners: &[NodeId]) {
+    slots.set_ring(ring_of(owners));
+    let mut table = slots.table();
+    let moved = table.state(slot).map(|it| it.configuration().clone());
+    table.note_settled(slot, &moved.expect("it has one"));
+    drop(table);
+    slots.set_ring(ring_of(owners));
+}
+
 /// The page leaves out a value that `OWN` has. Before it arrives, `OWN` loses the slot and deletes that value.
 #[tokio::test]
 async fn a_slot_that_was_deleted_during_its_copy_gets_no_mark() {
@@ -147,22 +157,36 @@ async fn a_slot_that_was_deleted_during_its_copy_gets_no_mark() {
     handoff.rounds.round().await;
     handoff.rounds.round().await;
     let slots = Arc::clone(&own.slots);
-    peers.after_page(move || {
-        let ring = ring_of(&[PEER, OTHER, FORMER]);
-        slots.set_ring(Arc::clone(&ring));
-        let moved = slots
-            .table()
-            .state(slot)
-            .map(|it| it.configuration().clone());
-        slots
-            .table()
-            .note_settled(slot, &moved.expect("it has one"));
-        slots.set_ring(ring);
-    });
+    peers.after_page(move || lose_slot(&slots, slot, &[PEER, OTHER, FORMER]));
     assert!(matches!(handoff.background.copy_next().await, Some(Ok(()))));
     assert!(!peers.holds(OWN, "0"));
     own.context.store.merge(&held, value, 0);
     assert!(peers.holds(OWN, "0"), "a later copy is rejected");
+}
+
+/// The first page brings the mark. The source then loses the slot, and sends an empty second page.
+#[tokio::test]
+async fn a_source_that_deletes_a_slot_during_its_copy_passes_on_no_mark() {
+    let (peers, own) = replacement();
+    let (slot, mut large) = (Slot(0), record(Duration::ZERO));
+    large.body = Body::Value(Value::Flat {
+        bytes: vec![0; 40_000].into(),
+        form: Form::Bytes,
+    });
+    let keys = (0..).map(|number| key(&format!("large-{number}")));
+    let keys = Vec::from_iter(keys.filter(|it| it.slot(SLOTS) == slot).take(20));
+    for key in &keys {
+        peers.store(PEER).merge(key, large.clone(), 0);
+    }
+    peers.store(PEER).raise_mark(slot, large.version);
+    let mut handoff = own.handoff();
+    handoff.rounds.round().await;
+    handoff.rounds.round().await;
+    let source = peers.slots(PEER);
+    peers.after_page(move || lose_slot(&source, slot, &[OWN, OTHER, FORMER]));
+    assert!(matches!(handoff.background.copy_next().await, Some(Ok(()))));
+    assert_eq!(peers.store(PEER).values_digest(slot).digest, 0);
+    assert_eq!(own.context.store.mark(slot), None);
 }
 
 #[tokio::test]
