@@ -29,7 +29,8 @@ const QUESTION_PAUSE: Duration = Duration::from_micros(10);
 const CALL_PAUSE: Duration = Duration::from_millis(2);
 const CALLS_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Each slot that is asked about repeatedly without news adds this much to the pause, up to `REPEATS_PAUSE_MAX`. Copies can
-/// take minutes, and all nodes would otherwise poll at full speed meanwhile.
+/// take minutes, and all nodes would otherwise poll at full speed meanwhile. A slot whose interval is stretched counts
+/// several times.
 const REPEAT_PAUSE: Duration = Duration::from_micros(200);
 const REPEATS_PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Lets requests run between the steps in which replies are applied.
@@ -107,8 +108,10 @@ impl SlotPoller {
                 Some(_) | None => break,
             }
         }
-        let news = u32::try_from(self.slots.table().changes() - before).unwrap_or(u32::MAX);
-        let for_repeats = (REPEAT_PAUSE * repeats.saturating_sub(news)).min(REPEATS_PAUSE_MAX);
+        let table = self.slots.table();
+        let news = u32::try_from(table.changes() - before).unwrap_or(u32::MAX);
+        let in_vain = repeats.saturating_sub(news) << table.stretch_log2();
+        let for_repeats = (REPEAT_PAUSE * in_vain).min(REPEATS_PAUSE_MAX);
         let for_calls = (CALL_PAUSE * effort.calls).min(CALLS_PAUSE_MAX);
         pause_after(effort.questions)
             .max(for_calls)

@@ -14,10 +14,10 @@ use crate::{
     overload::Admission,
 };
 
-/// While requests pile up, steps take one part in this many of the time.
-const SHARE: u32 = 5;
+/// While requests pile up, steps take one part in this many of the time. Their messages take about as much again.
+const SHARE: u32 = 8;
 /// No step waits longer, so that calls of peers do not time out.
-const WAIT_MAX: Duration = Duration::from_millis(250);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Timers are too coarse for shorter pauses. These are added to the next one.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 

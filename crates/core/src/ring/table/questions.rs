@@ -25,10 +25,14 @@ const BATCH_QUESTIONS_MAX: usize = 4096;
 /// Limits the backoff for a slot whose state does not change. A node asks about the slot in every second round, then in
 /// every fourth, and so on, up to an interval of 2^`INTERVAL_LOG2_MAX` rounds.
 const INTERVAL_LOG2_MAX: u8 = 3;
+/// If more slots are unsettled, the interval of those that wait for a copy or for other nodes is *stretched*: it doubles
+/// with each doubling of their number, up to `STRETCH_LOG2_MAX` times.
+const UNSTRETCHED_SLOTS_MAX: usize = 1024;
+const STRETCH_LOG2_MAX: u32 = 3;
 
-/// The value of `idle_rounds` for which [`is_due`] returns `true` in every fourth round. In these rounds, a node sends
-/// the pulls of a slot to all peers, and not only to the slot's current and former owners.
-const ALL_PEERS_IDLE_ROUNDS: u8 = 3;
+/// In every fourth round, a node sends the pulls of a slot to all peers, and not only to the slot's current and former
+/// owners.
+const ALL_PEERS_INTERVAL_LOG2: u32 = 2;
 
 /// If a slot is still unknown after this many rounds with questions about it, a node asks all peers, and not only the
 /// owners that its ring names.
@@ -104,13 +108,29 @@ impl SlotTable {
     /// Begins a round of questions. If nothing has changed about a slot in the last round, this node asks about it less
     /// often.
     pub fn begin_round(&mut self) {
+        let stretch_log2 = self.stretch_log2();
         for slot in self.unsettled.iter() {
-            let cell = &mut self.cells[slot.index()];
-            if is_due(self.round, slot, cell.idle_rounds) {
-                cell.idle_rounds = (cell.idle_rounds + 1).min(INTERVAL_LOG2_MAX + 1);
+            if self.is_slot_due(slot, stretch_log2) {
+                let idle_rounds = &mut self.cells[slot.index()].idle_rounds;
+                *idle_rounds = (*idle_rounds + 1).min(INTERVAL_LOG2_MAX + 1);
             }
         }
         self.round = self.round.wrapping_add(1);
+    }
+
+    /// How often the interval of stretched slots is doubled.
+    pub fn stretch_log2(&self) -> u32 {
+        let multiple = self.unsettled.len() / UNSTRETCHED_SLOTS_MAX;
+        multiple.max(1).ilog2().min(STRETCH_LOG2_MAX)
+    }
+
+    /// Whether an unsettled slot is asked about in this round.
+    fn is_slot_due(&self, slot: Slot, stretch_log2: u32) -> bool {
+        let idle_log2 = self.cells[slot.index()].idle_rounds.saturating_sub(1);
+        let is_due = |stretch_log2| is_due(self.round, slot, u32::from(idle_log2) + stretch_log2);
+        let needs_answers =
+            || self.is_unknown(slot) || (self.is_wanting(slot) && !self.is_queued(slot));
+        is_due(0) && (idle_log2 < FRESH_ROUNDS || is_due(stretch_log2) || needs_answers())
     }
 
     /// Asks about all unsettled slots in the next round, for example because the set of reachable peers has changed.
@@ -120,7 +140,10 @@ impl SlotTable {
 
     /// The next questions to send at once, outside the rounds, because requests wait for their slots.
     pub fn recheck_questions(&mut self, peers: &[RingMember]) -> QuestionBatch {
-        let batch = self.batch(self.rechecks.iter(), peers);
+        let mut batch = self.batch(self.rechecks.iter(), peers);
+        for question in batch.questions.values_mut().flatten() {
+            question.is_awaited = true;
+        }
         for slot in batch.slots.iter() {
             self.cells[slot.index()].rechecks_all_peers = true;
         }
@@ -130,9 +153,8 @@ impl SlotTable {
     /// The next questions of this round, starting at the slot `from`.
     pub fn round_questions(&self, from: Slot, peers: &[RingMember]) -> QuestionBatch {
         let are_all_due = self.is_leaving && self.unsettled.len() <= LEAVING_SLOTS_MAX;
-        let is_due = |slot: Slot| {
-            are_all_due || is_due(self.round, slot, self.cells[slot.index()].idle_rounds)
-        };
+        let stretch_log2 = self.stretch_log2();
+        let is_due = |slot: Slot| are_all_due || self.is_slot_due(slot, stretch_log2);
         // Includes `rechecks`, to which `observe` adds a slot if a peer reports a higher root. If that slot is settled
         // here and no request accesses it, this node would otherwise never ask about it and follow that root.
         let is_open = |slot: &Slot| {
@@ -201,7 +223,7 @@ impl SlotTable {
                 slot,
                 status: None,
                 is_pull: false,
-                is_awaited: is_recheck,
+                is_awaited: false,
             });
         };
         let is_pull = state.is_wanting(self.own);
@@ -213,7 +235,7 @@ impl SlotTable {
             let mut held = state.predecessors().iter();
             owners.contains(&peer)
                 || held.any(|held| held.names(peer))
-                || (is_due(self.round, slot, ALL_PEERS_IDLE_ROUNDS) && !self.is_queued(slot))
+                || (is_due(self.round, slot, ALL_PEERS_INTERVAL_LOG2) && !self.is_queued(slot))
         };
         let is_wide = is_recheck && cell.rechecks_all_peers;
         let is_pull = is_pull && (is_wide || is_source());
@@ -230,7 +252,7 @@ impl SlotTable {
             slot,
             status: Some(status(state)),
             is_pull,
-            is_awaited: is_recheck,
+            is_awaited: false,
         })
     }
 
@@ -374,10 +396,10 @@ impl SlotTable {
 }
 
 /// Whether a slot is asked about in a round. Slots with the same interval are spread over the rounds.
-fn is_due(round: u32, slot: Slot, idle_rounds: u8) -> bool {
+fn is_due(round: u32, slot: Slot, interval_log2: u32) -> bool {
     round
         .wrapping_add(u32::from(slot.0))
-        .is_multiple_of(1 << idle_rounds.saturating_sub(1))
+        .is_multiple_of(1 << interval_log2)
 }
 
 fn status(state: &SlotState) -> SlotStatus {

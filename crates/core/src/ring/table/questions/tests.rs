@@ -56,6 +56,37 @@ fn slots_without_news_are_asked_about_less_often_down_to_every_eighth_round() {
 }
 
 #[test]
+fn many_slots_without_news_are_asked_about_less_often_unless_this_node_needs_answers() {
+    const MANY: u16 = 16_384;
+    let slots_per_round = |table: &mut SlotTable| {
+        let mut slots = || -> usize {
+            let batches = round(table, &[member(2), member(3)]);
+            batches.iter().map(|it| it.slots.len()).sum()
+        };
+        Vec::from_iter((0..48).map(|_| slots()))[47]
+    };
+    let mut table = SlotTable::new(MANY, member(1), QUORUMS);
+    table.form(&ring(MANY, &[1, 2]));
+    assert_eq!(slots_per_round(&mut table), usize::from(MANY / 64));
+    table.set_ring(ring(MANY, &[1, 3]));
+    let moves = table.moves();
+    table.apply_moves(moves);
+    assert_eq!(slots_per_round(&mut table), usize::from(MANY / 8));
+    (0..MANY).for_each(|slot| table.queue_copy(member(2), Slot(slot)));
+    assert_eq!(slots_per_round(&mut table), usize::from(MANY / 64));
+}
+
+#[test]
+fn only_rechecks_are_awaited_so_that_rounds_pause_for_requests() {
+    let mut table = table(1);
+    table.recheck(Slot(3));
+    assert!(questions(&table, 2).iter().all(|it| !it.is_awaited));
+    let batch = table.recheck_questions(&[member(2)]);
+    let awaited = batch.questions.values().flatten().map(|it| it.is_awaited);
+    assert_eq!(Vec::from_iter(awaited), [true]);
+}
+
+#[test]
 fn slots_are_asked_about_at_once_after_news_or_if_the_peers_change() {
     let mut table = table(1);
     for _ in 0..16 {
