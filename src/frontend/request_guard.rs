@@ -6,6 +6,7 @@ mod batches;
 mod inline;
 mod logged;
 mod refusals;
+mod retries;
 mod traced;
 mod value_sizes;
 
@@ -198,8 +199,8 @@ impl RequestGuard {
 enum Requests {
     Single(Op),
     /// Requests that are executed together. A group is admitted only while the node is not shedding load. If it is
-    /// rejected, the caller submits each of its requests as `Single`. Only the rejections of single requests count in
-    /// the metrics.
+    /// rejected, the caller retries it, or submits each of its requests as `Single`. `admit` counts only the rejections
+    /// of single requests in the metrics.
     Group {
         /// The group counts as this many requests in flight.
         places: usize,

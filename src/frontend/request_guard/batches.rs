@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use futures_util::future::join_all;
 
-use super::{Recorder, RequestGuard, Requests, logged};
+use super::{Recorder, RequestGuard, logged};
 use crate::{
     clock::Monotonic,
     coordinator::{BATCH_KEYS_MAX, BatchedRead, CommandResult, RequestOptions, Set},
@@ -41,9 +41,10 @@ impl RequestGuard {
         keys: &[Key],
         options: RequestOptions,
     ) -> Vec<BatchedRead> {
-        let group = Requests::Group { places: keys.len() };
-        let (false, Ok(_permit)) = (tracing::enabled!(tracing::Level::DEBUG), self.admit(group))
-        else {
+        if tracing::enabled!(tracing::Level::DEBUG) {
+            return vec![None; keys.len()];
+        }
+        let Some(_permit) = self.admit_batch(api, keys.len(), &options).await else {
             return vec![None; keys.len()];
         };
         let mut recorder =
@@ -97,8 +98,10 @@ impl RequestGuard {
         arrived: Monotonic,
         sets: Vec<Set>,
     ) -> Result<Vec<Result<CommandResult, ApiError>>, Vec<Set>> {
-        let group = Requests::Group { places: sets.len() };
-        let (Ok(options), Ok(_permit)) = (self.default_options(arrived), self.admit(group)) else {
+        let Ok(options) = self.default_options(arrived) else {
+            return Err(sets);
+        };
+        let Some(_permit) = self.admit_batch(api, sets.len(), &options).await else {
             return Err(sets);
         };
         let count = sets.len() as u64;

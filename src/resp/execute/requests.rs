@@ -238,10 +238,7 @@ impl Requests {
         guard.deadline(self.arrived, budget)
     }
 
-    /// Admits and executes `work` as one request.
-    ///
-    /// If the node sheds it, retries until the deadline, each time after the backoff that the overload error
-    /// recommends. The node retries because few Redis clients would retry by themselves.
+    /// Admits and executes `work` as one request. If the node sheds it, retries until the deadline.
     pub(in crate::resp) async fn execute(
         &self,
         op: Op,
@@ -251,20 +248,24 @@ impl Requests {
         let guard = &self.route.guard;
         loop {
             let outcome = guard.execute(Api::Resp, op, self.arrived, None, work.as_mut());
-            match outcome.await {
-                Err(ApiError::Overloaded(overloaded))
-                    if guard.clock.monotonic() + overloaded.pushback() < deadline =>
-                {
-                    guard.clock.sleep(overloaded.pushback()).await;
-                }
+            let overloaded = match outcome.await {
+                Err(ApiError::Overloaded(overloaded)) => overloaded,
                 outcome => {
-                    if let Some(trace) = &self.trace {
-                        let taken = trace.now().saturating_sub(self.arrived);
-                        guard.note_exemplar((Api::Resp, op), trace, taken);
-                    }
+                    self.note_exemplar(op);
                     return outcome;
                 }
+            };
+            if !Box::pin(guard.await_retry(overloaded, 1, (self.arrived, deadline))).await {
+                self.note_exemplar(op);
+                return Err(overloaded.into());
             }
+        }
+    }
+
+    fn note_exemplar(&self, op: Op) {
+        if let Some(trace) = &self.trace {
+            let taken = trace.now().saturating_sub(self.arrived);
+            (self.route.guard).note_exemplar((Api::Resp, op), trace, taken);
         }
     }
 

@@ -8,6 +8,7 @@
 //! - `system`: reads the busy time of threads, the CPU quota and resident memory.
 //! - `meter`: converts busy time to utilisation. `control`: converts utilisation to shedding pressure. Both are pure.
 //! - `shedder`: rejects a share of the requests. `watch`: the task that connects these parts.
+//! - `waiters`: the order in which shed requests retry.
 //! - `memory`: lowers the memory that entries may use if the resident memory is too high. `purge`: decides when the
 //!   allocator should return free memory. Both are pure. `scratch`: the temporary memory of scripts.
 //!
@@ -21,16 +22,20 @@ pub mod purge;
 pub mod scratch;
 mod shedder;
 pub mod system;
+mod waiters;
 pub mod watch;
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-use self::{control::Pressure, shedder::Shedder};
-use crate::sync::{
-    Arc,
-    atomic::{AtomicU32, AtomicUsize, Ordering},
+use self::{control::Pressure, shedder::Shedder, waiters::Waiters};
+use crate::{
+    clock::Monotonic,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, AtomicUsize, Ordering},
+    },
 };
 
 /// How long clients should wait before a retry, after an error that is not caused by load.
@@ -81,6 +86,7 @@ pub struct Admission {
     in_flight_max: AtomicUsize,
     reads: Shedder,
     writes: Shedder,
+    waiters: Waiters,
     /// Number of shed requests. The pushback, the time that a client should wait before it retries, is computed from
     /// it. Relaxed access suffices, because no other data depends on it.
     refusals: AtomicU32,
@@ -146,6 +152,7 @@ impl Admission {
             in_flight_max: AtomicUsize::new(requests_max),
             reads: Shedder::new(),
             writes: Shedder::new(),
+            waiters: Waiters::default(),
             refusals: AtomicU32::new(0),
             cpu_utilization: AtomicU32::new(0),
             cpu_pressure: AtomicU32::new(0),
@@ -191,6 +198,27 @@ impl Admission {
         } else {
             self.acquire(places).ok()
         }
+    }
+
+    /// Returns the error for a group that has to wait for its places. `None` if they are free, or exceed half of the limit.
+    pub fn group_rejection(&self, places: usize) -> Option<Overloaded> {
+        let requests_max = self.in_flight_max.load(Ordering::Relaxed);
+        (places > self.free_places() && places <= requests_max / 2).then(|| {
+            Overloaded::Concurrency {
+                requests_max,
+                pushback: self.next_pushback(),
+            }
+        })
+    }
+
+    /// Waits until other requests have freed `places`, in the order of `arrived`. The places are not reserved. The caller
+    /// must limit the time, because the call can miss places that are freed when it begins.
+    pub async fn await_places(&self, arrived: Monotonic, places: usize) {
+        self.waiters.wait(arrived, places, self.free_places()).await;
+    }
+
+    fn free_places(&self) -> usize {
+        (self.in_flight_max.load(Ordering::Relaxed)).saturating_sub(self.in_flight())
     }
 
     /// How many requests may start earlier than necessary. They fill at most half of the limit on requests in flight, so
@@ -300,6 +328,7 @@ impl Drop for Permit<'_> {
         self.admission
             .in_flight
             .fetch_sub(self.count, Ordering::AcqRel);
+        self.admission.waiters.release(self.count);
     }
 }
 
@@ -353,6 +382,21 @@ mod tests {
         assert_eq!(admission.in_flight(), 0);
         admission.writes.set(0.1);
         assert!(admission.admit_group(1).is_none());
+    }
+
+    #[test]
+    fn a_small_group_waits_until_a_permit_frees_its_places() {
+        use futures_util::FutureExt as _;
+
+        let admission = Admission::new(10, 1.0);
+        let permits = [6, 2].map(|places| admission.admit_group(places).expect("room"));
+        let waits = [2, 3, 5, 6].map(|places| admission.group_rejection(places).is_some());
+        assert_eq!(waits, [false, true, true, false]);
+        let mut group = std::pin::pin!(admission.await_places(Monotonic::ZERO, 4));
+        assert!((&mut group).now_or_never().is_none());
+        let [_large, small] = permits;
+        drop(small);
+        assert!(group.now_or_never().is_some());
     }
 
     #[test]
