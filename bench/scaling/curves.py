@@ -17,7 +17,7 @@ FULL_LOADS = [Load(protocol, command, 512) for protocol in ("Redis", "gRPC") for
 INCREMENTS = Load("Redis", "INCR", 512)
 # The share of the machine that the quotas of the largest cluster take. The clients need the rest.
 NODES_SHARE = 0.6
-# A node that has used up a small quota lowers this limit, and would reject most of the closed loop's requests.
+# A closed loop repeats rejected requests at once, which would take CPU time from the others.
 NO_SHEDDING = ("--set=server.limits.max_concurrent_requests=1000000",)
 
 # The costs of each repetition, by load and number of nodes.
