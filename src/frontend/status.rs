@@ -137,7 +137,7 @@ impl ApiError {
                 (Code::ResourceExhausted, StatusCode::INSUFFICIENT_STORAGE, Label::ResourceExhausted, error.reason()),
             Self::Request(error @ (RequestError::Unavailable(_) | RequestError::NoQuorum { .. })) =>
                 (Code::Unavailable, StatusCode::SERVICE_UNAVAILABLE, Label::Unavailable, error.reason()),
-            Self::ResponseDropped | Self::Request(RequestError::Unknown { .. }) =>
+            Self::ResponseDropped | Self::Request(RequestError::Unknown { .. } | RequestError::Unanswered) =>
                 (Code::Unknown, StatusCode::BAD_GATEWAY, Label::Unknown, "outcome_unknown"),
             Self::Expired | Self::Request(RequestError::ReadTimeout { .. } | RequestError::WriteTimeout { .. }) =>
                 (Code::DeadlineExceeded, StatusCode::GATEWAY_TIMEOUT, Label::DeadlineExceeded, "deadline_exceeded"),
@@ -183,6 +183,7 @@ impl ApiError {
         let (name, done, needed) = match *error {
             RequestError::Unknown { stored, needed }
             | RequestError::WriteTimeout { stored, needed } => ("stored", stored, needed),
+            RequestError::Unanswered => ("stored", 0, 1),
             RequestError::NoQuorum { answered, needed }
             | RequestError::ReadTimeout { answered, needed } => ("answered", answered, needed),
             RequestError::Unavailable(Unavailable::NoQuorum {
@@ -293,6 +294,7 @@ mod tests {
             (ApiError::ResponseDropped, Code::Unknown, 502, "outcome_unknown"),
             (RequestError::NoQuorum { answered, needed }.into(), Code::Unavailable, 503, "no_quorum"),
             (RequestError::Unknown { stored, needed }.into(), Code::Unknown, 502, "outcome_unknown"),
+            (RequestError::Unanswered.into(), Code::Unknown, 502, "outcome_unknown"),
             (RequestError::WriteTimeout { stored, needed }.into(), Code::DeadlineExceeded, 504, "deadline_exceeded"),
             (RequestError::ReadTimeout { answered, needed }.into(), Code::DeadlineExceeded, 504, "deadline_exceeded"),
             (ApiError::Expired, Code::DeadlineExceeded, 504, "deadline_exceeded"),

@@ -236,6 +236,8 @@ pub enum UpdateError {
         /// Number of owners that had to store it.
         needed: u8,
     },
+    /// The update was forwarded to another node, which has not answered. That node may still execute it.
+    Unanswered,
     /// Not applied: too few owners were reachable.
     NoQuorum {
         reachable: u8,

@@ -136,6 +136,8 @@ pub enum Behaviour {
     Breaks,
     /// Behaves like `Breaks` for surveys that flush a database, and like `Answers` for everything else.
     BreaksFlushes,
+    /// The link breaks after a forwarded update. Behaves like `Answers` for everything else.
+    BreaksForwards,
     /// Never answers.
     Silent,
     /// Applies the operation, but holds the answer in `Peers::late` until the test delivers it.
@@ -438,6 +440,12 @@ impl PeerTransport for Peers {
             .completions
             .get()
             .expect("set before the first request");
+        if let (Kind::Updates(_), Behaviour::BreaksForwards) =
+            (&operation.kind, self.behaviour(peer))
+        {
+            completions.complete(operation.token, OperationReply::Failed(Failure::Broken));
+            return Ok(());
+        }
         // Test peers have no coordinator to execute these operations.
         if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) = operation.kind {
             return Err(NotSent::Disconnected);
@@ -447,7 +455,7 @@ impl PeerTransport for Peers {
             replica.handle(&operation, self.now_at(peer))
         };
         match self.behaviour(peer) {
-            Behaviour::Answers | Behaviour::BreaksFlushes => {
+            Behaviour::Answers | Behaviour::BreaksFlushes | Behaviour::BreaksForwards => {
                 completions.complete(operation.token, apply());
             }
             Behaviour::Breaks => {
@@ -479,6 +487,7 @@ impl PeerTransport for Peers {
             Behaviour::Answers
             | Behaviour::Breaks
             | Behaviour::BreaksFlushes
+            | Behaviour::BreaksForwards
             | Behaviour::Silent
             | Behaviour::Late => LinkState::Up,
         }
@@ -574,6 +583,7 @@ impl PeerTransport for Peers {
         let reason = "broken".to_owned();
         let is_flush = matches!(survey.subject, SurveyKind::Flush(_));
         match self.behaviour(peer) {
+            Behaviour::BreaksForwards => self.answer(peer, apply()),
             Behaviour::BreaksFlushes if !is_flush => self.answer(peer, apply()),
             Behaviour::Answers | Behaviour::Late => self.answer(peer, apply()),
             Behaviour::Breaks | Behaviour::BreaksFlushes => {

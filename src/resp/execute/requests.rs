@@ -509,7 +509,11 @@ pub(in crate::resp) fn refused(refusal: &ApiError) -> Reply {
         }
         ApiError::Denied(denied) => Fault::from(*denied).to_string(),
         ApiError::ResponseDropped
-        | ApiError::Request(RequestError::Unknown { .. } | RequestError::WriteTimeout { .. }) => {
+        | ApiError::Request(
+            RequestError::Unknown { .. }
+            | RequestError::Unanswered
+            | RequestError::WriteTimeout { .. },
+        ) => {
             format!("{UNKNOWN}, may be applied ({refusal})")
         }
         ApiError::Expired
@@ -526,7 +530,11 @@ pub(in crate::resp) const fn may_be_applied(refusal: &ApiError) -> bool {
     matches!(
         refusal,
         ApiError::ResponseDropped
-            | ApiError::Request(RequestError::Unknown { .. } | RequestError::WriteTimeout { .. })
+            | ApiError::Request(
+                RequestError::Unknown { .. }
+                    | RequestError::Unanswered
+                    | RequestError::WriteTimeout { .. }
+            )
     )
 }
 

@@ -712,7 +712,9 @@ impl Coordinator {
             Err(RequestError::Unavailable(_) | RequestError::NoQuorum { .. }) => {
                 OperationOutcome::Unavailable
             }
-            Err(RequestError::Unknown { .. }) => OperationOutcome::Unknown,
+            Err(RequestError::Unknown { .. } | RequestError::Unanswered) => {
+                OperationOutcome::Unknown
+            }
             Err(RequestError::ReadTimeout { .. } | RequestError::WriteTimeout { .. }) => {
                 OperationOutcome::Timeout
             }

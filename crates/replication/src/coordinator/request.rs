@@ -309,6 +309,10 @@ pub enum RequestError {
     /// unknown: it may still take effect.
     #[error("{}; the write may still take effect", tally(*stored, *needed, "stored it", false))]
     Unknown { stored: u8, needed: u8 },
+    /// A write was forwarded to another node, which has not answered. That node may still execute it, with a version above
+    /// all others. The write must not be repeated, because it could then take effect again after its acknowledgement.
+    #[error("the node that executes this write has not answered; the write may still take effect")]
+    Unanswered,
     /// A write was sent, but the deadline passed before enough owners confirmed it. The outcome is unknown: it may
     /// still take effect.
     #[error(
@@ -324,7 +328,7 @@ impl RequestError {
         match self {
             Self::Unavailable(unavailable) => unavailable.reason(),
             Self::NoQuorum { .. } => "no_quorum",
-            Self::Unknown { .. } => "outcome_unknown",
+            Self::Unknown { .. } | Self::Unanswered => "outcome_unknown",
             Self::ReadTimeout { .. } | Self::WriteTimeout { .. } => "deadline_exceeded",
         }
     }

@@ -572,6 +572,7 @@ impl From<UpdateError> for RequestError {
     fn from(error: UpdateError) -> Self {
         match error {
             UpdateError::Unknown { stored, needed } => Self::Unknown { stored, needed },
+            UpdateError::Unanswered => Self::Unanswered,
             UpdateError::NoQuorum {
                 reachable,
                 owners,

@@ -73,12 +73,6 @@ const FORWARD_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 /// Deadline for returning results to the node that forwarded the updates.
 const REPORT_TIMEOUT: Monotonic = Monotonic::from_secs(5);
 
-/// The result if the node that executes an update does not report its outcome.
-const OUTCOME_UNKNOWN: UpdateError = UpdateError::Unknown {
-    stored: 0,
-    needed: 1,
-};
-
 type Result<T = UpdateOutcome> = std::result::Result<T, UpdateError>;
 
 /// Limits for atomic updates.
@@ -310,7 +304,9 @@ impl Coordinator {
         loop {
             match self.queue_update(key, Update::KEEP, options, None).await {
                 // Settling keeps the value, so it can be repeated.
-                Err(RequestError::Unknown { .. }) if self.clock.monotonic() < options.deadline => {
+                Err(RequestError::Unknown { .. } | RequestError::Unanswered)
+                    if self.clock.monotonic() < options.deadline =>
+                {
                     self.clock.sleep(SETTLE_PAUSE).await;
                 }
                 outcome => {
@@ -381,7 +377,7 @@ impl Coordinator {
         match handle.update_results().and_then(std::result::Result::ok) {
             Some(mut results) => match results.pop() {
                 Some(result) => Ok(result?),
-                None => Err(OUTCOME_UNKNOWN.into()),
+                None => Err(RequestError::Unanswered),
             },
             None if self.queues.withdraw(key, reply_to) => {
                 Err(UpdateError::NotApplied(NotUpdated::Late).into())
@@ -669,7 +665,7 @@ impl Coordinator {
                 Some(results)
             }
             Some(Err(Failure::NotSent)) => None,
-            Some(Ok(_) | Err(_)) | None => Some(vec![Err(OUTCOME_UNKNOWN); count]),
+            Some(Ok(_) | Err(_)) | None => Some(vec![Err(UpdateError::Unanswered); count]),
         }
     }
 

@@ -81,6 +81,9 @@ impl Requests {
                         after,
                     }));
                 }
+                Err(error @ RequestError::Unanswered) if matches!(command, Command::Delete) => {
+                    return Err(error.into());
+                }
                 Err(error) if repeats == REPEATS_MAX => return Err(error.into()),
                 Err(_) => guard.clock.sleep(REPEAT_PAUSE).await,
             }

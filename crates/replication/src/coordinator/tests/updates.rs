@@ -233,6 +233,26 @@ async fn the_outcome_of_an_update_superseded_by_another_update_is_unknown() {
     );
 }
 
+/// Redis DEL and contended plain writes are repeated after `Unknown`. The peer could then overwrite later writes.
+#[tokio::test]
+async fn a_forwarded_update_whose_link_breaks_has_an_error_of_its_own() {
+    let world = TestCluster::new();
+    (1..3).for_each(|node| world.set_behaviour(node, Behaviour::BreaksForwards));
+    let mut keys = (0..).map(|number| crate::test_nodes::key(&format!("key-{number}")));
+    let key = keys.find(|it| world.coordinator.first_reachable(it).is_some());
+    let key = key.expect("a peer is the first owner of some key");
+    world.clock.sleep(Duration::from_millis(1)).await;
+    (world.coordinator.queues).note_contended(&key, world.clock.monotonic());
+    let request = Request {
+        key,
+        command: update(Condition::Present, Change::Remove),
+        options: world.options(100),
+        trace: None,
+    };
+    let failed = world.run(world.coordinator.execute(request)).await.result;
+    assert_eq!(failed.unwrap_err(), RequestError::Unanswered);
+}
+
 #[tokio::test]
 async fn an_update_without_a_quorum_changes_nothing() {
     let world = TestCluster::new();

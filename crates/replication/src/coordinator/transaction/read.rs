@@ -143,6 +143,10 @@ impl Transaction<'_> {
                 answered: stored,
                 needed,
             })),
+            Err(RequestError::Unanswered) => Err(Setback::Failed(RequestError::ReadTimeout {
+                answered: 0,
+                needed: 1,
+            })),
             Err(error) => Err(Setback::Failed(error)),
         }
     }

@@ -186,6 +186,8 @@ fn encode_result(result: Result<UpdateOutcome, UpdateError>) -> WireResult {
             encoded.needed = needed.into();
             Outcome::Unknown
         }
+        // No update is forwarded twice, so this result stays on its node.
+        Err(UpdateError::Unanswered) => Outcome::Unknown,
         Err(UpdateError::NoQuorum {
             reachable,
             owners,
