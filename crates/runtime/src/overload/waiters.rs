@@ -22,7 +22,7 @@ type Position = (Monotonic, u64);
 /// The waiters of a node. Their number is bounded by the commands that its connections may execute concurrently.
 #[derive(Default, Debug)]
 pub(super) struct Waiters {
-    /// Spares requests the lock. A stale value only delays a waiter until the next release.
+    /// Lets `release` skip the lock if no request waits. A stale value only delays a waiter until the next release.
     has_any: AtomicBool,
     queue: Mutex<Queue>,
 }

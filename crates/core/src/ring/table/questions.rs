@@ -25,9 +25,10 @@ const BATCH_QUESTIONS_MAX: usize = 4096;
 /// Limits the backoff for a slot whose state does not change. A node asks about the slot in every second round, then in
 /// every fourth, and so on, up to an interval of 2^`INTERVAL_LOG2_MAX` rounds.
 const INTERVAL_LOG2_MAX: u8 = 3;
-/// If more slots are unsettled, the interval of those that wait for a copy or for other nodes is *stretched*: it doubles
-/// with each doubling of their number, up to `STRETCH_LOG2_MAX` times.
+/// Each doubling of the unsettled slots above this number doubles the interval of those that wait for a copy or for other
+/// nodes. Their interval is then *stretched*.
 const UNSTRETCHED_SLOTS_MAX: usize = 1024;
+/// An interval is stretched by at most this many doublings.
 const STRETCH_LOG2_MAX: u32 = 3;
 
 /// In every fourth round, a node sends the pulls of a slot to all peers, and not only to the slot's current and former
