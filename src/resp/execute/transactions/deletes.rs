@@ -81,13 +81,39 @@ impl Requests {
                         after,
                     }));
                 }
-                Err(error @ RequestError::Unanswered) if matches!(command, Command::Delete) => {
+                Err(error) if repeats == REPEATS_MAX || !may_repeat(&command, &error) => {
                     return Err(error.into());
                 }
-                Err(error) if repeats == REPEATS_MAX => return Err(error.into()),
                 Err(_) => guard.clock.sleep(REPEAT_PAUSE).await,
             }
             repeats += 1;
         }
+    }
+}
+
+/// A plain Delete of a contended key is forwarded to an owner. Without an answer, this owner may still execute it after the
+/// script has replied, and so remove a later write. The delete of one version removes no other.
+const fn may_repeat(command: &Command, error: &RequestError) -> bool {
+    let may_be_queued = matches!(
+        error,
+        RequestError::Unanswered | RequestError::WriteTimeout { .. }
+    );
+    !(may_be_queued && matches!(command, Command::Delete))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plain_delete_is_not_repeated_while_an_owner_may_still_execute_it() {
+        let (stored, needed) = (0, 1);
+        let errors = [
+            RequestError::Unanswered,
+            RequestError::WriteTimeout { stored, needed },
+            RequestError::Unknown { stored, needed },
+        ];
+        let repeats = errors.map(|error| may_repeat(&Command::Delete, &error));
+        assert_eq!(repeats, [false, false, true]);
     }
 }
