@@ -346,7 +346,7 @@ fn tally(done: u8, needed: u8, what: &str, is_late: bool) -> String {
     let rest = if is_late {
         ""
     } else {
-        " and no more can be reached"
+        ", and the others refused or cannot be reached"
     };
     format!("{done} of {needed} owners {had}{what}{rest}")
 }
