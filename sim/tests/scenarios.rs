@@ -51,6 +51,11 @@ fn a_cluster_that_syncs_each_batch_loses_nothing_in_blackouts() {
 }
 
 #[test]
+fn slots_that_move_in_batches_settle_and_keep_their_data() {
+    assert_expected_verdict(&examples().join("many-slots.yaml"));
+}
+
+#[test]
 fn healthy_nodes_do_not_wait_for_a_hung_disk() {
     let slow = [1, 2, 3].map(slow_requests_beside_hung_disks);
     assert_eq!(slow, [[0; 0]; 3]);

@@ -54,8 +54,8 @@ pub struct SlotCounts {
     pub unknown: usize,
     /// Slots that this node owns but has not copied completely.
     pub wanting: usize,
-    /// Slots that are not settled, as far as this node knows. Includes `unknown`, `wanting`, and slots whose move
-    /// is postponed.
+    /// Slots that are not settled, as far as this node knows. Includes `unknown`, `wanting`, and slots that may
+    /// still have to move.
     pub unsettled: usize,
 }
 
@@ -69,6 +69,8 @@ pub struct SlotTable {
     cells: Vec<Cell>,
     /// Slots that may have to move to another configuration.
     dirty: SlotSet,
+    /// Slots that become `dirty` in [later batches](Self::begin_move_batch).
+    unchecked: SlotSet,
     /// The slots that would have moved, while [moves are postponed](Self::postpone_moves).
     postponed: Option<SlotSet>,
     /// Slots that are not settled, as far as this node knows.
@@ -133,6 +135,7 @@ impl SlotTable {
             present: None,
             cells: vec![Cell::default(); usize::from(slots)],
             dirty: SlotSet::new(),
+            unchecked: SlotSet::new(),
             postponed: None,
             unsettled: SlotSet::all(slots),
             rechecks: SlotSet::new(),
@@ -184,10 +187,14 @@ impl SlotTable {
         }
     }
 
-    /// Sets the ring, which determines the wanted owners of each slot.
+    /// Sets the ring, which determines the wanted owners of each slot. If it replaces another one, the slots move
+    /// [in batches](Self::begin_move_batch).
     pub fn set_ring(&mut self, ring: Arc<Ring>) {
-        self.ring = Some(ring);
-        self.dirty = SlotSet::all(self.slots());
+        let all = SlotSet::all(self.slots());
+        match self.ring.replace(ring) {
+            Some(_) => self.move_in_batches(&all),
+            None => self.dirty = all,
+        }
     }
 
     /// Declares members permanently lost. When this node decides whether a slot is lost (rule 16), it then treats their
@@ -449,9 +456,11 @@ impl SlotTable {
 
     pub fn counts(&self) -> SlotCounts {
         let postponed = self.postponed.iter().flat_map(SlotSet::iter);
+        let postponed = postponed.filter(|it| !self.unchecked.contains(*it));
+        let waiting = postponed.chain(self.unchecked.iter());
         let mut counts = SlotCounts {
             unsettled: self.unsettled.len()
-                + postponed.filter(|it| !self.unsettled.contains(*it)).count(),
+                + waiting.filter(|it| !self.unsettled.contains(*it)).count(),
             ..SlotCounts::default()
         };
         for slot in self.unsettled.iter() {

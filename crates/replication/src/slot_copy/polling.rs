@@ -33,8 +33,8 @@ const CALLS_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// several times.
 const REPEAT_PAUSE: Duration = Duration::from_micros(200);
 const REPEATS_PAUSE_MAX: Duration = Duration::from_millis(250);
-/// Lets requests run between the steps in which replies are applied.
-const STEP_PAUSE: Duration = Duration::from_millis(1);
+/// Lets requests run between the steps in which replies are applied or slots move.
+pub(super) const STEP_PAUSE: Duration = Duration::from_millis(1);
 /// How long a peer may take to reply. After that, the call fails.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 

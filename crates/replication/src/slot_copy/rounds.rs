@@ -15,10 +15,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::join4;
 use rand::{SeedableRng as _, rngs::StdRng};
 
 use super::{
+    moves::move_in_batches,
     polling::{ROUND_PAUSE_MAX, ROUND_PAUSE_MIN, SlotPoller},
     queued::QueuedCopies,
 };
@@ -45,7 +46,9 @@ impl SlotHandoff {
     }
 
     pub async fn run(self) {
-        join3(self.awaited.run(), self.background.run(), self.rounds.run()).await;
+        let moves = move_in_batches(self.rounds.poller.clone());
+        let (awaited, background) = (self.awaited.run(), self.background.run());
+        join4(awaited, background, self.rounds.run(), moves).await;
     }
 }
 

@@ -62,6 +62,8 @@ pub struct Slots {
     pub(super) has_news: Notify,
     /// Notified when slots may have been queued for copying, or have become awaited.
     pub(super) has_copies: Notify,
+    /// Notified when slots wait for [`move_batch`](Self::move_batch).
+    pub(super) has_move_batches: Notify,
     on_loss: OnLoss,
     /// Until when slots may be declared lost with [`OnLoss::Manual`], in milliseconds since the Unix epoch.
     losses_accepted_until: AtomicU64,
@@ -94,6 +96,7 @@ impl Slots {
             metrics: Arc::clone(&context.metrics),
             has_news: Notify::new(),
             has_copies: Notify::new(),
+            has_move_batches: Notify::new(),
             on_loss,
             losses_accepted_until: AtomicU64::new(0),
             losses_waiting: AtomicUsize::new(0),
@@ -117,6 +120,11 @@ impl Slots {
     /// See [`SlotTable::postpone_moves`].
     pub fn postpone_moves(&self, is_postponing: bool) {
         self.change(|table| table.postpone_moves(is_postponing));
+    }
+
+    /// Moves the next slots after a change of the ring.
+    pub(super) fn move_batch(&self) {
+        self.change(SlotTable::begin_move_batch);
     }
 
     /// Sets the members that are alive or suspect. The table needs them for gradual moves, which change the owners of a
@@ -261,6 +269,9 @@ impl Slots {
         let mut table = lock(&self.table);
         let result = change(&mut table);
         self.apply_changes(&mut table);
+        if table.has_move_batches() {
+            self.has_move_batches.notify_one();
+        }
         drop(table);
         self.has_news.notify_one();
         result

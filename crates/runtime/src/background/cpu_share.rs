@@ -20,6 +20,8 @@ const SHARE: u32 = 8;
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Timers are too coarse for shorter pauses. These are added to the next one.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// A CPU quota below this share of a core does not lengthen intervals further.
+const CORE_SHARE_MIN: f64 = 0.1;
 
 /// Runs the steps of one node in the order of their arrival. Clones share the order.
 #[derive(Clone)]
@@ -69,6 +71,11 @@ impl CpuShare {
         *due = (began.max(*due) + took * SHARE).min(began + WAIT_MAX);
         result
     }
+
+    /// Lengthens an interval by the factor by which a CPU quota below one core slows this node down.
+    pub fn scale_by_quota(&self, interval: Duration) -> Duration {
+        interval.div_f64(self.admission.core_share().max(CORE_SHARE_MIN))
+    }
 }
 
 #[cfg(test)]
@@ -96,6 +103,16 @@ mod tests {
         assert_eq!(last_of(11, STEP, true, false).await, 10 * SHARE * STEP);
         assert_eq!(last_of(11, STEP, false, false).await, 10 * STEP);
         assert_eq!(last_of(11, STEP, true, true).await, 10 * STEP);
+    }
+
+    #[test]
+    fn a_small_quota_lengthens_intervals_up_to_a_limit() {
+        let share = CpuShare::idle(Arc::new(LeapClock::default()));
+        assert_eq!(share.scale_by_quota(STEP), STEP);
+        for (quota, factor) in [(0.25, 4), (0.0, 10)] {
+            share.admission.set_core_share(quota);
+            assert_eq!(share.scale_by_quota(STEP), factor * STEP);
+        }
     }
 
     #[tokio::test]

@@ -93,6 +93,8 @@ pub struct Admission {
     // Shown in errors and metrics. Relaxed access suffices, because no other data depends on them.
     cpu_utilization: AtomicU32,
     cpu_pressure: AtomicU32,
+    /// The CPU quota in cores, up to one.
+    core_share: AtomicU32,
 }
 
 /// Permission to execute one or several requests, which count as in flight until it is dropped.
@@ -156,6 +158,7 @@ impl Admission {
             refusals: AtomicU32::new(0),
             cpu_utilization: AtomicU32::new(0),
             cpu_pressure: AtomicU32::new(0),
+            core_share: AtomicU32::new(scaled(1.0, RATIO_SCALE)),
         })
     }
 
@@ -282,6 +285,16 @@ impl Admission {
         )]
         let reduced = reduced.ceil() as usize;
         self.in_flight_max.store(reduced.max(1), Ordering::Relaxed);
+    }
+
+    /// The share of a core that the node's CPU quota allows. 1 without a quota, or with a higher one.
+    pub(crate) fn core_share(&self) -> f64 {
+        f64::from(self.core_share.load(Ordering::Relaxed)) / RATIO_SCALE
+    }
+
+    pub(crate) fn set_core_share(&self, share: f64) {
+        self.core_share
+            .store(scaled(share, RATIO_SCALE), Ordering::Relaxed);
     }
 
     /// Utilisation above which requests are shed, from 0 to 1.

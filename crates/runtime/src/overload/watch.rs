@@ -80,6 +80,7 @@ impl CpuWatch {
         // With a quota of less than one CPU, the node does not shed a share of the requests. It only reduces the limit
         // on requests in flight, and rejects those above it.
         let core_share = quota_cpus.min(1.0);
+        self.admission.set_core_share(core_share);
         self.interval = control::interval(self.window);
         let next = if core_share < 1.0 {
             self.interval = self.interval.min(QUOTA_INTERVAL_MAX);
@@ -283,5 +284,6 @@ mod tests {
         };
         assert_eq!(permits_after(200), 20);
         assert_eq!(permits_after(1), 160, "the node is no longer saturated");
+        assert_eq!(node.admission.core_share(), 0.25);
     }
 }

@@ -24,6 +24,9 @@ use crate::{
     slot_set::SlotSet,
 };
 
+/// The number of consecutive slots in one batch of moves. A batch delays the requests of its thread by a few milliseconds.
+const BATCH_SLOTS: u16 = 1024;
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Move {
     pub slot: Slot,
@@ -55,14 +58,36 @@ impl SlotTable {
         if is_postponing {
             self.postponed.get_or_insert_default();
         } else if let Some(slots) = self.postponed.take() {
-            self.dirty.extend(slots.iter());
+            self.move_in_batches(&slots);
         }
     }
 
+    /// Whether slots wait for the end of a postponement, or for a later batch.
     pub(super) fn has_postponed_moves(&self) -> bool {
-        self.postponed
-            .as_ref()
-            .is_some_and(|slots| !slots.is_empty())
+        self.has_move_batches() || self.postponed.as_ref().is_some_and(|it| !it.is_empty())
+    }
+
+    /// Schedules the moves of these slots, and begins the first batch.
+    pub(super) fn move_in_batches(&mut self, slots: &SlotSet) {
+        self.unchecked.extend(slots.iter());
+        self.begin_move_batch();
+    }
+
+    /// Lets [`moves`](Self::moves) check the next slots. All nodes take them in rising order, so that a slot moves at about
+    /// the same time everywhere. A slot that a peer has moved does not wait for its batch.
+    pub fn begin_move_batch(&mut self) {
+        let batch_of = |slot: &Slot| slot.0 / BATCH_SLOTS;
+        let batch = self.unchecked.iter().next().as_ref().map(batch_of);
+        let slots = self.unchecked.iter();
+        for slot in Vec::from_iter(slots.take_while(|it| Some(batch_of(it)) == batch)) {
+            self.unchecked.remove(slot);
+            self.dirty.insert(slot);
+        }
+    }
+
+    /// Whether slots wait for [`begin_move_batch`](Self::begin_move_batch).
+    pub const fn has_move_batches(&self) -> bool {
+        !self.unchecked.is_empty()
     }
 
     /// Returns the moves that are due (rule 1).

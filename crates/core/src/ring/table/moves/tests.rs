@@ -163,6 +163,32 @@ fn postponed_moves_skip_the_rings_in_between_and_count_as_unsettled() {
 }
 
 #[test]
+fn many_slots_move_in_batches_and_count_as_unsettled_meanwhile() {
+    let slots = 2 * BATCH_SLOTS + 5;
+    for is_postponed in [false, true] {
+        let (mut table, first) = (SlotTable::new(slots, member(1), QUORUMS), ring(slots, &[1]));
+        table.form(&first);
+        table.set_ring(first);
+        assert!(table.moves().is_empty() && table.is_settled());
+
+        table.postpone_moves(is_postponed);
+        table.set_ring(ring(slots, &[1, 2]));
+        if is_postponed {
+            assert_eq!(table.moves(), []);
+            table.postpone_moves(false);
+        }
+        for (expected, has_more) in [(BATCH_SLOTS, true), (BATCH_SLOTS, true), (5, false)] {
+            let moves = table.moves();
+            assert_eq!(moves.len(), usize::from(expected));
+            table.apply_moves(moves);
+            assert_eq!(table.has_move_batches(), has_more);
+            assert_eq!(table.counts().unsettled, usize::from(slots));
+            table.begin_move_batch();
+        }
+    }
+}
+
+#[test]
 fn a_node_that_postpones_its_moves_follows_its_peers() {
     let [mut waiting, mut peer] = [settled(), settled()];
     waiting.postpone_moves(true);
