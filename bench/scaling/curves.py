@@ -79,14 +79,15 @@ def throughput(report: Report, binary: str, sizes: Sequence[int], repetitions: i
     """Measures nodes with equal quotas. One cluster grows through the sizes in each repetition."""
     curves, cores = new_curves(), len(os.sched_getaffinity(0))
     quota = min(1.0, cores * NODES_SHARE / max(sizes))
+    flags = [*NO_SHEDDING, f"--set=server.limits.request_timeout={loads.request_timeout(quota)}"]
     for _ in range(repetitions):
         with contextlib.ExitStack() as stack:
-            cluster = Containers(binary, stack, NO_SHEDDING)
+            cluster = Containers(binary, stack, flags)
             for size in sorted(sizes):
                 cluster.add(size - len(cluster.members))
                 cluster.limit(quota)
                 for load in FULL_LOADS:
-                    curves[load][size].append(loads.measure(binary, cluster.members, load, seconds))
+                    curves[load][size].append(loads.measure(binary, cluster.members, load, seconds, quota))
                 cluster.limit(cores)
     tabulate(report, f"Throughput with {quota:.2f} cores per node", curves)
     if {6, 12} <= set(sizes):

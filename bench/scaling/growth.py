@@ -9,7 +9,7 @@ import time
 from collections.abc import Sequence
 
 from scaling.clusters import Cluster, Containers, Member, wait_until
-from scaling.loads import generator
+from scaling.loads import generator, request_timeout
 from scaling.report import Report
 
 NODES = 6
@@ -17,8 +17,7 @@ REPLICATION_FACTOR = 3
 PEAK_SECONDS = 10
 # The share of the machine that the quotas of all twelve nodes take. The load generator needs the rest.
 NODES_SHARE = 0.9
-# The default timeouts. They are divided by the quota, because it slows down a node by this factor.
-REQUEST_MILLIS = 500
+# The default of `node.drain_timeout`. It is divided by the quota, like the timeout of requests.
 DRAIN_SECONDS = 60
 # How long the load runs before the first change, between the changes, and after the last one.
 CALM_SECONDS = 5
@@ -53,7 +52,7 @@ def measure(report: Report, binary: str, keys: int, step: int) -> None:
         cluster = Containers(binary, stack, [f"--set=node.drain_timeout={DRAIN_SECONDS / quota:.0f}s"])
         staying = cluster.add(NODES)
         mixed = generator(binary, staying, "mixed", f"--keys={keys}", "--ttl=0s", "--output=json",
-                          f"--timeout={REQUEST_MILLIS / quota:.0f}ms")
+                          f"--timeout={request_timeout(quota)}")
         subprocess.run([*mixed, "--duration=1s"], check=True, capture_output=True)
         cluster.limit(quota)
         mixed.append("--load=false")

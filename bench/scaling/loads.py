@@ -15,6 +15,8 @@ KEYS = 100_000
 PIPELINE = 16
 WARM_UP_SECONDS = 1.5
 SYSCALLS_SECONDS = 1
+# The default timeout of requests.
+REQUEST_MILLIS = 500
 COMMANDS = {"SET": redis_benchmark.SET, "GET": redis_benchmark.GET, "INCR": redis_benchmark.INCR}
 
 
@@ -65,10 +67,15 @@ def generator(binary: str, members: Sequence[Member], *words: str) -> list[str]:
     return [binary, "bench", *words, "--endpoint", ",".join(it.node.addresses["grpc"] for it in members)]
 
 
-def clients(binary: str, members: Sequence[Member], load: Load) -> list[list[str]]:
+def request_timeout(quota: float) -> str:
+    """The default timeout divided by a node's CPU quota, which slows down the node by this factor."""
+    return f"{REQUEST_MILLIS / quota:.0f}ms"
+
+
+def clients(binary: str, members: Sequence[Member], load: Load, quota: float) -> list[list[str]]:
     if load.protocol == "gRPC":
         return [generator(binary, members, load.command.lower(), f"--keys={KEYS}", "--load=false", "--duration=1h",
-                          f"--concurrency={load.outstanding * len(members)}")]
+                          f"--concurrency={load.outstanding * len(members)}", f"--timeout={request_timeout(quota)}")]
     flags = ["-q", "-P", str(PIPELINE), "-c", str(load.outstanding // PIPELINE), "-n", str(2**31 - 1), "-r", str(KEYS)]
     return [["redis-benchmark", "-p", str(it.node.client()[1]), *flags, *COMMANDS[load.command]] for it in members]
 
@@ -108,13 +115,13 @@ def per_second(before: Sequence[Counters], after: Sequence[Counters], field: str
     return sum(float(getattr(last, field) - getattr(first, field)) / (last.at - first.at) for first, last in pairs)
 
 
-def measure(binary: str, members: Sequence[Member], load: Load, seconds: float) -> Cost:
-    """`binary` has the gRPC load generator."""
+def measure(binary: str, members: Sequence[Member], load: Load, seconds: float, quota: float = 1) -> Cost:
+    """`binary` has the gRPC load generator. `quota` is that of each node, in cores."""
     def counters() -> list[Counters]:
         return [Counters.of(member) for member in members]
 
     at_start = counters()
-    with running(clients(binary, members, load)):
+    with running(clients(binary, members, load, quota)):
         time.sleep(WARM_UP_SECONDS)
         first = counters()
         time.sleep(seconds)
