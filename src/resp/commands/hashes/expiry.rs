@@ -80,6 +80,18 @@ fn fields(
     Ok(parts)
 }
 
+/// A command on a hash with these parsed arguments. As in Redis, a wrong type is reported before wrong arguments.
+fn on_hash<T: Send + Sync + 'static>(
+    command: &Arguments,
+    parsed: Result<T, Fault>,
+    run: impl Fn(&mut Entry, &T) -> Result<Reply, Fault> + Send + Sync + 'static,
+) -> ParseResult {
+    on_key(command, move |entry| {
+        entry.hash()?;
+        run(entry, parsed.as_ref().map_err(Fault::clone)?)
+    })
+}
+
 /// An expiry that a command gives to fields.
 #[derive(Clone, Copy)]
 struct NewExpiry {
@@ -223,12 +235,10 @@ fn expire(command: &Arguments, name: &'static str, unit: &str) -> ParseResult {
         1,
         "ERR Parameter `numFields` should be greater than 0",
     );
-    on_key(command, move |entry| {
-        // As in Redis, a wrong type is reported before wrong arguments.
-        entry.hash()?;
-        let (expiry, names) = (expiry.clone()?, names.clone()?);
+    let parsed = expiry.and_then(|expiry| Ok((expiry, names?)));
+    on_hash(command, parsed, move |entry, (expiry, names)| {
         let at = expiry.time(entry)?.unwrap_or_default();
-        for_each(entry, (&names, &NO_FIELD), |fields, name, _| {
+        for_each(entry, (names, &NO_FIELD), |fields, name, _| {
             Reply::Integer(
                 match condition.holds(fields.hash.expiry_of(name).map(u64::cast_signed), at, 0) {
                     false => 0,
@@ -242,10 +252,10 @@ fn expire(command: &Arguments, name: &'static str, unit: &str) -> ParseResult {
 
 /// Replies with the time from `start` to the expiry of each field, rounded up.
 fn show(command: &Arguments, unit: Unit, start: fn(&Entry) -> i64) -> ParseResult {
-    let names = fields(command, 2, 1, NOT_POSITIVE)?;
-    on_key(command, move |entry| {
+    let names = fields(command, 2, 1, NOT_POSITIVE);
+    on_hash(command, names, move |entry, names| {
         let start = start(entry) - entry.context().caller.system_offset;
-        for_each(entry, (&names, &NO_FIELD), |fields, name, _| {
+        for_each(entry, (names, &NO_FIELD), |fields, name, _| {
             let millis = fields.hash.expiry_of(name).map(|at| {
                 at.cast_signed()
                     .saturating_sub(start)
@@ -264,9 +274,9 @@ fn show(command: &Arguments, unit: Unit, start: fn(&Entry) -> i64) -> ParseResul
 }
 
 fn persist(command: &Arguments) -> ParseResult {
-    let names = fields(command, 2, 1, NOT_POSITIVE)?;
-    on_key(command, move |entry| {
-        for_each(entry, (&names, &NO_FIELD), |fields, name, _| {
+    let names = fields(command, 2, 1, NOT_POSITIVE);
+    on_hash(command, names, move |entry, names| {
+        for_each(entry, (names, &NO_FIELD), |fields, name, _| {
             if fields.persist(name) {
                 Reply::Integer(1)
             } else {
@@ -277,9 +287,9 @@ fn persist(command: &Arguments) -> ParseResult {
 }
 
 fn get_and_delete(command: &Arguments) -> ParseResult {
-    let names = fields(command, 2, 1, NOT_POSITIVE)?;
-    on_key(command, move |entry| {
-        for_each(entry, (&names, &optional(None)), |fields, name, value| {
+    let names = fields(command, 2, 1, NOT_POSITIVE);
+    on_hash(command, names, move |entry, names| {
+        for_each(entry, (names, &optional(None)), |fields, name, value| {
             fields.delete(name);
             Reply::Bytes(value)
         })
@@ -354,8 +364,8 @@ impl Options {
 
 /// `HGETEX key [EX | PX | EXAT | PXAT time | PERSIST] FIELDS count field [field...]`
 fn get_and_expire(command: &Arguments) -> ParseResult {
-    let options = Options::parse(command, "hgetex")?;
-    on_key(command, move |entry| {
+    let options = Options::parse(command, "hgetex");
+    on_hash(command, options, |entry, options| {
         let at = options.time(entry)?;
         for_each(
             entry,
