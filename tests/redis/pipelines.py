@@ -271,7 +271,9 @@ class Pipeline:
             return self.due.pop()
         chance = self.random.random()
         if chance < RARE_CHANCE:
-            return [self.random.choice([[b"EXEC"], [b"DISCARD"], [b"MULTI"], [b"RESET"], [b"QUIT"]])]
+            stray = self.random.choice([b"EXEC", b"DISCARD", b"MULTI", b"RESET", b"QUIT"])
+            self.is_multi |= stray == b"MULTI"
+            return [[stray]]
         if chance < (EXEC_CHANCE if self.is_multi else MULTI_AFTER_WATCH_CHANCE if self.is_watching else MULTI_CHANCE):
             return self.boundary()
         if self.random.random() < SCRIPT_CHANCE and (self.is_multi or not self.is_watching):
