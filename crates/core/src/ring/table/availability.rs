@@ -21,7 +21,8 @@ use crate::{
 pub struct Availability {
     /// Slots whose configuration this node knows.
     pub known: usize,
-    /// Slots that will have a quorum when their reachable owners have copied the data.
+    /// Slots that will have a quorum when their reachable owners have copied the data. Includes slots without a quorum
+    /// that wait for their batch of moves.
     pub copying: usize,
     /// Slots without a quorum because members in `absent` are unreachable.
     pub waiting: usize,
@@ -78,6 +79,8 @@ impl SlotTable {
             match missing {
                 Missing::Nothing => {}
                 Missing::Copies => availability.copying += 1,
+                // The move may replace the absent owners, for example by their successors after a power loss.
+                Missing::Members(_) if self.unchecked.contains(slot) => availability.copying += 1,
                 Missing::Members(absent) => {
                     availability.waiting += 1;
                     availability.absent.extend(absent);
@@ -168,7 +171,10 @@ fn absent_of(owners: &[RingMember], reached: &BTreeSet<RingMember>) -> Vec<RingM
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ring::test_rings::{member, members, ring};
+    use crate::ring::{
+        table::moves::BATCH_SLOTS,
+        test_rings::{member, members, ring},
+    };
 
     const SLOTS: u16 = 32;
     const QUORUMS: Quorums = Quorums {
@@ -200,6 +206,22 @@ mod tests {
         let availability = table.availability(&members(&[1]));
         assert_eq!((availability.copying, availability.waiting), (0, slots));
         assert_eq!(availability.absent, members(&[2, 3]));
+    }
+
+    /// A node does not become ready while many slots are copying, but it does while they wait for members.
+    #[test]
+    fn a_slot_without_a_quorum_counts_as_copying_until_its_batch_of_moves() {
+        let slots = 2 * BATCH_SLOTS;
+        let mut table = SlotTable::new(slots, member(1), QUORUMS);
+        table.form(&ring(slots, &[1, 2, 3]));
+        table.set_ring(ring(slots, &[1, 2, 3]));
+        table.set_ring(ring(slots, &[1, 2, 4]));
+        for copying in [BATCH_SLOTS, 0] {
+            let availability = table.availability(&members(&[1]));
+            assert_eq!(availability.unavailable(), usize::from(slots));
+            assert_eq!(availability.copying, usize::from(copying));
+            table.begin_move_batch();
+        }
     }
 
     #[test]

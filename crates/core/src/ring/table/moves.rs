@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The number of consecutive slots in one batch of moves. A batch delays the requests of its thread by a few milliseconds.
-const BATCH_SLOTS: u16 = 1024;
+pub(super) const BATCH_SLOTS: u16 = 1024;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Move {
