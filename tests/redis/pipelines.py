@@ -294,9 +294,6 @@ class Pipeline:
     def drawn(self, found: Sequence[syntax.Command]) -> list[Words]:
         command = self.random.choices(found, [command.weight for command in found])[0]
         words = command.draw(self.random, self.arguments)
-        # Redis 7.4 does not answer a wrong user in a pipeline.
-        if command.name in ("AUTH", "HELLO") and b"AUTH" in (names := [word.upper() for word in words[:-2]]):
-            words[names.index(b"AUTH") + 1] = b"default"
         if command.name == "SPOP":
             # The remaining members are random.
             return [words, [b"DEL", words[1]]]
@@ -312,7 +309,7 @@ class Pipeline:
         drawn = self.drawn(found)
         # Do not modify a command if another one depends on it. In a transaction, one invalid command discards all others.
         change = 1.0 if len(drawn) > 1 else self.random.random() * (5 if self.is_multi else 1)
-        return [self.changed(words, change) for words in drawn]
+        return [with_default_user(self.changed(words, change)) for words in drawn]
 
     def changed(self, words: Words, change: float) -> Words:
         if words[0] in BLOCKING:
@@ -355,6 +352,15 @@ class Pipeline:
         loaded = [[b"SCRIPT", b"LOAD", text]] if b"SHA" in name else []
         called = [name, digest if loaded else text, b"%d" % len(keys), *keys, *arguments]
         return [*loaded, called, *after]
+
+
+def with_default_user(words: Words) -> Words:
+    """Replaces the user of AUTH and HELLO, because Redis 7.4 does not answer a wrong user in a pipeline."""
+    names = [word.upper() for word in words[:-2]]
+    if b"AUTH" not in names or names[0] not in (b"AUTH", b"HELLO"):
+        return words
+    at = names.index(b"AUTH") + 1
+    return [*words[:at], b"default", *words[at + 1:]]
 
 
 def is_write(command: syntax.Command) -> bool:
