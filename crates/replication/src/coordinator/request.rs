@@ -346,7 +346,7 @@ fn tally(done: u8, needed: u8, what: &str, is_late: bool) -> String {
     let rest = if is_late {
         ""
     } else {
-        ", and the others refused or cannot be reached"
+        ", and the other owners refused or did not answer"
     };
     format!("{done} of {needed} owners {had}{what}{rest}")
 }
