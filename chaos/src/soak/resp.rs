@@ -66,6 +66,7 @@ pub(super) async fn execute(
 
 fn result((step, value): (&Step, Value)) -> Result<Reply, Failure> {
     Ok(match (&step.command, value) {
+        (_, Value::ServerError(error)) if error.code() == "WRONGTYPE" => Reply::WrongType,
         (_, Value::ServerError(error)) => {
             let details = error.details().unwrap_or_default();
             let details = details.split_once(" (").map_or(details, |it| it.0);
@@ -91,5 +92,21 @@ fn reply(value: Value) -> Reply {
             Reply::List(items.into_iter().map(reply).collect())
         }
         other => Reply::Text(format!("{other:?}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::soak::step::Tally;
+
+    #[test]
+    fn a_value_of_another_type_is_a_wrong_reply() {
+        let command = Command::Redis("SADD", vec!["a".to_owned()]);
+        let step = Step::new("key".to_owned(), command, Reply::Number(1));
+        let error = redis::parse_redis_value(b"-WRONGTYPE wrong kind of value\r\n").unwrap();
+        let mut tally = Tally::default();
+        tally.note(&step, "n1", result((&step, error)));
+        assert_eq!((tally.wrong, tally.unknown_keys.len()), (1, 0));
     }
 }

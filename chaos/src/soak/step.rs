@@ -36,6 +36,8 @@ impl Command {
 pub(super) enum Reply {
     Done,
     Miss,
+    /// The key has a value of another type.
+    WrongType,
     Number(i64),
     Text(String),
     List(Vec<Reply>),
