@@ -56,6 +56,11 @@ fn slots_that_move_in_batches_settle_and_keep_their_data() {
 }
 
 #[test]
+fn new_members_keep_their_data_if_a_node_has_missed_their_admission() {
+    assert_expected_verdict(&examples().join("missed-admission.yaml"));
+}
+
+#[test]
 fn healthy_nodes_do_not_wait_for_a_hung_disk() {
     let slow = [1, 2, 3].map(slow_requests_beside_hung_disks);
     assert_eq!(slow, [[0; 0]; 3]);

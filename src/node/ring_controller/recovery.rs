@@ -358,6 +358,7 @@ impl RingController {
             .agreements
             .set_members(peers.map(|it| it.boot_id));
         self.parts.slots.restore(slots, self.former_boots.clone());
+        self.keep_admission_date(roster);
         self.end_recovery();
     }
 

@@ -67,6 +67,17 @@ impl RingController {
             .store(Some(Arc::new(state)));
     }
 
+    /// Replaces the saved roster by the one that the node continues with. Otherwise the members that were admitted while
+    /// the node was offline would count as admitted now, and the rosters of the other nodes would seem outdated.
+    pub(super) fn keep_admission_date(&mut self, roster: DatedRoster) {
+        if let Some(saved) = self.saved.as_mut().filter(|_| roster.has_date()) {
+            saved.roster = DatedRoster {
+                admitted_millis: roster.admitted_millis.max(saved.roster.admitted_millis),
+                ..roster
+            };
+        }
+    }
+
     /// The address at which the saved ring was written, if this node has another one now.
     pub(super) fn former_address(&self) -> Option<SocketAddr> {
         let own = self.saved.as_ref()?.peers.get(&self.own.node_id)?;

@@ -179,7 +179,7 @@ impl Roster {
     }
 
     /// Adopts the ring of another node. If this node already has a ring with the same bootstrap, it keeps that ring,
-    /// and only learns which absent members the other node has dropped from its ring.
+    /// and only learns of the other node's absent members.
     ///
     /// Call [`update`](Self::update) with `view` afterwards.
     ///

@@ -16,7 +16,7 @@ use shard_cache_membership::{
     view::{Member, View},
 };
 
-use super::{RosterConfig, RosterState, current_record, state::StateMember, zoned};
+use super::{RECOVERING, RosterConfig, RosterState, current_record, state::StateMember, zoned};
 use crate::{
     ring::{
         Bootstrap, MEMBERS_MAX, Ring, RingMember, Shape,
@@ -136,6 +136,9 @@ impl Following {
 
     /// Merges what another node with the same bootstrap knows of absent members: which members are absent, and which of
     /// them a ring has dropped. Two nodes that see the same members and have exchanged states choose the same ring.
+    ///
+    /// This is also how a node that was cut off learns of a new member that has crashed since. That member gives up its
+    /// data if the roster that it gets after its restart does not list it.
     pub(super) fn reconcile(
         &mut self,
         config: &RosterConfig,
@@ -149,10 +152,10 @@ impl Following {
         for member_state in &state.members {
             let theirs = Entry::adopted(member_state, now);
             let member = member_state.member;
-            let is_present_or_leaving = view
-                .member(member.node_id)
-                .is_some_and(|seen| seen.liveness.is_present() || leaves(seen));
-            if !is_overdue(&theirs) || is_present_or_leaving || forgotten.contains(&member) {
+            let seen = view.member(member.node_id);
+            let is_gone = is_overdue(&theirs) && !seen.is_some_and(|it| it.liveness.is_present());
+            let is_missed = !self.entries.contains_key(&member.node_id) && theirs.may_return(seen);
+            if !(is_gone || is_missed) || seen.is_some_and(leaves) || forgotten.contains(&member) {
                 continue;
             }
             let has_room = self.entries.len() < MEMBERS_MAX;
@@ -343,6 +346,14 @@ impl Entry {
             Some(since) => now_nanos.saturating_sub(since) >= grace_nanos,
             None => false,
         }
+    }
+
+    /// Whether the member loads its data directory, or is absent and has not restarted under another boot id.
+    fn may_return(&self, seen: Option<&Member>) -> bool {
+        let record = seen.and_then(current_record);
+        let is_recovering = record.is_some_and(|it| it.attachment == RECOVERING);
+        is_recovering
+            || (self.absent_since.is_some() && seen.is_none_or(|it| it.boot_id == self.boot_id))
     }
 
     const fn zoned(&self, node_id: NodeId) -> ZonedMember {

@@ -2,7 +2,8 @@
 //!
 //! The first case that applies is used:
 //!
-//! 1. Other nodes are active in that ring. The node continues if the ring still lists its boot id, or a former one.
+//! 1. Other nodes are active in that ring. The node continues if the ring still lists its boot id, or a former one. It
+//!    takes their roster, unless they have missed an admission.
 //! 2. More than half of the ring's nodes are present and in no other ring. The node continues.
 //! 3. At least half of them are in another ring, or none is present and other nodes have a ring. The node starts empty.
 //! 4. Otherwise the node waits. If it continued alone, its old ring could replace a newer ring that has live data.
@@ -23,6 +24,8 @@ use crate::{
 
 /// How long the node looks for the other nodes of its ring before it gives the ring up.
 const SEARCH_TIME: Duration = Duration::from_secs(3);
+/// Each node dates an admission when it hears of it. Dates that differ by at most this much may mean the same admission.
+const SAME_ADMISSION_MILLIS: u64 = 1000;
 
 /// A roster with the time of its last admission.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,8 +37,20 @@ pub struct DatedRoster {
 }
 
 impl DatedRoster {
+    pub const fn has_date(&self) -> bool {
+        self.admitted_millis != u64::MAX
+    }
+
     pub fn lists(&self, member: RingMember) -> bool {
         self.state.lives().any(|it| it == member)
+    }
+
+    /// Whether this roster lacks a member that the other one has admitted later. Without a later admission, a missing
+    /// member has left the ring.
+    fn misses_admission_of(&self, other: &Self) -> bool {
+        other.has_date()
+            && other.admitted_millis.saturating_sub(self.admitted_millis) > SAME_ADMISSION_MILLIS
+            && other.state.lives().any(|it| !self.lists(it))
     }
 }
 
@@ -104,9 +119,13 @@ impl Recovery {
         &self.newest
     }
 
-    /// The roster that active nodes use, or else the newest one.
+    /// The roster that active nodes use, or else the newest one. A node that is cut off or leaving may have missed an
+    /// admission. If the restarted members took its roster, the new member would have to give up its data.
     pub fn current(&self) -> &DatedRoster {
-        self.live.as_ref().unwrap_or(&self.newest)
+        let is_usable = |live: &&DatedRoster| {
+            !live.misses_admission_of(&self.newest) || !self.is_listed_in(&self.newest)
+        };
+        self.live.as_ref().filter(is_usable).unwrap_or(&self.newest)
     }
 
     /// Notes the answer of a node, with the roster that it has recovered or is using.
@@ -136,7 +155,7 @@ impl Recovery {
             .collect();
         if active.values().any(|ring| *ring == bootstrap) {
             return match &self.live {
-                Some(live) if self.is_listed_in(live) => Decision::Resume(live.clone()),
+                Some(live) if self.is_listed_in(live) => Decision::Resume(self.current().clone()),
                 // The sender may have missed the admission of this node.
                 Some(live) if live.admitted_millis < self.newest.admitted_millis => self.resume(),
                 Some(_) => Decision::StartEmpty(Obsolete::NotMember),

@@ -80,6 +80,48 @@ fn a_live_ring_decides_whether_the_node_is_a_member() {
     assert_eq!(decide(Some(dated(2, WALL - 1))), resumed);
 }
 
+#[test]
+fn a_node_keeps_a_member_whose_admission_the_live_ring_has_missed() {
+    let view = supporting_restarts(&[active(1, formed_at(WALL, 1)), joining(3)]);
+    let decide = |live: DatedRoster| {
+        let mut recovery = Recovery::new(me(3), dated(4, WALL), Duration::ZERO);
+        recovery.note_answer(NodeId(1), Some(&live));
+        recovery.note_live(live);
+        recovery.decide(&view, &OperatorCommands::default(), seconds(60))
+    };
+    let kept = Decision::Resume(dated(4, WALL));
+    assert_eq!(decide(dated(3, WALL - 2000)), kept);
+    // In the first two rosters, node 4 has left. The third one lacks no member.
+    for live in [
+        dated(3, WALL - 20),
+        dated(3, u64::MAX),
+        dated(4, WALL - 2000),
+    ] {
+        assert_eq!(decide(live.clone()), Decision::Resume(live));
+    }
+}
+
+#[test]
+fn a_node_learns_of_a_crashed_member_whose_admission_it_has_missed() {
+    let (mut informed, bootstrap) = formed(4);
+    let down = active(4, bootstrap).is(Liveness::Down);
+    informed.update(&all_but(3, bootstrap, &[down]), seconds(1), WALL);
+    let state = informed.state(seconds(2)).expect("a ring");
+    let left = down.announces(Phase::Leaving, Some(bootstrap));
+    for (seen, is_member) in [
+        (None, true),
+        (Some(down), true),
+        (Some(left), false),
+        (Some(joining(4).booted(44)), false),
+    ] {
+        let (mut roster, view) = (formed(3).0, all_but(3, bootstrap, seen.as_slice()));
+        let adopted = roster.adopt(&state, &view, seconds(2));
+        assert_eq!(adopted, Err(AdoptError::HaveRing));
+        roster.update(&view, seconds(2), WALL);
+        assert_eq!(roster.is_member(me(4)), is_member, "{seen:?}");
+    }
+}
+
 proptest! {
     #[test]
     fn an_old_ring_continues_exactly_if_a_majority_is_available(
