@@ -6,6 +6,7 @@
 mod postponement;
 mod recovery;
 mod saved_ring;
+mod unconfirmed;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use self::{
     postponement::{Expected, Postponement},
     recovery::Waiting,
+    unconfirmed::Unconfirmed,
 };
 use super::{
     data_directory::DataDirectory,
@@ -119,6 +121,7 @@ pub(super) struct RingController {
     saved: Option<SavedRing>,
     /// The boot ids in `saved` that this process has seen active.
     seen_boots: BTreeSet<BootId>,
+    unconfirmed: Unconfirmed,
     /// Set from a start without data, or with a stale log, until the node is in the ring and its slots are settled.
     lacks_writes: bool,
     view: watch::Receiver<Arc<View>>,
@@ -205,6 +208,7 @@ impl RingController {
             former_boots: Vec::new(),
             saved: None,
             seen_boots: BTreeSet::new(),
+            unconfirmed: Unconfirmed::default(),
             lacks_writes: true,
             view,
             node_phase,
@@ -273,11 +277,16 @@ impl RingController {
             return;
         }
         let clock = &self.context.clock;
+        let push_pull = |address| self.push_pulls.start(address);
+        let confirmed = self.unconfirmed.filter(&view, clock.monotonic(), push_pull);
         // If nodes with the same cluster id have formed separate rings and then discover each other, the nodes of the
         // ring that was formed later discard their data. The formation time comes from the system clock. Node time
         // could still be wrong after the system clock was corrected, because it follows such corrections only slowly.
         let formed_millis = clock.system_millis();
-        match self.roster.update(&view, clock.monotonic(), formed_millis) {
+        match self
+            .roster
+            .update(&confirmed, clock.monotonic(), formed_millis)
+        {
             Some(RosterEffect::Adopt { from }) => {
                 if let Some(member) = view.member(from) {
                     self.push_pulls.start(member.peer_addr);

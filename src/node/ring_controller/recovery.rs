@@ -15,7 +15,7 @@ use shard_cache_membership::{identity::BootId, record::Phase, view::View};
 use shard_cache_proto::peer;
 use tokio::sync::mpsc;
 
-use super::{DRIFT_MAX_MILLIS, RecoveryPhase, RingController, RingOffer, difference};
+use super::{DRIFT_MAX_MILLIS, RecoveryPhase, RingController, RingOffer, Unconfirmed, difference};
 use crate::{
     clock::{Clock as _, Monotonic},
     ring::{
@@ -204,6 +204,9 @@ impl RingController {
     pub(super) fn take_offer(&mut self, offer: RingOffer) {
         self.note_names(&offer);
         let Some(waiting) = &mut self.waiting else {
+            if let Some(sender) = offer.sender {
+                self.unconfirmed.confirm(sender);
+            }
             return self.adopt(&offer);
         };
         if let Some(sender) = offer.sender {
@@ -358,6 +361,8 @@ impl RingController {
             .agreements
             .set_members(peers.map(|it| it.boot_id));
         self.parts.slots.restore(slots, self.former_boots.clone());
+        let others = (roster.state.lives()).filter(|it| it.node_id != self.own.node_id);
+        self.unconfirmed = Unconfirmed::new(others, self.context.clock.monotonic());
         self.keep_admission_date(roster);
         self.end_recovery();
     }
