@@ -8,8 +8,11 @@
 use std::time::Duration;
 
 use crate::{
-    client_request::ClientRequest, cluster::Cluster, disturbance::RECOVERY_TIME,
-    history::Consistency, workload::Client,
+    client_request::ClientRequest,
+    cluster::Cluster,
+    disturbance::RECOVERY_TIME,
+    history::{Consistency, Outcome},
+    workload::Client,
 };
 
 /// Time between two checks.
@@ -19,6 +22,10 @@ const KEYS: u32 = 8;
 /// Maximum number of attempts of a read. A single attempt may fail, because the node may be adopting a new list of
 /// owners at that moment.
 const TRIES: u32 = 4;
+/// Maximum number of shed attempts, if the clients can fill a node's limit on requests in flight. The node must then shed
+/// some reads, but not all.
+const SHED_TRIES: u32 = 40;
+const SHED: &str = "ResourceExhausted: overloaded";
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Number of the client that sends these reads, for the history.
@@ -29,20 +36,22 @@ pub(crate) async fn watch(cluster: Cluster) {
     let mut client = Client::new(cluster.clone(), READER);
     let (world, keys) = (cluster.world(), cluster.options().load.keys);
     let is_left_alone = || cluster.disturbance().is_over(world.now());
+    let may_shed =
+        cluster.options().topology.requests_max < usize::from(cluster.options().load.clients);
     let mut first = 0;
     loop {
         world.sleep(INTERVAL).await;
         for node in cluster.running() {
             for key in (0..KEYS).map(|key| (first + key) % keys) {
-                let mut tries = 0;
-                while is_left_alone()
-                    && cluster.is_member(node)
-                    && !client
-                        .ask(ClientRequest::read(node, key, Consistency::Quorum))
-                        .await
-                {
-                    tries += 1;
-                    if tries == TRIES {
+                let (mut tries, mut shed) = (0, 0);
+                while is_left_alone() && cluster.is_member(node) {
+                    let read = ClientRequest::read(node, key, Consistency::Quorum);
+                    match client.ask_with(read, Outcome::clone).await {
+                        Outcome::Ok(_) => break,
+                        Outcome::Failed(it) if may_shed && it.reason.starts_with(SHED) => shed += 1,
+                        _ => tries += 1,
+                    }
+                    if tries == TRIES || shed == SHED_TRIES {
                         cluster.fail(format!(
                             "node-{node} does not serve key {key}, although the cluster was undisturbed for \
                              {RECOVERY_TIME:?}, at {:?}",

@@ -143,6 +143,15 @@ impl Client {
 
     /// Sends one request and waits for its outcome. Returns whether it succeeded.
     pub fn ask(&mut self, ask: ClientRequest) -> impl Future<Output = bool> + Send + use<> {
+        self.ask_with(ask, |outcome| matches!(outcome, Outcome::Ok(_)))
+    }
+
+    /// Like [`ask`](Self::ask), but returns what `judge` makes of the outcome.
+    pub(crate) fn ask_with<T>(
+        &mut self,
+        ask: ClientRequest,
+        judge: fn(&Outcome) -> T,
+    ) -> impl Future<Output = T> + Send + use<T> {
         let id = self.take_id();
         let (client, cluster) = (self.id, self.cluster.clone());
         async move {
@@ -151,7 +160,7 @@ impl Client {
             world.sleep(ask.there).await;
             let outcome = execute(&cluster, ask).await;
             world.sleep(ask.back).await;
-            let is_ok = matches!(outcome, Outcome::Ok(_));
+            let judged = judge(&outcome);
             cluster.recorder().operation(Operation {
                 id,
                 client,
@@ -166,7 +175,7 @@ impl Client {
                 purpose: None,
                 attempt: None,
             });
-            is_ok
+            judged
         }
     }
 }
