@@ -158,6 +158,12 @@ impl Following {
             if !(is_gone || is_missed) || seen.is_some_and(leaves) || forgotten.contains(&member) {
                 continue;
             }
+            let rank = |it: &Entry| {
+                (
+                    seen.is_some_and(|seen| seen.boot_id == it.boot_id),
+                    it.boot_id,
+                )
+            };
             let has_room = self.entries.len() < MEMBERS_MAX;
             match self.entries.get_mut(&member.node_id) {
                 None if has_room => {
@@ -166,9 +172,9 @@ impl Following {
                 Some(ours) if is_overdue(ours) && ours.boot_id == member.boot_id => {
                     ours.is_dismissed |= theirs.is_dismissed;
                 }
-                // The two nodes know this member under different boot ids. Boot ids are random, so neither is known to
-                // be newer. All nodes take the higher one, so that they agree.
-                Some(ours) if is_overdue(ours) && ours.boot_id < member.boot_id => *ours = theirs,
+                // The two nodes know this member under different boot ids. The one that gossip reports is the newer one.
+                // If it reports neither, all nodes take the higher one, so that they agree.
+                Some(ours) if is_overdue(ours) && rank(ours) < rank(&theirs) => *ours = theirs,
                 Some(_) | None => {}
             }
         }

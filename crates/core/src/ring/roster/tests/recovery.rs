@@ -122,6 +122,27 @@ fn a_node_learns_of_a_crashed_member_whose_admission_it_has_missed() {
     }
 }
 
+#[test]
+fn rosters_agree_on_the_newer_boot_id_of_an_absent_member() {
+    for boot in [0, 33] {
+        let (mut informed, bootstrap) = formed(3);
+        let mut cut_off = formed(3).0;
+        let replaced = joining(3).booted(boot);
+        let replaced = replaced.announces(Phase::Active, Some(bootstrap));
+        informed.update(&all_but(3, bootstrap, &[replaced]), seconds(1), WALL);
+        let seen = all_but(3, bootstrap, &[replaced.is(Liveness::Down)]);
+        for roster in [&mut informed, &mut cut_off] {
+            roster.update(&seen, seconds(2), WALL);
+        }
+        send_state(&cut_off, &mut informed, &seen, seconds(100));
+        send_state(&informed, &mut cut_off, &seen, seconds(100));
+        for roster in [&mut informed, &mut cut_off] {
+            roster.update(&seen, seconds(100), WALL);
+            assert_eq!(in_ring(roster), [(1, 1), (2, 2), (3, boot)]);
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn an_old_ring_continues_exactly_if_a_majority_is_available(
