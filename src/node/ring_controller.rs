@@ -46,7 +46,10 @@ use crate::{
     ring::{
         Bootstrap, Ring, RingMember,
         operator_commands::OperatorCommands,
-        roster::{AdoptError, RECOVERING, Roster, RosterEffect, RosterState, members_in_phase},
+        roster::{
+            AdoptError, DatedRoster, RECOVERING, Roster, RosterEffect, RosterState,
+            members_in_phase,
+        },
         slot::Quorums,
         zone::{ZoneId, ZonedMember},
     },
@@ -594,7 +597,7 @@ impl RingController {
     }
 
     fn adopt(&mut self, offer: &RingOffer) {
-        let Some(state) = offer.live.as_ref().map(|it| &it.state) else {
+        let Some(live @ DatedRoster { state, .. }) = &offer.live else {
             return;
         };
         // Ignores this ring if another member already announces an older one, because the older ring would replace it.
@@ -617,7 +620,7 @@ impl RingController {
                 self.discard_data(None);
                 self.adopt_time(Stamp::default());
             }
-            Err(AdoptError::HaveRing) => {}
+            Err(AdoptError::HaveRing) => self.date_replaced_boots(live),
             Err(error @ AdoptError::ShapeDiffers { .. }) => {
                 tracing::error!(%error, "cannot adopt a ring");
                 self.node_phase

@@ -78,6 +78,19 @@ impl RingController {
         }
     }
 
+    /// If the roster has just taken the boot id of an absent member from a peer's roster, it takes that roster's date too.
+    /// The boot id may be a former one. The member then sees from the date that its admission was missed, and continues.
+    pub(super) fn date_replaced_boots(&mut self, theirs: &DatedRoster) {
+        let state = self.roster.state(self.context.clock.monotonic());
+        let Some((saved, state)) = self.saved.as_mut().zip(state) else {
+            return;
+        };
+        let listed = BTreeSet::from_iter(state.lives());
+        if theirs.has_date() && saved.roster.state.lives().any(|it| !listed.contains(&it)) {
+            saved.roster = DatedRoster { state, ..*theirs };
+        }
+    }
+
     /// The address at which the saved ring was written, if this node has another one now.
     pub(super) fn former_address(&self) -> Option<SocketAddr> {
         let own = self.saved.as_ref()?.peers.get(&self.own.node_id)?;
