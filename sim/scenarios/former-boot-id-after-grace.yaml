@@ -1,5 +1,5 @@
-# Like former-boot-id.yaml, but node 4 stays offline beyond the grace period. The rosters then agree on its former boot id,
-# because gossip knows no other. Node 4 must still continue with its data.
+# Like former-boot-id.yaml, but node 4 stays offline beyond the grace period. The rosters then agree on its former
+# boot id, because gossip knows no other. Node 4 must still continue with its data.
 seed: 1
 seconds: 50
 topology: {nodes: 5, ring_down_grace: 2s, log_bytes: 4000000}

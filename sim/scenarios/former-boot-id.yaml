@@ -1,5 +1,5 @@
-# Node 0 is frozen while node 4 loses its disk, and joins under a new boot id. Then all other nodes crash. They learn the
-# members from node 0, which still reports the former boot id as alive. Node 4 must continue with its data.
+# Node 0 is frozen while node 4 loses its disk, and joins under a new boot id. Then all other nodes crash. They learn
+# the members from node 0, which still reports the former boot id as alive. Node 4 must continue with its data.
 seed: 1
 seconds: 25
 topology: {nodes: 5, log_bytes: 4000000}

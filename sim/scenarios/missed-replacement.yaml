@@ -1,5 +1,5 @@
-# Node 0 is cut off while nodes 3 and 4 lose their disks one after the other, and join under new boot ids. Then both crash,
-# and stay offline beyond the grace period. After the partition, all rosters must keep their new boot ids.
+# Node 0 is cut off while nodes 3 and 4 lose their disks in turn, and join under new boot ids. Then both crash, and
+# stay offline beyond the grace period. After the partition, all rosters must keep their new boot ids.
 seed: 2
 seconds: 55
 topology: {nodes: 5, ring_down_grace: 2s, log_bytes: 4000000}
