@@ -33,7 +33,7 @@ pub mod cli;
 mod client_bugs;
 pub mod client_request;
 pub mod cluster;
-mod disk;
+pub mod disk;
 mod disk_faults;
 mod disturbance;
 pub mod fault;

@@ -124,6 +124,9 @@ pub(super) struct RingController {
     saved: Option<SavedRing>,
     /// The boot ids in `saved` that this process has seen active.
     seen_boots: BTreeSet<BootId>,
+    /// The durable marks that peers have sent since `saved` was written. The log accepts only those of members that
+    /// `saved` lists, so it gets them together with the next roster.
+    offered_marks: BTreeMap<BootId, u64>,
     unconfirmed: Unconfirmed,
     /// Set from a start without data, or with a stale log, until the node is in the ring and its slots are settled.
     lacks_writes: bool,
@@ -211,6 +214,7 @@ impl RingController {
             former_boots: Vec::new(),
             saved: None,
             seen_boots: BTreeSet::new(),
+            offered_marks: BTreeMap::new(),
             unconfirmed: Unconfirmed::default(),
             lacks_writes: true,
             view,

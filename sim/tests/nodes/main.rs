@@ -3,6 +3,7 @@
 
 mod clocks;
 mod configurations;
+mod durable_marks;
 mod restarts;
 mod strangers;
 
@@ -26,16 +27,26 @@ fn start_with_secret(
     entropy: u64,
     secret: u8,
 ) -> Arc<Node> {
+    let options = NodeOptions {
+        secret,
+        ..NodeOptions::default()
+    };
+    start_with(world, index, min_members, entropy, options)
+}
+
+fn start_with(
+    world: &World,
+    index: u16,
+    min_members: usize,
+    entropy: u64,
+    options: NodeOptions,
+) -> Arc<Node> {
     let mut config = Config::default();
     config.node.name = Some(node::name(index));
     config.cluster.seeds = vec![node::address(0).to_string()];
     config.cluster.slots = 64;
     config.cluster.min_members = Some(min_members);
     config.server.cache.max_memory = Some(64 << 20);
-    let options = NodeOptions {
-        secret,
-        ..NodeOptions::default()
-    };
     node::start(world, HostId(index), &config, entropy, options).unwrap()
 }
 

@@ -203,6 +203,7 @@ impl RingController {
 
     pub(super) fn take_offer(&mut self, offer: RingOffer) {
         self.note_names(&offer);
+        self.note_marks(&offer);
         let Some(waiting) = &mut self.waiting else {
             if let Some(sender) = offer.sender {
                 self.unconfirmed.confirm(sender);

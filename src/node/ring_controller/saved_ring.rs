@@ -53,8 +53,12 @@ impl RingController {
                 },
             }
         });
+        let offered_marks = std::mem::take(&mut self.offered_marks);
         if let Some(saved) = &self.saved {
             self.context.wal.save_ring(saved);
+            for (boot_id, position) in offered_marks {
+                self.context.wal.note_mark(boot_id, position);
+            }
             self.seen_boots
                 .extend(active_members(&view).map(|it| it.boot_id));
             let listed = saved.roster.state.lives().map(|it| it.boot_id);
@@ -113,6 +117,15 @@ impl RingController {
             log_end: self.lacks_writes.then_some(0),
             absent_names: absent.map(|(_, it)| it.name.clone()).collect(),
             ..peer::Recovery::default()
+        }
+    }
+
+    /// Keeps a peer's durable marks for the next roster, which may take members from the peer's roster. Without their
+    /// marks, this node would let these members continue with stale logs.
+    pub(super) fn note_marks(&mut self, offer: &RingOffer) {
+        for (boot_id, position) in &offer.logs.marks {
+            let mark = self.offered_marks.entry(*boot_id).or_default();
+            *mark = *position.max(mark);
         }
     }
 
