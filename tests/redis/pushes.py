@@ -11,6 +11,7 @@ The lines have the format of the cases of oracle.py. {2} stands for the client i
   @2          use connection 2. In a cluster, connections 1, 2 and 3 go to different nodes, and 4 to the node of 1
   blocks      a command that blocks: continue when INFO counts one more blocked client
   eventually  repeat the command until the reply is that of Redis
+  skewed      like `eventually`, but only in a cluster, where the reply depends on the clocks of several nodes
   unordered   ignore the order of the elements in everything that arrives; follows `eventually`
   await       without a command: wait until something arrives on the connection
   close       without a command: close the connection, and wait until CLIENT LIST omits it
@@ -38,7 +39,7 @@ from wire import Connection, Reply  # noqa: E402
 SCENARIOS = pathlib.Path(__file__).resolve().parent / "scenarios"
 CONNECTIONS = (1, 2, 3, 4)
 WAIT_SECONDS = 30
-PREFIXES = ("blocks", "eventually", "unordered", "await", "close")
+PREFIXES = ("blocks", "eventually", "skewed", "unordered", "await", "close")
 MESSAGES = (b"message", b"pmessage", b"smessage")
 # The commands with which the scenarios fill a local cache.
 READS = (b"GET", b"MGET", b"HGET", b"EXISTS", b"LRANGE", b"SMEMBERS", b"ZSCORE", b"TTL", b"EVAL_RO")
@@ -183,6 +184,7 @@ class Replay:
 
     def step(self, line: Line, arrivals: Arrivals) -> None:
         deadline = time.monotonic() + WAIT_SECONDS
+        may_repeat = "eventually" in line.prefixes or ("skewed" in line.prefixes and self.judge.in_cluster)
         while True:
             words = self.run.send(line)
             if words and words[0] in READS:
@@ -192,7 +194,7 @@ class Replay:
                            if (difference := self.differs(line, words, number, frames))]
             if not differences:
                 return
-            assert "eventually" in line.prefixes and time.monotonic() < deadline, "; ".join(differences)
+            assert may_repeat and time.monotonic() < deadline, "; ".join(differences)
             time.sleep(0.005)
 
     def differs(self, line: Line, words: list[bytes], number: int, frames: list[Reply]) -> str | None:
