@@ -204,6 +204,8 @@ class Stage:
                       REDIS_CLI_STAND_IN.format(python=sys.executable))
         # pprof stores downloaded profiles here.
         self.environment["PPROF_TMPDIR"] = str(folder / "profiles")
+        # Go compiles pprof at its first use. With cgo, that needs the C compiler for which Go was packaged.
+        self.environment["CGO_ENABLED"] = "0"
         if shutil.which("go") is None:
             self.add_tool(tools / "go", GO)
         if shutil.which("jq") is None:
