@@ -217,6 +217,7 @@ fn a_read_during_eviction_returns_the_value_or_a_miss() {
                                 assert_eq!(absence.version(), Some(version(1)));
                             }
                             Lookup::InDoubt => panic!("nothing was promised"),
+                            Lookup::Intent(_) => panic!("no transaction has run"),
                         }
                     }
                 }),
@@ -257,6 +258,7 @@ fn deletes_above_the_tombstone_limit_stay_effective() {
                         assert!(absence.version() >= Some(version(20 + number as u64)));
                     }
                     Lookup::InDoubt => panic!("nothing was promised"),
+                    Lookup::Intent(_) => panic!("no transaction has run"),
                 }
             }
             while store.expire(0, usize::MAX) > 0 {}
