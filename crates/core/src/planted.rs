@@ -91,17 +91,17 @@ pub fn plant(name: Option<&str>) -> Result<Bug, PlantError> {
 }
 
 /// Whether one owner suffices for a client's write.
-pub(crate) fn one_owner_suffices() -> bool {
+pub fn one_owner_suffices() -> bool {
     Bug::AckBeforeStore.is_planted() || Bug::HintsDropped.is_planted()
 }
 
 /// Whether hints are dropped.
-pub(crate) fn drops_hints() -> bool {
+pub fn drops_hints() -> bool {
     Bug::AckBeforeStore.is_planted() || Bug::HintsDropped.is_planted()
 }
 
 /// Whether anti-entropy is disabled. It would otherwise correct the effect of the bug before a test notices it.
-pub(crate) fn disables_repair() -> bool {
+pub fn disables_repair() -> bool {
     Bug::HintsDropped.is_planted() || Bug::EmptyIsFull.is_planted()
 }
 
