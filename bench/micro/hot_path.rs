@@ -49,9 +49,11 @@ fn key(number: u64) -> Key {
     Key::new(Bytes::from(format!("key-{number:028}")))
 }
 
+const VALUE: &[u8] = &[7; 100];
+
 fn value() -> Value {
     Value::Flat {
-        bytes: Bytes::from_static(&[7; 100]),
+        bytes: Bytes::from_static(VALUE),
         form: Form::Bytes,
     }
 }
@@ -176,6 +178,7 @@ fn codec(criterion: &mut Criterion) {
         receiver: 2,
         clock: 3,
         operations: (0..TOGETHER).map(operation).collect(),
+        accepts_trees: true,
     };
     let encoded = Bytes::from(batch.encode_to_vec());
     let mut group = criterion.benchmark_group("codec");
@@ -197,11 +200,12 @@ fn operation(number: u64) -> peer::Operation {
             writer: 1,
             expires_at: 1 << 41,
             kind: peer::record::Kind::Bytes.into(),
-            value: value().bytes,
+            value: Bytes::from_static(VALUE),
         }),
         write_back: false,
         update: false,
         base: None,
+        source: None,
     };
     peer::Operation {
         token: number,
