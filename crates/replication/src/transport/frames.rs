@@ -5,8 +5,8 @@
 //! a quorum write. Here one task reads and writes a connection, and everything that is queued goes out in one write.
 //!
 //! Both sides begin with [`PREAMBLE`], which distinguishes a link from gRPC calls, which arrive on the same port. As
-//! keepalive, a side that has sent nothing for a second sends an empty frame. A side that has received nothing for two
-//! seconds closes the connection.
+//! keepalive, each side sends an empty frame every second. A side that has received nothing for two seconds closes the
+//! connection.
 
 use std::{
     io,
@@ -33,7 +33,8 @@ use crate::{
 
 /// The first bytes of a link in each direction.
 pub const PREAMBLE: [u8; 8] = *b"SCFRAME1";
-/// Keepalive interval. A side that has sent nothing for this long sends an empty frame.
+/// Interval between the empty frames of each side. A message does not replace the next one, because the gap after the
+/// message could then reach two intervals, and so [`SILENCE_MAX`].
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection is closed after this long without data from the other side: two keepalive intervals, each of which is
 /// shorter by the lateness of the previous timer.
@@ -54,8 +55,6 @@ pub struct Frames<S> {
     outgoing: BytesMut,
     /// Whether data was received in the current keepalive interval.
     has_received: bool,
-    /// Whether a message was sent in the current keepalive interval.
-    has_sent: bool,
 }
 
 impl<S> Frames<S> {
@@ -65,7 +64,6 @@ impl<S> Frames<S> {
             incoming: BytesMut::new(),
             outgoing: BytesMut::new(),
             has_received: false,
-            has_sent: false,
         }
     }
 }
@@ -80,7 +78,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
 
     /// Appends what `put` encodes to the write buffer.
     fn send_frame(&mut self, put: impl FnOnce(&mut BytesMut)) {
-        self.has_sent = true;
         let begin = self.outgoing.len();
         self.outgoing.put_u32(0);
         put(&mut self.outgoing);
@@ -252,20 +249,16 @@ impl Keepalive {
         }
     }
 
-    /// Completes at the end of each keepalive interval. Returns an error if the connection must be closed. This may
-    /// append a keepalive to the write buffer, so call `Frames::poll_write` afterwards.
+    /// Completes at the end of each keepalive interval. Returns an error if the connection must be closed. This
+    /// appends a keepalive to the write buffer, so call `Frames::poll_write` afterwards.
     pub fn poll_interval<S>(
         &mut self,
         context: &mut Context<'_>,
         frames: &mut Frames<S>,
     ) -> Poll<io::Result<()>> {
         ready!(self.next.as_mut().poll(context));
-        let (has_received, has_sent) = (frames.has_received, frames.has_sent);
-        (frames.has_received, frames.has_sent) = (false, false);
-        if !has_sent {
-            frames.outgoing.put_u32(0);
-        }
-        self.silence = if has_received {
+        frames.outgoing.put_u32(0);
+        self.silence = if std::mem::take(&mut frames.has_received) {
             Duration::ZERO
         } else {
             self.silence + self.interval
@@ -284,6 +277,7 @@ mod tests {
     use std::task::Waker;
 
     use proptest::prelude::*;
+    use tokio::io::DuplexStream;
 
     use super::*;
     use crate::clock::Monotonic;
@@ -344,21 +338,63 @@ mod tests {
         }
     }
 
+    /// One side of a connection, whose keepalive intervals end on demand.
+    struct Side {
+        frames: Frames<DuplexStream>,
+        keepalive: Keepalive,
+    }
+
+    impl Side {
+        fn pair() -> [Self; 2] {
+            <[_; 2]>::from(tokio::io::duplex(READ_BYTES)).map(|socket| Self {
+                frames: Frames::new(socket),
+                keepalive: Keepalive::new(Arc::new(ImmediateClock)),
+            })
+        }
+
+        fn flush(&mut self) {
+            let mut context = Context::from_waker(Waker::noop());
+            let written = self.frames.poll_write(&mut context);
+            assert!(matches!(written, Poll::Ready(Ok(()))));
+        }
+
+        fn end_interval(&mut self) -> Result<(), io::ErrorKind> {
+            let mut context = Context::from_waker(Waker::noop());
+            while let Poll::Ready(Some(Ok(_frame))) = self.frames.poll_read(&mut context) {}
+            let ended = self.keepalive.poll_interval(&mut context, &mut self.frames);
+            self.flush();
+            match ended {
+                Poll::Ready(ended) => ended.map_err(|error| error.kind()),
+                Poll::Pending => unreachable!("timers fire immediately"),
+            }
+        }
+    }
+
     #[test]
-    fn an_idle_side_sends_keepalives_and_a_silent_connection_is_closed() {
-        let mut context = Context::from_waker(Waker::noop());
-        let (mut frames, mut watch) = (Frames::new(()), Keepalive::new(Arc::new(ImmediateClock)));
-        let mut look = |frames: &mut Frames<()>| match watch.poll_interval(&mut context, frames) {
-            Poll::Ready(looked) => looked.map_err(|error| error.kind()),
-            Poll::Pending => unreachable!("timers fire immediately"),
-        };
-        frames.has_received = true;
-        assert_eq!(look(&mut frames), Ok(()));
-        assert_eq!(&frames.outgoing[..], [0; LENGTH_BYTES], "an empty frame");
-        frames.outgoing.clear();
-        frames.has_sent = true;
-        assert_eq!(look(&mut frames), Ok(()), "one silent interval");
-        assert!(frames.outgoing.is_empty(), "no keepalive is needed");
-        assert_eq!(look(&mut frames), Err(io::ErrorKind::TimedOut));
+    fn a_connection_is_closed_after_two_silent_intervals() {
+        let [mut sender, mut receiver] = Side::pair();
+        assert_eq!(sender.end_interval(), Ok(()));
+        assert_eq!(receiver.end_interval(), Ok(()));
+        assert_eq!(receiver.end_interval(), Ok(()), "one silent interval");
+        assert_eq!(receiver.end_interval(), Err(io::ErrorKind::TimedOut));
+    }
+
+    #[test]
+    fn an_idle_connection_stays_open_in_any_order_of_the_timers() {
+        const SECONDS: u8 = 4;
+        for order in 0..1u8 << SECONDS {
+            let mut sides = Side::pair();
+            for second in 0..SECONDS {
+                let first = usize::from(order >> second & 1);
+                for index in [first, 1 - first] {
+                    let side = &mut sides[index];
+                    assert_eq!(side.end_interval(), Ok(()), "order {order:b}");
+                    if second == 0 {
+                        side.frames.send_frame(|out| out.put_u8(1));
+                        side.flush();
+                    }
+                }
+            }
+        }
     }
 }
