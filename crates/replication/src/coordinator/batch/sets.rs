@@ -80,11 +80,22 @@ impl FirstAttempt {
                     requirement,
                 )))
             }
-            Some(WriteOutcome::Open) | None => Self::Ended(Err(RequestError::WriteTimeout {
-                stored: result.stored,
-                needed: requirement.required,
-            })),
+            Some(WriteOutcome::Open) | None => Self::at_deadline(write, &result),
         }
+    }
+
+    /// The result of a Set whose batch has timed out. The batch may have waited only for the owners of other keys.
+    #[cold]
+    #[inline(never)]
+    fn at_deadline(write: &WriteExchange, result: &AttemptResult) -> Self {
+        Self::Ended(if write.tally.outcome() == WriteOutcome::Acknowledged {
+            Ok(result.done(write.record.version))
+        } else {
+            Err(RequestError::WriteTimeout {
+                stored: result.stored,
+                needed: write.tally.requirement().required,
+            })
+        })
     }
 
     const fn is_done(&self) -> bool {

@@ -164,6 +164,23 @@ async fn batching_pauses_after_a_failure() {
 }
 
 #[tokio::test]
+async fn a_set_that_times_out_does_not_fail_the_other_sets_of_its_batch() {
+    let world = TestCluster::new();
+    // An owner whose version is too far ahead does not count, so only this key needs the silent owner.
+    let key = keys().nth(2).expect("there are five");
+    let ahead = record(&world.clock, 60_000, "ahead");
+    (world.nodes[1].store).write(&key, ahead, world.clock.wall_millis());
+    world.set_behaviour(2, Behaviour::Silent);
+    let results = world.set_batch("after").await;
+    let stored = Vec::from_iter(results.into_iter().map(|it| it.map(|done| done.stored)));
+    let timeout = RequestError::WriteTimeout {
+        stored: 1,
+        needed: 2,
+    };
+    assert_eq!(stored, [Ok(2), Ok(2), Err(timeout), Ok(2), Ok(2)]);
+}
+
+#[tokio::test]
 async fn a_set_with_a_newer_version_is_retried_alone() {
     let world = TestCluster::new();
     let newer = record(&world.clock, 300, "newer");
