@@ -22,6 +22,8 @@ sys.dont_write_bytecode = True
 
 import run  # noqa: E402
 
+# The last release that rejects large values. tests/redis/upgraded.py starts from it.
+WITHOUT_LARGE_VALUES = "21aaf0c591e2d96c40978d572c681c8bd69f5f66"
 # The released commits. Their nodes must be compatible with the current version in one cluster.
 RELEASED = [
     "93cfa4fc8c07b7d19c180589cafc191a20b1ae99",
@@ -31,11 +33,12 @@ RELEASED = [
     "29d8a8016c485d3c0ab13ce5b0cb86c8055a63b1",
     # The node of 18e3300f has the same code.
     "b49e63aaaa2698498acf5c896e0698205f66ce10",
-    "21aaf0c591e2d96c40978d572c681c8bd69f5f66",
+    WITHOUT_LARGE_VALUES,
 ]
 SCENARIOS = ["upgrade", "upgrade-kills"]
 # A low load and long timeouts, because the nodes are unoptimised and the machine may be busy.
 LOAD = ["--rate=100", "--writers=8", "--min-acked=2000", "--min-during=0.1", "--timeout=5s", "--settle=5m"]
+CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "shard-cache"
 SKIPPED = 77
 
 
@@ -49,27 +52,28 @@ def absent(commit: str) -> str | None:
 
 def binary_path(commit: str) -> pathlib.Path:
     """The path of the binary of a released commit."""
-    cache = os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache"
-    return pathlib.Path(cache) / "shard-cache" / f"released-{commit}" / "shard-cache"
+    return CACHE / f"released-{commit}" / "shard-cache"
 
 
-def released(commit: str) -> pathlib.Path:
-    """The binary of a released commit. Builds it if it does not exist."""
-    binary = binary_path(commit)
-    if binary.exists():
-        return binary
-    print(f"compiling the node of {commit[:7]}, which takes minutes the first time", flush=True)
-    binary.parent.mkdir(parents=True, exist_ok=True)
-    # On the same file system as the binary, so that the move is an atomic rename.
-    with tempfile.TemporaryDirectory(dir=binary.parent, prefix="build-") as directory:
-        sources = subprocess.run(["git", "archive", commit], cwd=run.ROOT, check=True, stdout=subprocess.PIPE)
-        subprocess.run(["tar", "-x", "-C", directory], input=sources.stdout, check=True)
-        environment = {**os.environ, "CARGO_TARGET_DIR": f"{directory}/target", "CARGO_INCREMENTAL": "0",
-                       "CARGO_PROFILE_DEV_DEBUG": "false"}
-        subprocess.run([run.CARGO, "build", "--locked", "--package", "shard-cache", "--bin", "shard-cache"], cwd=directory,
-                       env=environment, check=True)
-        shutil.move(f"{directory}/target/debug/shard-cache", binary)
-    return binary
+def build_missing(commits: list[str]) -> None:
+    """Builds the binaries that do not exist. They share a target directory, so that dependencies are compiled once."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    # On the same file system as the binaries, so that the move is an atomic rename.
+    with tempfile.TemporaryDirectory(dir=CACHE, prefix="build-") as target:
+        environment = {**os.environ, "CARGO_TARGET_DIR": target, "CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_DEBUG": "false"}
+        for commit in commits:
+            binary = binary_path(commit)
+            if binary.exists():
+                continue
+            print(f"compiling the node of {commit[:7]}, which takes minutes the first time", flush=True)
+            with tempfile.TemporaryDirectory(dir=CACHE, prefix="sources-") as sources:
+                archive = subprocess.run(["git", "archive", commit], cwd=run.ROOT, check=True, stdout=subprocess.PIPE)
+                # -m gives the files the current time. Otherwise Cargo would reuse the crates of the previous commit.
+                subprocess.run(["tar", "-x", "-m", "-C", sources], input=archive.stdout, check=True)
+                subprocess.run([run.CARGO, "build", "--locked", "--package", "shard-cache", "--bin", "shard-cache"],
+                               cwd=sources, env=environment, check=True)
+            binary.parent.mkdir(exist_ok=True)
+            shutil.move(f"{target}/debug/shard-cache", binary)
 
 
 def main() -> int:
@@ -87,16 +91,17 @@ def main() -> int:
     if available:
         programs = ["--bin", "shard-cache", "--bin", "shard-cache-chaos"]
         subprocess.run([run.CARGO, "build", *run.BUILD, *programs], cwd=run.ROOT, check=True)
+        build_missing(available)
     failed = False
     for commit, options in itertools.product(available, ([], ["--data-dirs"])):
-        command = [run.binary("shard-cache-chaos"), "processes", *SCENARIOS, *LOAD, *options, "--released", released(commit),
-                   "--binary", arguments.binary or run.binary()]
+        command = [run.binary("shard-cache-chaos"), "processes", *SCENARIOS, *LOAD, *options,
+                   "--released", binary_path(commit), "--binary", arguments.binary or run.binary()]
         code = subprocess.run(command, check=False).returncode
         result = f"FAILED, exit code {code}" if code else "passed"
         print(f"upgrade from {commit[:7]} and back{' with data directories' if options else ''}: {result}", flush=True)
         failed |= code != 0
-    if RELEASED[-1] in available:
-        binaries = [released(RELEASED[-1]), arguments.binary or run.binary()]
+    if WITHOUT_LARGE_VALUES in available:
+        binaries = [binary_path(WITHOUT_LARGE_VALUES), arguments.binary or run.binary()]
         failed |= subprocess.run([run.ROOT / "tests" / "redis" / "upgraded.py", *binaries], check=False).returncode != 0
     if failed:
         return 1
