@@ -9,4 +9,12 @@ faults:
   - {at: 10s, kind: kill, nodes: [4], for: 2s}
   - {at: 20s, kind: pause, nodes: [2], for: 1s}
 promises: all
+floors:
+  operations_min: 1500
+  acknowledged_min: 250
+  hits_min: 700
+  judged_min: 1000
+  faults_min: 2
+  during_faults_min: 10
+  compared_min: 10
 expect: kept
