@@ -33,7 +33,7 @@ RELEASED = [
     "29d8a8016c485d3c0ab13ce5b0cb86c8055a63b1",
     # The node of 18e3300f has the same code.
     "b49e63aaaa2698498acf5c896e0698205f66ce10",
-    WITHOUT_LARGE_VALUES,
+    "21aaf0c591e2d96c40978d572c681c8bd69f5f66",
 ]
 SCENARIOS = ["upgrade", "upgrade-kills"]
 # A low load and long timeouts, because the nodes are unoptimised and the machine may be busy.
@@ -60,7 +60,8 @@ def build_missing(commits: list[str]) -> None:
     CACHE.mkdir(parents=True, exist_ok=True)
     # On the same file system as the binaries, so that the move is an atomic rename.
     with tempfile.TemporaryDirectory(dir=CACHE, prefix="build-") as target:
-        environment = {**os.environ, "CARGO_TARGET_DIR": target, "CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_DEBUG": "false"}
+        environment = {**os.environ, "CARGO_TARGET_DIR": target, "CARGO_INCREMENTAL": "0",
+                       "CARGO_PROFILE_DEV_DEBUG": "false"}
         for commit in commits:
             binary = binary_path(commit)
             if binary.exists():
