@@ -11,7 +11,7 @@ from scaling.loads import generator
 from scaling.report import Report
 
 SIZES = (3, 12)
-PAIRS = 5
+PAIRS = 20
 # The goal is an unchanged latency. This leaves a margin for noise.
 RATIO_MAX = 1.1
 
@@ -23,13 +23,19 @@ def median_micros(binary: str, members: Sequence[Member], command: str) -> float
     return float(json.loads(done.stdout)["all"]["latency"]["p50_us"])
 
 
+def pair(binary: str, clusters: Sequence[Sequence[Member]], command: str, number: int) -> list[float]:
+    """The latency of each cluster. Every second pair runs in reverse order, so that the order favours neither version."""
+    step = -1 if number % 2 else 1
+    return [median_micros(binary, it, command) for it in clusters[::step]][::step]
+
+
 def measure(report: Report, binary: str, released: str) -> None:
     rows = []
     for size in SIZES:
         with contextlib.ExitStack() as stack:
             clusters = [Cluster(it, stack).add(size) for it in (binary, released)]
             for command in ("set", "get"):
-                pairs = [[median_micros(binary, it, command) for it in clusters] for _ in range(PAIRS)]
+                pairs = [pair(binary, clusters, command, number) for number in range(PAIRS)]
                 medians = (f"{statistics.median(it):.0f}" for it in zip(*pairs, strict=True))
                 rows.append((f"gRPC {command.upper()}", str(size), *medians))
                 report.at_most(f"latency of one gRPC {command.upper()}, {size} nodes: today / first release",
