@@ -101,7 +101,8 @@ PLANTED = $${CARGO_TARGET_DIR:-target}/planted
 planted: # Build the node with planted bugs in a separate target directory
 	RUSTFLAGS="$(RELEASE_RUSTFLAGS)" $(CARGO) build --release --locked --target $(HOST) --target-dir "$(PLANTED)" \
 		--package shard-cache --bin shard-cache --features planted-bugs
-	@cp "$(PLANTED)/$(HOST)/release/shard-cache" "$(PLANTED)/shard-cache"
+	@# With its symbol table, this binary exceeds the size limit of an image.
+	@strip -o "$(PLANTED)/shard-cache" "$(PLANTED)/$(HOST)/release/shard-cache"
 
 SEED ?=
 SOAK ?=
