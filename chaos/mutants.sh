@@ -19,7 +19,7 @@ set -euo pipefail
 readonly BUGS="
 ack_before_store kill
 deletes_forgotten pause-long
-stale_wins split
+stale_wins hints-overflow
 hints_dropped split
 empty_is_full kills
 "
