@@ -1,25 +1,36 @@
 //! The driver that `bench/store-cpu` compiles with one version of the store. Its argument is the number of entries.
 //!
 //! Each line of stdin names an operation. The driver runs one round of it, and prints the thread's CPU time per
-//! operation in nanoseconds. The features `eviction` and `policy` say which fields `Limits` has in this version.
+//! operation in nanoseconds. The feature `released` or `current` selects the version.
 
-// The driver includes the whole source of the store, and uses only a part of it.
+// The driver includes the whole source of the released store, and uses only a part of it.
 #![allow(dead_code, unused_imports, unexpected_cfgs)]
 
+#[cfg(feature = "released")]
 mod key;
+#[cfg(feature = "released")]
 mod slot_set;
+#[cfg(feature = "released")]
 mod store;
+#[cfg(feature = "released")]
 mod sync;
+#[cfg(feature = "released")]
 mod version;
 
 use std::{env, hint::black_box, io, ops::Range};
 
 use bytes::Bytes;
 use rustix::time::{ClockId, clock_gettime};
+#[cfg(feature = "current")]
+use shard_cache_core::{key, store, version};
 
+#[cfg(feature = "released")]
+use crate::store::Value as Flat;
+#[cfg(feature = "current")]
+use crate::store::Value::Flat;
 use crate::{
     key::Key,
-    store::{Applied, Body, Form, Limits, Lookup, Record, Store, Value},
+    store::{Applied, Body, Form, Limits, Lookup, Record, Store},
     version::{Stamp, Version},
 };
 
@@ -48,9 +59,9 @@ impl Driver {
             store: Store::new(Limits {
                 capacity_entries,
                 memory_bytes: usize::MAX >> 8,
-                #[cfg(feature = "eviction")]
+                #[cfg(feature = "current")]
                 eviction: store::Eviction::All,
-                #[cfg(feature = "policy")]
+                #[cfg(feature = "current")]
                 policy: store::Policy::S3Fifo,
                 tombstone_bytes: usize::MAX,
                 tombstone_life_millis: u64::MAX,
@@ -70,7 +81,7 @@ impl Driver {
 
     fn get(&mut self, key: &Key) {
         let Lookup::Hit(Record {
-            body: Body::Value(value),
+            body: Body::Value(Flat { bytes, .. }),
             ..
         }) = self.store.read(key, 0)
         else {
@@ -79,7 +90,7 @@ impl Driver {
         if self.reply.len() + VALUE_BYTES > REPLY_BYTES_MAX {
             black_box(&mut self.reply).clear();
         }
-        self.reply.extend_from_slice(&value.bytes);
+        self.reply.extend_from_slice(&bytes);
     }
 
     fn set(&mut self, key: &Key) {
@@ -87,7 +98,7 @@ impl Driver {
         let record = Record {
             version: Version::new(Stamp::from_raw(self.writes), 1),
             expires_at: Some(EXPIRY_MILLIS + self.writes),
-            body: Body::Value(Value::Flat {
+            body: Body::Value(Flat {
                 bytes: self.value.clone(),
                 form: Form::Bytes,
             }),
