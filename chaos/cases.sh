@@ -398,9 +398,9 @@ case_hints_overflow() {
     title="Hints exceed their memory limit"
     catalogue=65
     what="Nodes keep at most 16 KiB of hints for each other node. One of three nodes is paused for 20 seconds. Repair is
-limited to 64 KiB per second, so the others compare their records with this node's before it has caught up."
+limited to 64 KiB per second, so the paused node is still outdated when its peers compare records with it."
     expect="Anti-entropy repair finds the records of the dropped hints, and the node receives them. Its outdated records
-replace no newer ones."
+do not replace newer ones."
     settings=('SHARD_CACHE__HINTS__TARGET_BYTES_MAX: 16KiB' 'SHARD_CACHE__REPAIR__BYTES_PER_SECOND_MAX: 64KiB')
     faults=("$(fault 'pause node2' pause.sh 2 --for 20)")
 }
