@@ -293,7 +293,7 @@ class Pipeline:
 
     def drawn(self, found: Sequence[syntax.Command]) -> list[Words]:
         command = self.random.choices(found, [command.weight for command in found])[0]
-        words = command.draw(self.random, self.arguments)
+        words = with_32_bit_index(command.draw(self.random, self.arguments))
         if command.name == "SPOP":
             # The remaining members are random.
             return [words, [b"DEL", words[1]]]
@@ -323,7 +323,7 @@ class Pipeline:
             if words[0] == b"ZADD" and words[1] in KEYS["equal"]:
                 # Replace a member, never a score: Redis does not define lexical ranges of different scores.
                 at |= 1
-            return [*words[:at], self.random.choice(UNUSUAL_INTEGERS), *words[at + 1:]]
+            return with_32_bit_index([*words[:at], self.random.choice(UNUSUAL_INTEGERS), *words[at + 1:]])
         if change < 0.1:
             return [words[0].lower(), *words[1:]]
         return words
@@ -361,6 +361,14 @@ def with_default_user(words: Words) -> Words:
         return words
     at = names.index(b"AUTH") + 1
     return [*words[:at], b"default", *words[at + 1:]]
+
+
+def with_32_bit_index(words: Words) -> Words:
+    """Replaces a 64-bit index of LSET, because Redis truncates it to 32 bits and then overwrites another element."""
+    if words[0] != b"LSET":
+        return words
+    limits = {b"9223372036854775807": b"2147483647", b"-9223372036854775808": b"-2147483648"}
+    return [*words[:2], limits.get(words[2], words[2]), *words[3:]]
 
 
 def is_write(command: syntax.Command) -> bool:
