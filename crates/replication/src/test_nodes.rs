@@ -138,6 +138,8 @@ pub enum Behaviour {
     BreaksFlushes,
     /// The link breaks after a forwarded update. Behaves like `Answers` for everything else.
     BreaksForwards,
+    /// Accepts a forwarded update, and becomes `Unreachable`. Behaves like `Answers` until then.
+    CrashesAfterForward,
     /// Never answers.
     Silent,
     /// Applies the operation, but holds the answer in `Peers::late` until the test delivers it.
@@ -446,6 +448,13 @@ impl PeerTransport for Peers {
             completions.complete(operation.token, OperationReply::Failed(Failure::Broken));
             return Ok(());
         }
+        if let (Kind::Updates(_), Behaviour::CrashesAfterForward) =
+            (&operation.kind, self.behaviour(peer))
+        {
+            completions.complete(operation.token, OperationReply::Accepted);
+            self.set_behaviour(peer, Behaviour::Unreachable);
+            return Ok(());
+        }
         // Test peers have no coordinator to execute these operations.
         if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) = operation.kind {
             return Err(NotSent::Disconnected);
@@ -455,7 +464,10 @@ impl PeerTransport for Peers {
             replica.handle(&operation, self.now_at(peer))
         };
         match self.behaviour(peer) {
-            Behaviour::Answers | Behaviour::BreaksFlushes | Behaviour::BreaksForwards => {
+            Behaviour::Answers
+            | Behaviour::BreaksFlushes
+            | Behaviour::BreaksForwards
+            | Behaviour::CrashesAfterForward => {
                 completions.complete(operation.token, apply());
             }
             Behaviour::Breaks => {
@@ -488,6 +500,7 @@ impl PeerTransport for Peers {
             | Behaviour::Breaks
             | Behaviour::BreaksFlushes
             | Behaviour::BreaksForwards
+            | Behaviour::CrashesAfterForward
             | Behaviour::Silent
             | Behaviour::Late => LinkState::Up,
         }
@@ -583,7 +596,9 @@ impl PeerTransport for Peers {
         let reason = "broken".to_owned();
         let is_flush = matches!(survey.subject, SurveyKind::Flush(_));
         match self.behaviour(peer) {
-            Behaviour::BreaksForwards => self.answer(peer, apply()),
+            Behaviour::BreaksForwards | Behaviour::CrashesAfterForward => {
+                self.answer(peer, apply())
+            }
             Behaviour::BreaksFlushes if !is_flush => self.answer(peer, apply()),
             Behaviour::Answers | Behaviour::Late => self.answer(peer, apply()),
             Behaviour::Breaks | Behaviour::BreaksFlushes => {

@@ -70,6 +70,8 @@ const CONTENDED_FOR_MILLIS: u64 = 10_000;
 const SETTLE_PAUSE: Monotonic = Monotonic::from_millis(10);
 /// Updates are not forwarded to an owner whose answers take longer, for example because they wait for a slow disk.
 const FORWARD_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+/// A node that waits for the results of forwarded updates checks its link to the owner at this interval.
+const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Deadline for returning results to the node that forwarded the updates.
 const REPORT_TIMEOUT: Monotonic = Monotonic::from_secs(5);
 
@@ -647,7 +649,12 @@ impl Coordinator {
         {
             handle.not_sent(0);
         }
-        handle.wait().await;
+        // After the owner has accepted the updates, the link no longer reports a failure for them.
+        tokio::select! {
+            biased;
+            _ = handle.wait() => {}
+            () = self.await_link_down(owner) => {}
+        }
         match handle.update_results() {
             Some(Ok(mut results)) if results.len() == count => {
                 for result in &mut results {
@@ -666,6 +673,15 @@ impl Coordinator {
             }
             Some(Err(Failure::NotSent)) => None,
             Some(Ok(_) | Err(_)) | None => Some(vec![Err(UpdateError::Unanswered); count]),
+        }
+    }
+
+    async fn await_link_down(&self, peer: NodeId) {
+        loop {
+            self.clock.sleep(LINK_CHECK_INTERVAL).await;
+            if self.transport.reach(peer) == LinkState::Down {
+                return;
+            }
         }
     }
 
