@@ -236,17 +236,17 @@ async fn the_outcome_of_an_update_superseded_by_another_update_is_unknown() {
 /// Redis DEL and contended plain writes are repeated after `Unknown`. The peer could then overwrite later writes.
 #[tokio::test]
 async fn a_forwarded_update_whose_link_breaks_has_an_error_of_its_own() {
-    assert_unanswered_before_deadline(Behaviour::BreaksForwards).await;
+    assert_unanswered_before_deadline(Behaviour::BreaksForwards, 100).await;
 }
 
 /// Further updates of the key wait behind the forwarded one.
 #[tokio::test]
 async fn a_forwarded_update_ends_when_the_owner_that_accepted_it_crashes() {
-    assert_unanswered_before_deadline(Behaviour::CrashesAfterForward).await;
+    assert_unanswered_before_deadline(Behaviour::CrashesAfterForward, 1_000).await;
 }
 
 /// Forwards an update to a peer with this behaviour.
-async fn assert_unanswered_before_deadline(behaviour: Behaviour) {
+async fn assert_unanswered_before_deadline(behaviour: Behaviour, timeout_millis: u64) {
     let world = TestCluster::new();
     (1..3).for_each(|node| world.set_behaviour(node, behaviour));
     let mut keys = (0..).map(|number| crate::test_nodes::key(&format!("key-{number}")));
@@ -254,7 +254,7 @@ async fn assert_unanswered_before_deadline(behaviour: Behaviour) {
     let key = key.expect("a peer is the first owner of some key");
     world.clock.sleep(Duration::from_millis(1)).await;
     (world.coordinator.queues).note_contended(&key, world.clock.monotonic());
-    let options = world.options(30_000);
+    let options = world.options(timeout_millis);
     let request = Request {
         key,
         command: update(Condition::Present, Change::Remove),
