@@ -27,7 +27,7 @@ impl Requests {
         let mut singles = Vec::new();
         let reply_of = |(index, (key, result)): (usize, (Key, BatchedRead))| match result {
             Some(Ok(done)) => {
-                self.route.evicted_watches.note_read(&key, done.found);
+                self.route.absent_watches.note_read(&key, done.found);
                 self.route.reserve(form.reply(done), &key)
             }
             Some(Err(error)) => refused(&error.into()),

@@ -431,10 +431,10 @@ impl Requests {
         let results = guard
             .read_batches((Api::Resp, command.op()), &keys, options)
             .await;
-        if !self.route.evicted_watches.is_empty() {
+        if !self.route.absent_watches.is_empty() {
             for (key, result) in keys.iter().zip(&results) {
                 if let Some(Ok(done)) = result {
-                    self.route.evicted_watches.note_read(key, done.found);
+                    self.route.absent_watches.note_read(key, done.found);
                 }
             }
         }

@@ -7,16 +7,16 @@
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
 //!   `pending_keys`: the keys that a script has created or deleted.
-//! - `evicted_watches`: watched keys whose values only some owners may have evicted.
+//! - `absent_watches`: watched keys whose values only some owners may have evicted.
 //! - `blocking`: BLPOP and its relatives.
 //! - `traced`: the span of a sampled command.
 
 pub(super) mod about;
+mod absent_watches;
 pub(super) mod access_set;
 mod batches;
 pub(super) mod blocking;
 mod cluster;
-mod evicted_watches;
 pub(super) mod local;
 pub(super) mod many;
 mod pending_keys;

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::evicted_watches::EvictedWatches;
+use super::absent_watches::AbsentWatches;
 use crate::{
     clock::{BoxFuture, Monotonic},
     collections::{flatten, kind_of},
@@ -127,7 +127,7 @@ pub(in crate::resp) struct Route {
     pub(in crate::resp) port: Arc<Port>,
     /// Set for the requests of a client that has CLIENT TRACKING on.
     pub(in crate::resp) tracked: Option<Tracked>,
-    pub(super) evicted_watches: EvictedWatches,
+    pub(super) absent_watches: AbsentWatches,
     /// Number of MGETs since the last one with large values. At most this many MGETs start together, because their values use
     /// memory before they reserve it.
     pub(in crate::resp) small_multi_gets: AtomicUsize,
@@ -140,7 +140,7 @@ impl Route {
             transit: port.guard.transit.for_connection(),
             port: Arc::clone(port),
             tracked: None,
-            evicted_watches: EvictedWatches::default(),
+            absent_watches: AbsentWatches::default(),
             small_multi_gets: AtomicUsize::new(0),
         })
     }
@@ -204,7 +204,7 @@ impl Requests {
             transit: self.route.transit.clone(),
             port: Arc::clone(&self.route.port),
             tracked,
-            evicted_watches: self.route.evicted_watches.clone(),
+            absent_watches: self.route.absent_watches.clone(),
             small_multi_gets: AtomicUsize::new(0),
         };
         Self {
@@ -313,8 +313,8 @@ impl Requests {
                 deadline,
                 detail,
             };
-            let read = (!op.is_write() && !route.evicted_watches.is_empty())
-                .then(|| Box::new(key.clone()));
+            let read =
+                (!op.is_write() && !route.absent_watches.is_empty()).then(|| Box::new(key.clone()));
             let request = Request {
                 key,
                 command,
@@ -323,7 +323,7 @@ impl Requests {
             };
             let done = guard.coordinate(request).await.result?;
             if let Some(key) = read {
-                route.evicted_watches.note_read(&key, done.found);
+                route.absent_watches.note_read(&key, done.found);
             }
             Ok(done)
         });

@@ -241,7 +241,7 @@ impl Requests {
                     has_value: done.found,
                 });
                 if done.may_be_evicted {
-                    turn.route.evicted_watches.add(&watched.key, &watched.state);
+                    turn.route.absent_watches.add(&watched.key, &watched.state);
                 }
                 Ok::<_, ApiError>(())
             });

@@ -268,7 +268,7 @@ impl<'a> Attempt<'a> {
             let results = self.transaction.read(&reads).await?;
 
             for ((place, need), read) in some.iter().zip(results) {
-                (self.requests.route.evicted_watches)
+                (self.requests.route.absent_watches)
                     .note_read(state.workspace.key(*place), read.0.has_value);
                 state.workspace.store(*place, *need, read);
             }

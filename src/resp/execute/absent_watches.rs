@@ -24,9 +24,9 @@ type State = Mutex<Option<WatchedState>>;
 
 /// The keys of one connection. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct EvictedWatches(Arc<Mutex<HashMap<Key, Weak<State>>>>);
+pub(super) struct AbsentWatches(Arc<Mutex<HashMap<Key, Weak<State>>>>);
 
-impl EvictedWatches {
+impl AbsentWatches {
     pub(super) fn add(&self, key: &Key, state: &Arc<State>) {
         let mut states = lock(&self.0);
         // The limit of watched keys bounds the map, because it first drops the keys that are no longer watched.
@@ -68,7 +68,7 @@ mod tests {
 
     use super::*;
 
-    fn missed(watches: &EvictedWatches, name: String) -> (Key, Arc<State>) {
+    fn missed(watches: &AbsentWatches, name: String) -> (Key, Arc<State>) {
         let key = Key::new(Bytes::from(name));
         let state = Arc::new(Mutex::new(Some(WatchedState {
             newest: None,
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_read_that_finds_the_value_fails_an_exec_that_misses_it_again() {
-        let watches = EvictedWatches::default();
+        let watches = AbsentWatches::default();
         let holds_after_read = [true, false].map(|has_value| {
             let (key, state) = missed(&watches, has_value.to_string());
             watches.note_read(&key, has_value);
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn keys_that_are_no_longer_watched_do_not_pile_up() {
-        let watches = EvictedWatches::default();
+        let watches = AbsentWatches::default();
         let _watched = missed(&watches, "kept".into());
         for number in 0..1000 {
             drop(missed(&watches, number.to_string()));
