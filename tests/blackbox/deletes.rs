@@ -4,7 +4,10 @@ use std::ops::Range;
 
 use shard_cache_client::{CallOptions, Client, ClientError, Consistency, Ttl, Update, Value};
 
-use crate::harness::{Cluster, LaunchOptions, Options, PATIENCE, met, until};
+use crate::{
+    harness::{Cluster, LaunchOptions, Options, PATIENCE, met, until},
+    resp::Connection,
+};
 
 const KEYS: Range<usize> = 0..100;
 /// About 300 tombstones fit into this limit.
@@ -139,4 +142,31 @@ async fn a_value_that_an_update_has_not_found_does_not_return_from_the_third_own
     cluster[2].thaw();
     cluster[0].kill9();
     assert_eq!(hits(&cluster.client(2).await, &keys).await, 0);
+}
+
+#[tokio::test]
+async fn exec_fails_if_a_watched_key_was_created_and_has_vanished() {
+    let mut replies = Vec::new();
+    for nodes in [1, 3] {
+        let cluster = start_with_few_tombstones(nodes).await;
+        let mut other = Connection::to(&cluster[nodes - 1]).await;
+        for is_flushed in [true, false] {
+            let mut watcher = Connection::to(&cluster[0]).await;
+            watcher.expect("WATCH job\r\n", "+OK\r\n").await;
+            other.expect("SET job 1\r\n", "+OK\r\n").await;
+            if is_flushed {
+                other.expect("FLUSHDB\r\n", "+OK\r\n").await;
+            } else {
+                watcher.expect("GET job\r\n", "$1\r\n1\r\n").await;
+                other.expect("DEL job\r\n", ":1\r\n").await;
+                // Marks replace the key's tombstone.
+                delete(&cluster.client(0).await, &names("other", 0..1000)).await;
+            }
+            watcher
+                .expect("MULTI\r\nGET copy\r\n", "+OK\r\n+QUEUED\r\n")
+                .await;
+            replies.push(watcher.line("EXEC").await);
+        }
+    }
+    assert_eq!(replies, ["*-1"; 4]);
 }

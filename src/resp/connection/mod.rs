@@ -413,7 +413,9 @@ impl Connection {
                 self.restart_deadline();
                 self.note_batch();
             }
-            if self.window.is_empty() && !self.pending.is_empty() {
+            // Inline reads would bypass `AbsentWatches`.
+            let may_be_inline = self.window.is_empty() & !self.session.is_watching();
+            if may_be_inline && !self.pending.is_empty() {
                 if let Some(event) = self.execute_inline() {
                     return Some(event);
                 }

@@ -575,6 +575,10 @@ impl Session {
         }
     }
 
+    pub(in crate::resp) fn is_watching(&self) -> bool {
+        !self.watched.is_empty()
+    }
+
     /// Whether the next command cannot be parsed until the reply to a transaction is known.
     pub(in crate::resp) const fn is_undecided(&self) -> bool {
         self.before.is_some() || self.attempted.is_some()

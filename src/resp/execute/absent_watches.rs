@@ -1,14 +1,20 @@
-//! Watched keys that WATCH found without a value, perhaps only because the owners that answered had evicted it.
+//! Watched keys that WATCH found without a value. Their versions alone do not show whether they have changed.
 //!
-//! A later read of the connection can find the value on another owner, and EXEC can then miss it again. WATCH and EXEC
-//! would see the same state, although the client relies on another. Such a read therefore counts as a change.
+//! - WATCH and EXEC can both miss a value that the client has read in between: only some owners have evicted it, or it was
+//!   deleted and marks have replaced its tombstone. A read of the connection that finds a value therefore counts as a change.
+//! - A flush gives all keys a new version, and hides whether they had a value. It therefore counts as a change, unless the
+//!   connection sends it and can check its keys first.
 
 use std::{
     collections::HashMap,
     sync::{Arc, Weak},
 };
 
+use futures_util::future::join_all;
+
+use super::{requests::Requests, transactions::CONCURRENT_REQUESTS};
 use crate::{
+    coordinator::{Command, CommandResult},
     key::Key,
     resp::commands::call::WatchedState,
     sync::{Mutex, lock},
@@ -58,7 +64,64 @@ impl AbsentWatches {
 
     /// Whether [`Self::note_read`] would ignore all reads.
     pub(super) fn is_empty(&self) -> bool {
-        lock(&self.0).is_empty()
+        let mut states = lock(&self.0);
+        // A connection unwatches all its keys at once.
+        if !states.is_empty() && states.values().all(|it| it.strong_count() == 0) {
+            *states = HashMap::new();
+        }
+        states.is_empty()
+    }
+
+    /// The keys that are still watched. They are sorted, so that simulations are repeatable.
+    fn watched(&self) -> Vec<(Key, Arc<State>)> {
+        let upgraded = |(key, state): (&Key, &Weak<State>)| Some((key.clone(), state.upgrade()?));
+        let mut watched = Vec::from_iter(lock(&self.0).iter().filter_map(upgraded));
+        watched.sort_unstable_by(|a, b| a.0.bytes().cmp(b.0.bytes()));
+        watched
+    }
+}
+
+impl Requests {
+    /// Executes a flush. As in Redis, it does not change the connection's watched keys that have had no value since WATCH.
+    pub(super) async fn keeping_absent_watches<T>(&self, flush: impl Future<Output = T>) -> T {
+        let mut unchanged = Vec::new();
+        for (key, state, done) in self
+            .still_absent(&self.route.absent_watches.watched())
+            .await
+        {
+            if lock(&state).is_some_and(|it| it.holds(done.version, false)) {
+                unchanged.push((key, state));
+            }
+        }
+        let flushed = flush.await;
+        for (_, state, done) in self.still_absent(&unchanged).await {
+            if let Some(state) = &mut *lock(&state) {
+                state.newest = state.newest.max(done.version);
+            }
+        }
+        flushed
+    }
+
+    /// Reads keys, and returns those without a value. Stops after a read has failed.
+    async fn still_absent(
+        &self,
+        watched: &[(Key, Arc<State>)],
+    ) -> Vec<(Key, Arc<State>, CommandResult)> {
+        let mut absent = Vec::new();
+        for some in watched.chunks(CONCURRENT_REQUESTS) {
+            let turn = self.next_turn();
+            let reads = some
+                .iter()
+                .map(|(key, _)| turn.ask(key.clone(), Command::Exists));
+            for ((key, state), read) in some.iter().zip(join_all(reads).await) {
+                match read {
+                    Ok(done) if done.found => {}
+                    Ok(done) => absent.push((key.clone(), Arc::clone(state), done)),
+                    Err(_) => return absent,
+                }
+            }
+        }
+        absent
     }
 }
 
@@ -92,11 +155,14 @@ mod tests {
     #[test]
     fn keys_that_are_no_longer_watched_do_not_pile_up() {
         let watches = AbsentWatches::default();
-        let _watched = missed(&watches, "kept".into());
+        let watched = missed(&watches, "kept".into());
         for number in 0..1000 {
             drop(missed(&watches, number.to_string()));
         }
         assert!(lock(&watches.0).len() < 16);
         assert_eq!(watches.prune(), 1);
+        assert!(!watches.is_empty());
+        drop(watched);
+        assert!(watches.is_empty());
     }
 }

@@ -168,7 +168,7 @@ impl Requests {
         let flushed = self.ask_keyspace(Op::Flush, async |keyspace: &Keyspace, deadline| {
             Ok(keyspace.flush(scope, deadline).await?)
         });
-        flushed.await.map(|()| OK)
+        self.keeping_absent_watches(flushed).await.map(|()| OK)
     }
 
     /// Executes an operation on the keyspace. Admission control and metrics are the same as for other requests.

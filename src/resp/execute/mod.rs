@@ -7,7 +7,7 @@
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
 //!   `pending_keys`: the keys that a script has created or deleted.
-//! - `absent_watches`: watched keys whose values only some owners may have evicted.
+//! - `absent_watches`: watched keys that had no value.
 //! - `blocking`: BLPOP and its relatives.
 //! - `traced`: the span of a sampled command.
 

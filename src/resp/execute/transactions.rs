@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     config::Isolation,
-    coordinator::{Command, Coordinator},
+    coordinator::Command,
     frontend::ApiError,
     key::{Database, Key},
     resp::{
@@ -47,7 +47,7 @@ use crate::{
 };
 
 /// Maximum number of requests that one transaction or WATCH has in progress at a time.
-const CONCURRENT_REQUESTS: usize = 64;
+pub(super) const CONCURRENT_REQUESTS: usize = 64;
 
 /// A watched key, with its newest version and whether it had a value when it was first watched. Clones share this
 /// state.
@@ -62,15 +62,6 @@ impl Watched {
         Self {
             key,
             state: Arc::default(),
-        }
-    }
-
-    /// Keeps a flush from counting as a change of a key that had no value.
-    fn overlook_flush(&self, coordinator: &Coordinator) {
-        if let Some(state) = lock(&self.state).as_mut().filter(|it| !it.has_value) {
-            state.newest = state
-                .newest
-                .max(coordinator.last_flush(Database::of_stored(self.key.bytes()).0));
         }
     }
 
@@ -137,13 +128,6 @@ pub(in crate::resp) struct Transaction {
 }
 
 impl Transaction {
-    /// Call this when the earlier commands of the connection have ended.
-    fn overlook_flushes(&self, coordinator: &Coordinator) {
-        for watched in &self.watched {
-            watched.overlook_flush(coordinator);
-        }
-    }
-
     /// Groups the indexes of the commands by key, if each key can be handled on its own.
     ///
     /// That requires that each command has one key. It also requires that no key is watched, or that the only watched
@@ -240,7 +224,7 @@ impl Requests {
                     newest: done.version,
                     has_value: done.found,
                 });
-                if done.may_be_evicted {
+                if !done.found {
                     turn.route.absent_watches.add(&watched.key, &watched.state);
                 }
                 Ok::<_, ApiError>(())
@@ -254,7 +238,6 @@ impl Requests {
 
     /// Executes a transaction. Its messages are published after its changes are stored.
     pub(in crate::resp) async fn transact(&self, mut transaction: Transaction) -> Reply {
-        transaction.overlook_flushes(&self.route.guard.coordinator);
         let mut messages = Vec::new();
         for (place, item) in transaction.items.iter_mut().enumerate() {
             if let Item::Ask(_, Question::Channels(publish @ ChannelCommand::Publish(..))) = item {

@@ -502,15 +502,6 @@ impl Coordinator {
         crate::protocol::Feature::Streams.is_supported_by_offline_members_too(&self.view.borrow())
     }
 
-    /// The version of the latest flush of a database that this node knows.
-    #[must_use]
-    pub fn last_flush(&self, database: crate::key::Database) -> Option<Version> {
-        self.store
-            .flushed()
-            .into_iter()
-            .find_map(|(of, version)| (of == database).then_some(version))
-    }
-
     /// How many owners have stored a write at `QUORUM` when it is acknowledged.
     #[must_use]
     pub fn acknowledging_owners(&self) -> u8 {

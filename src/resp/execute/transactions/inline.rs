@@ -28,7 +28,6 @@ impl Route {
         {
             return None;
         }
-        transaction.overlook_flushes(&self.guard.coordinator);
         let mut state = self.begin_state(transaction, [transaction].into_iter());
         for _ in 0..RUNS_MAX {
             let workspace = &mut state.workspace;
