@@ -10,11 +10,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use futures_util::future::join_all;
-
-use super::{requests::Requests, transactions::CONCURRENT_REQUESTS};
 use crate::{
-    coordinator::{Command, CommandResult},
     key::Key,
     resp::commands::call::WatchedState,
     sync::{Mutex, lock},
@@ -26,7 +22,7 @@ const CHANGED: WatchedState = WatchedState {
     has_value: true,
 };
 
-type State = Mutex<Option<WatchedState>>;
+pub(super) type State = Mutex<Option<WatchedState>>;
 
 /// The keys of one connection. Clones share them.
 #[derive(Clone, Default)]
@@ -73,55 +69,11 @@ impl AbsentWatches {
     }
 
     /// The keys that are still watched. They are sorted, so that simulations are repeatable.
-    fn watched(&self) -> Vec<(Key, Arc<State>)> {
+    pub(super) fn watched(&self) -> Vec<(Key, Arc<State>)> {
         let upgraded = |(key, state): (&Key, &Weak<State>)| Some((key.clone(), state.upgrade()?));
         let mut watched = Vec::from_iter(lock(&self.0).iter().filter_map(upgraded));
         watched.sort_unstable_by(|a, b| a.0.bytes().cmp(b.0.bytes()));
         watched
-    }
-}
-
-impl Requests {
-    /// Executes a flush. As in Redis, it does not change the connection's watched keys that have had no value since WATCH.
-    pub(super) async fn keeping_absent_watches<T>(&self, flush: impl Future<Output = T>) -> T {
-        let mut unchanged = Vec::new();
-        for (key, state, done) in self
-            .still_absent(&self.route.absent_watches.watched())
-            .await
-        {
-            if lock(&state).is_some_and(|it| it.holds(done.version, false)) {
-                unchanged.push((key, state));
-            }
-        }
-        let flushed = flush.await;
-        for (_, state, done) in self.still_absent(&unchanged).await {
-            if let Some(state) = &mut *lock(&state) {
-                state.newest = state.newest.max(done.version);
-            }
-        }
-        flushed
-    }
-
-    /// Reads keys, and returns those without a value. Stops after a read has failed.
-    async fn still_absent(
-        &self,
-        watched: &[(Key, Arc<State>)],
-    ) -> Vec<(Key, Arc<State>, CommandResult)> {
-        let mut absent = Vec::new();
-        for some in watched.chunks(CONCURRENT_REQUESTS) {
-            let turn = self.next_turn();
-            let reads = some
-                .iter()
-                .map(|(key, _)| turn.ask(key.clone(), Command::Exists));
-            for ((key, state), read) in some.iter().zip(join_all(reads).await) {
-                match read {
-                    Ok(done) if done.found => {}
-                    Ok(done) => absent.push((key.clone(), Arc::clone(state), done)),
-                    Err(_) => return absent,
-                }
-            }
-        }
-        absent
     }
 }
 

@@ -7,7 +7,7 @@
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
 //!   `pending_keys`: the keys that a script has created or deleted.
-//! - `absent_watches`: watched keys that had no value.
+//! - `absent_watches`: watched keys that had no value. `own_flush`: keeps them across a flush of their connection.
 //! - `blocking`: BLPOP and its relatives.
 //! - `traced`: the span of a sampled command.
 
@@ -19,6 +19,7 @@ pub(super) mod blocking;
 mod cluster;
 pub(super) mod local;
 pub(super) mod many;
+mod own_flush;
 mod pending_keys;
 mod pipelines;
 pub(super) mod remote;
