@@ -414,7 +414,7 @@ impl Connection {
                 self.note_batch();
             }
             // Inline reads would bypass `AbsentWatches`.
-            let may_be_inline = self.window.is_empty() & !self.session.is_watching();
+            let may_be_inline = self.window.is_empty() && !self.session.is_watching();
             if may_be_inline && !self.pending.is_empty() {
                 if let Some(event) = self.execute_inline() {
                     return Some(event);

@@ -51,13 +51,6 @@ impl AbsentWatches {
         }
     }
 
-    /// Drops the keys that are no longer watched, and returns the number of the others.
-    pub(super) fn prune(&self) -> usize {
-        let mut states = lock(&self.0);
-        states.retain(|_, state| state.strong_count() > 0);
-        states.len()
-    }
-
     /// Whether [`Self::note_read`] would ignore all reads.
     pub(super) fn is_empty(&self) -> bool {
         let mut states = lock(&self.0);
@@ -112,7 +105,7 @@ mod tests {
             drop(missed(&watches, number.to_string()));
         }
         assert!(lock(&watches.0).len() < 16);
-        assert_eq!(watches.prune(), 1);
+        assert_eq!(watches.watched().len(), 1);
         assert!(!watches.is_empty());
         drop(watched);
         assert!(watches.is_empty());

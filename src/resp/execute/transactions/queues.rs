@@ -169,7 +169,7 @@ impl TransactionQueues {
                 .count();
             let route = &it.requests.route;
             let notes_reads =
-                it.member.transaction.watched.is_empty() && route.absent_watches.prune() > 0;
+                it.member.transaction.watched.is_empty() && !route.absent_watches.is_empty();
             keys <= KEYS_MAX && route.tracked.is_none() && !notes_reads
         };
         let count = waiting.iter().take(members_max).take_while(fits).count();
