@@ -147,7 +147,7 @@ async fn a_value_that_an_update_has_not_found_does_not_return_from_the_third_own
 #[tokio::test]
 async fn exec_fails_if_a_watched_key_was_created_and_has_vanished() {
     let mut replies = Vec::new();
-    for nodes in [1, 3] {
+    for nodes in [1, 3, 5] {
         let cluster = start_with_few_tombstones(nodes).await;
         let mut other = Connection::to(&cluster[nodes - 1]).await;
         for is_flushed in [true, false] {
@@ -168,5 +168,5 @@ async fn exec_fails_if_a_watched_key_was_created_and_has_vanished() {
             replies.push(watcher.line("EXEC").await);
         }
     }
-    assert_eq!(replies, ["*-1"; 4]);
+    assert_eq!(replies, ["*-1"; 6]);
 }
