@@ -11,8 +11,10 @@ use std::{
 
 use shard_cache::{
     clock::{BoxFuture, Clock, Monotonic, SystemClock},
+    config::Config,
     node::{Dependencies, Node},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{PATIENCE, inside, until};
 
@@ -92,6 +94,54 @@ impl Clock for SteppedClock {
     }
 }
 
+/// A clock whose timers do not expire before the node has started.
+struct StartingClock {
+    clock: Arc<dyn Clock>,
+    started: CancellationToken,
+}
+
+impl Clock for StartingClock {
+    fn monotonic(&self) -> Monotonic {
+        self.clock.monotonic()
+    }
+
+    fn boottime(&self) -> Monotonic {
+        self.clock.boottime()
+    }
+
+    fn wall_millis(&self) -> u64 {
+        self.clock.wall_millis()
+    }
+
+    fn system_millis(&self) -> u64 {
+        self.clock.system_millis()
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<()> {
+        let (timer, started) = (self.clock.sleep(duration), self.started.clone());
+        Box::pin(async move {
+            timer.await;
+            started.cancelled().await;
+        })
+    }
+}
+
+/// Starts a node that waits for its seed to answer, however busy the machine is. A node normally waits for one second,
+/// and then starts without the time of the cluster.
+async fn start(config: Config, clock: &Arc<dyn Clock>) -> Node {
+    let started = CancellationToken::new();
+    let dependencies = Dependencies {
+        clock: Arc::new(StartingClock {
+            clock: Arc::clone(clock),
+            started: started.clone(),
+        }),
+        ..Dependencies::system()
+    };
+    let node = tokio::time::timeout(PATIENCE, Node::start(config, dependencies)).await;
+    started.cancel();
+    node.expect("the seed answers").expect("a node starts")
+}
+
 /// Starts three nodes that share a clock, and waits until each is ready and knows all three.
 pub(crate) async fn three_nodes() -> (Vec<Node>, Arc<ManualWallClock>) {
     let daytime = Arc::new(ManualWallClock::new());
@@ -113,14 +163,11 @@ pub(crate) async fn nodes(clocks: [&Arc<dyn Clock>; 3]) -> Vec<Node> {
             ("cluster.slots", "512"),
             // Turns off load shedding by CPU usage, because other processes use this machine as well.
             ("server.limits.cpu_threshold", "1"),
+            // On a busy machine, connecting to the seed can take long.
+            ("server.peer.connect_timeout", "30s"),
         ];
         settings.extend(seed.as_deref().map(|seed| ("cluster.seeds", seed)));
-        let dependencies = Dependencies {
-            clock: Arc::clone(clock),
-            ..Dependencies::system()
-        };
-        let node = Node::start(inside::configuration(&settings), dependencies).await;
-        nodes.push(node.expect("a node starts"));
+        nodes.push(start(inside::configuration(&settings), clock).await);
     }
     until("the nodes agree", PATIENCE, async || {
         for node in &nodes {
