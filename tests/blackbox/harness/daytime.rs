@@ -1,9 +1,9 @@
-//! Nodes that run in the test's process. The test controls their wall clock, so that expiry can be checked exactly,
+//! Nodes that run in the test's process. The test controls their clocks, so that expiry can be checked exactly,
 //! even on a slow machine.
 
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicI64, AtomicU64, Ordering},
     },
     time::Duration,
@@ -94,6 +94,38 @@ impl Clock for SteppedClock {
     }
 }
 
+/// A clock whose monotonic time the test can stop, so that work seems to take no time. Timers keep running.
+#[derive(Default)]
+pub(crate) struct StoppableClock {
+    system: SystemClock,
+    stopped_at: OnceLock<Monotonic>,
+}
+
+impl StoppableClock {
+    pub(crate) fn stop(&self) {
+        self.stopped_at.get_or_init(|| self.system.monotonic());
+    }
+}
+
+impl Clock for StoppableClock {
+    fn monotonic(&self) -> Monotonic {
+        let stopped_at = self.stopped_at.get().copied();
+        stopped_at.unwrap_or_else(|| self.system.monotonic())
+    }
+
+    fn boottime(&self) -> Monotonic {
+        self.system.boottime()
+    }
+
+    fn wall_millis(&self) -> u64 {
+        self.system.wall_millis()
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<()> {
+        self.system.sleep(duration)
+    }
+}
+
 /// A clock whose timers do not expire before the node has started.
 struct StartingClock {
     clock: Arc<dyn Clock>,
@@ -128,11 +160,11 @@ impl Clock for StartingClock {
 
 /// Starts a node that waits for its seed to answer, however busy the machine is. A node normally waits for one second,
 /// and then starts without the time of the cluster.
-async fn start(config: Config, clock: &Arc<dyn Clock>) -> Node {
+pub(crate) async fn start(config: Config, clock: Arc<dyn Clock>) -> Node {
     let started = CancellationToken::new();
     let dependencies = Dependencies {
         clock: Arc::new(StartingClock {
-            clock: Arc::clone(clock),
+            clock,
             started: started.clone(),
         }),
         ..Dependencies::system()
@@ -167,7 +199,7 @@ pub(crate) async fn nodes(clocks: [&Arc<dyn Clock>; 3]) -> Vec<Node> {
             ("server.peer.connect_timeout", "30s"),
         ];
         settings.extend(seed.as_deref().map(|seed| ("cluster.seeds", seed)));
-        nodes.push(start(inside::configuration(&settings), clock).await);
+        nodes.push(start(inside::configuration(&settings), Arc::clone(clock)).await);
     }
     until("the nodes agree", PATIENCE, async || {
         for node in &nodes {

@@ -1,11 +1,19 @@
 //! Transactions are atomic across nodes, pipelines keep their order, and scripts work on many keys.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use futures_util::future::{join, join_all};
+use tokio::net::TcpStream;
 
 use super::Connection;
-use crate::harness::{Cluster, LaunchOptions};
+use crate::harness::{
+    Cluster, PATIENCE,
+    daytime::{self, StoppableClock},
+    inside, until,
+};
 
 const ROUNDS: usize = 60;
 
@@ -113,11 +121,26 @@ async fn a_pipeline_shows_no_pointer_before_its_data() {
 #[tokio::test]
 async fn a_script_scans_and_deletes_more_keys_than_one_transaction_blocks() {
     const KEYS: usize = 10_500;
-    // In an unoptimised build, the script would exceed the default timeout.
-    let node = LaunchOptions::new("clean", 1).setting("server.resp.script_timeout", "5s");
-    let cluster = Cluster::launch([node]).await;
-    cluster.wait_until_ready().await;
-    let mut connection = Connection::to(&cluster[0]).await;
+    let config = inside::configuration(&[
+        ("cluster.slots", "512"),
+        ("cluster.bootstrap_wait", "100ms"),
+        ("server.cache.max_memory", "256MiB"),
+        ("server.limits.cpu_threshold", "1"),
+        ("server.limits.request_timeout", "30s"),
+        // In an unoptimised build, the script would exceed the default timeout.
+        ("server.resp.script_timeout", "5s"),
+    ]);
+    let clock = Arc::new(StoppableClock::default());
+    let node = daytime::start(config, Arc::<StoppableClock>::clone(&clock)).await;
+    until("the node is ready", PATIENCE, async || {
+        let health = node.queries().health();
+        health.is_ready().then_some(()).ok_or(health.reason)
+    })
+    .await;
+    // On a busy machine, the script would exceed the time that it has for loading its keys.
+    clock.stop();
+    let stream = TcpStream::connect(node.addresses().grpc).await;
+    let mut connection = Connection(stream.expect("the port accepts connections"));
     let fill = format!(
         "for i = 1, {KEYS} do redis.call('set', 'page:' .. i, i) end return redis.call('incr', 'kept')"
     );
