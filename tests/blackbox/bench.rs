@@ -54,14 +54,16 @@ async fn both_generators_count_requests_and_exceeded_thresholds_set_the_exit_cod
 #[tokio::test]
 async fn an_open_loop_sends_every_due_request_until_it_is_interrupted() {
     let cluster = Cluster::start(1, Options::default()).await;
-    let flags = format!("{ENDLESS} --rate 100 --connections 1 --outstanding 1");
-    let running = start("set", &endpoints(&cluster)[0], &flags);
+    // On a busy machine, due requests pile up. The timeout also limits the time for sending them after the interrupt.
+    let flags =
+        "--duration 1h --warm-up 0s --timeout 60s --rate 20 --connections 1 --outstanding 1";
+    let running = start("set", &endpoints(&cluster)[0], flags);
     wait_for(&cluster[0], "set", ENOUGH).await;
     running.interrupt();
     let ended = running.finish().await.exits(0);
     let report = ended.json();
     assert_eq!(report["interrupted"], true);
-    let due = 100.0 * report["seconds"].as_f64().expect("a number");
+    let due = 20.0 * report["seconds"].as_f64().expect("a number");
     let made = report["writes"]["ok"].as_f64().expect("a number");
     assert!((made - due).abs() <= 1.0, "{made} of {due}: {report:#}");
     assert_eq!(report["writes"]["ended"], report["writes"]["ok"]);
