@@ -8,7 +8,7 @@ use crate::harness::{Cluster, Options, PATIENCE, met, until};
 
 impl Connection {
     /// Sends a command, and returns its reply. A status or an error is a string that begins with `+` or `-`.
-    async fn json(&mut self, command: &str) -> Value {
+    pub(super) async fn json(&mut self, command: &str) -> Value {
         self.0
             .write_all(format!("{command}\r\n").as_bytes())
             .await
