@@ -3,6 +3,9 @@
 
 Fails on any error in the browser's console, and on any request to another host. Needs Chromium (Debian: chromium) and
 openssl. Exit codes: 0 passed, 1 failed, 77 Chromium is not installed.
+
+Do not start or stop containers meanwhile. If a network address of the machine changes, Chromium aborts requests with
+ERR_NETWORK_CHANGED, even on loopback.
 """
 
 import argparse
