@@ -34,6 +34,7 @@ RELEASED = [
     # The node of 18e3300f has the same code.
     "b49e63aaaa2698498acf5c896e0698205f66ce10",
     "21aaf0c591e2d96c40978d572c681c8bd69f5f66",
+    "7eb42f2ffbdeda59bae504d2705f062322bd93fc",
 ]
 SCENARIOS = ["upgrade", "upgrade-kills"]
 # A low load and long timeouts, because the nodes are unoptimised and the machine may be busy.
