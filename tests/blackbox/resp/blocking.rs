@@ -84,6 +84,7 @@ impl Jobs {
 
     fn count_unknown(&self, reply: &Value) {
         let text = reply.to_string();
+        assert!(text.contains("outcome not known"), "{text}");
         assert!(text.contains("the other owners refused"), "{text}");
         self.unknown.set(self.unknown.get() + 1);
         assert!(self.unknown.get() <= Self::UNKNOWN_MAX, "{text}");
