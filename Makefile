@@ -54,7 +54,7 @@ build: ## Build the optimised binary ./shard-cache
 	@[ ! -e "$(PROFILE)" ] || ! command -v $(PYTHON) >/dev/null || $(PYTHON) bench/pgo/fits "$(PROFILE)" shard-cache || true
 
 # The inputs of the binary. It is up to date if none of these files is newer.
-SOURCES = Cargo.toml Cargo.lock .cargo src crates proto membership/src membership/Cargo.toml client/src client/Cargo.toml \
+SOURCES = Cargo.toml Cargo.lock .cargo program src crates proto membership/src membership/Cargo.toml client/src client/Cargo.toml \
 	bench/src bench/Cargo.toml bench/pgo
 run-local: ## Start three nodes on this machine, write a key through one and read it through another
 	@# Use the optimised binary of `make build` if it is up to date. Otherwise build an unoptimised one, which is faster.

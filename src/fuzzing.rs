@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn mutated_seeds_cause_no_panic() {
-        let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fuzz/seeds");
+        let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/seeds");
         for (name, check) in CHECKS {
             let files: Vec<_> = fs::read_dir(seeds.join(name)).unwrap().collect();
             assert!(!files.is_empty(), "{name}");

@@ -1,4 +1,4 @@
-//! One node of shard-cache, and its command line. This crate has the ports of a node, and re-exports the modules of the
+//! One node of shard-cache. This crate has the ports of a node, and re-exports the modules of the
 //! layers below it: [`shard_cache_replication`], [`shard_cache_runtime`] and [`shard_cache_core`].
 //!
 //! ```text
@@ -13,8 +13,6 @@
     reason = "only this repository uses the library, and comments do not repeat names"
 )]
 
-pub mod cli;
-mod documents;
 pub mod frontend;
 #[cfg(any(feature = "fuzzing", test))]
 pub mod fuzzing;
@@ -23,7 +21,6 @@ pub mod history;
 pub mod http;
 pub mod node;
 pub mod peer;
-pub mod rdb;
 pub mod resp;
 
 #[cfg(feature = "planted-bugs")]
@@ -33,6 +30,7 @@ pub use shard_cache_core::{
     survey, trace, tree, update, value, version,
 };
 use shard_cache_core::{pattern, sync};
+pub use shard_cache_rdb as rdb;
 pub use shard_cache_replication::{
     cluster_map, context, coordinator, fetch, hints, keyspace, notifications, repair, replica,
     slot_copy, staging, transport, wal,
@@ -40,14 +38,4 @@ pub use shard_cache_replication::{
 pub use shard_cache_runtime::{
     background, clock, clock_skew, config, overload, security, telemetry, workers,
 };
-use shard_cache_runtime::{pacer, profiles};
-
-/// The released paths of [`frontend`], [`grpc`] and [`peer`].
-#[doc(hidden)]
-pub mod api {
-    pub use crate::{frontend::*, grpc::*, peer};
-
-    pub mod serve {
-        pub use crate::{frontend::OtherProtocol, grpc::serve::*};
-    }
-}
+use shard_cache_runtime::{documents, pacer, profiles};

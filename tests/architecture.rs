@@ -2,6 +2,8 @@
 //! and where code may use clocks, randomness, tasks and the environment. Reads the sources as text, so that errors name
 //! file and line.
 
+#[path = "architecture/crates.rs"]
+mod crates;
 #[path = "architecture/cycles.rs"]
 mod cycles;
 #[path = "architecture/imports.rs"]
@@ -14,12 +16,15 @@ use std::{
 };
 
 /// The sources of the node's crates, from the lowest layer to the highest.
-const LAYERS: [&str; 4] = [
+const LAYERS: [&str; 5] = [
     "crates/core/src",
     "crates/runtime/src",
     "crates/replication/src",
+    "crates/redis/src",
     "src",
 ];
+/// The node's crates that the layers import as one module: `config` and `rdb`.
+const MODULE_CRATES: [&str; 2] = ["crates/config/src", "crates/rdb/src"];
 /// The layers whose modules every higher layer may import.
 const OPEN_LAYERS: [&str; 2] = [LAYERS[0], LAYERS[1]];
 
@@ -38,6 +43,7 @@ protocol:
 sync:
 time:
 trace:
+subscription: pattern
 version: sync
 slot_set: key
 intent: key patch tree value version
@@ -51,7 +57,7 @@ quorum: named operation ring store version
 
 # runtime
 clock:
-config:
+documents:
 clock_skew: clock
 workers: clock
 pacer: clock
@@ -76,18 +82,20 @@ coordinator: cluster_map context hints staging transport wal
 keyspace: context coordinator transport
 notifications: context transport
 
+# redis
+wire:
+commands: rdb wire
+scripts: commands wire
+
 # src
 history:
-documents:
-rdb:
 frontend: coordinator keyspace notifications transport wal
 peer: coordinator fetch frontend notifications replica slot_copy transport wal
 grpc: coordinator frontend keyspace
-http: coordinator documents frontend keyspace
+http: coordinator frontend keyspace
 resp: coordinator frontend keyspace notifications rdb wal
 node: cluster_map context coordinator fetch frontend grpc hints history http keyspace notifications peer repair replica
     resp slot_copy staging transport wal
-cli: documents frontend node rdb wal
 fuzzing: coordinator frontend grpc rdb resp transport wal
 ";
 
@@ -159,7 +167,7 @@ const BANNED: &[(&str, &[&str])] = &[
     ("spawn_blocking", &["crates/runtime/src/workers.rs"]),
     ("rand::rng()", &[]),
     ("rand::random", &[]),
-    ("env::var", &["crates/runtime/src/config/environment.rs"]),
+    ("env::var", &["crates/config/src/environment.rs"]),
     // No file may use these calls, because the C library would load the machine's Name Service Switch modules to
     // resolve a name, which can crash a statically linked program. Resolve host names with `shard_cache_resolver`
     // instead.
@@ -197,6 +205,7 @@ fn sources(folder: &str) -> BTreeMap<String, String> {
 fn node_sources() -> impl Iterator<Item = (String, String)> {
     LAYERS
         .into_iter()
+        .chain(MODULE_CRATES)
         .chain(["membership/src"])
         .flat_map(sources)
 }
@@ -251,6 +260,9 @@ fn modules_import_only_what_the_arrows_allow() {
             let forbidden = used.into_iter().filter(is_forbidden);
             violations.extend(forbidden.map(|it| format!("{layer}: {module} must not use {it}")));
         }
+        if layer == "crates/runtime/src" {
+            open.insert("config".to_owned());
+        }
         if OPEN_LAYERS.contains(&layer) {
             open.extend(
                 imports
@@ -277,14 +289,16 @@ fn imports_have_no_cycles() {
         "chaos/src",
         "client/src",
         "crates/checker/src",
+        "crates/cli/src",
         "crates/launcher/src",
         "crates/resolver/src",
         "membership/src",
+        "program",
         "sim/model/src",
         "sim/src",
     ];
     let mut violations = Vec::new();
-    for folder in LAYERS.into_iter().chain(others) {
+    for folder in LAYERS.into_iter().chain(MODULE_CRATES).chain(others) {
         let found = cycles::cycles(&imports_of(folder).edges());
         violations.extend(found.iter().map(|cycle| format!("{folder}: {cycle}")));
     }
@@ -355,10 +369,6 @@ fn foca_stays_inside_the_agent() {
 fn only_listed_files_call_the_system() {
     let mut violations = Vec::new();
     for (file, text) in all_sources() {
-        // The command line is not part of a node, and is not simulated.
-        if file.starts_with("src/cli/") {
-            continue;
-        }
         for (number, line) in text.lines().enumerate() {
             for (call, seams) in BANNED {
                 if line.contains(call) && !seams.contains(&file.as_str()) {
@@ -373,7 +383,8 @@ fn only_listed_files_call_the_system() {
 #[test]
 fn every_select_is_biased() {
     let mut violations = Vec::new();
-    for (file, text) in all_sources() {
+    let command_line = ["crates/cli/src", "program"].into_iter().flat_map(sources);
+    for (file, text) in all_sources().chain(command_line) {
         for (number, block) in text.split("select! {").enumerate().skip(1) {
             if !block.trim_start().starts_with("biased;") {
                 violations.push(format!("{file}: select! number {number} is not biased"));
@@ -381,25 +392,6 @@ fn every_select_is_biased() {
         }
     }
     assert!(violations.is_empty(), "{}", violations.join("\n"));
-}
-
-#[test]
-fn nothing_depends_on_the_simulator() {
-    for manifest in [
-        "Cargo.toml",
-        "client/Cargo.toml",
-        "crates/core/Cargo.toml",
-        "crates/replication/Cargo.toml",
-        "crates/runtime/Cargo.toml",
-        "membership/Cargo.toml",
-        "proto/Cargo.toml",
-    ] {
-        let text = fs::read_to_string(root().join(manifest)).expect("a manifest can be read");
-        assert!(
-            !text.contains("shard-cache-sim"),
-            "{manifest} names the simulator"
-        );
-    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Planted (deliberately added) bugs that change the requests and replies between a node and its clients.
 
 use bytes::Bytes;
-use shard_cache::{
+use shard_cache_node::{
     grpc::cache::CacheApi,
     key::Key,
     resp::InProcessClient,

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use shard_cache::store::Value;
+use shard_cache_node::store::Value;
 
 use crate::history::{Consistency, Degrade, Request, ValueId, Version};
 
@@ -147,7 +147,7 @@ pub(crate) fn id_of(bytes: &[u8]) -> ValueId {
 }
 
 /// Converts a version to the history's format.
-pub fn version_of(version: shard_cache::version::Version) -> Version {
+pub fn version_of(version: shard_cache_node::version::Version) -> Version {
     let stamp = version.stamp;
     Version::new(stamp.millis(), u32::from(stamp.counter()), version.writer)
 }

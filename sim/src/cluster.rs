@@ -11,14 +11,14 @@ use std::{
 };
 
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
-use shard_cache::{
+use shard_cache_membership::{agent::AgentError, identity::NodeId, view::Liveness};
+use shard_cache_node::{
     frontend::Condition,
     grpc::cache::CacheApi,
     node::{Drained, Node},
     resp,
     ring::{Ring, RingMember},
 };
-use shard_cache_membership::{agent::AgentError, identity::NodeId, view::Liveness};
 use tokio::sync::oneshot;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
-use shard_cache::wal::{self, Disk, File, MemoryDisk};
+use shard_cache_node::wal::{self, Disk, File, MemoryDisk};
 
 use crate::{
     plan::millis,

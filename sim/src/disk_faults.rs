@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
-use shard_cache::wal::{self, DiskFault};
+use shard_cache_node::wal::{self, DiskFault};
 
 use crate::{
     cluster::Cluster,

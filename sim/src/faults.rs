@@ -9,7 +9,7 @@ use std::{
 };
 
 use rand::{SeedableRng as _, rngs::SmallRng};
-use shard_cache::node::Drained;
+use shard_cache_node::node::Drained;
 
 use crate::{
     cluster::Cluster,

@@ -19,7 +19,7 @@ use std::{
 
 use bytes::Bytes;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
-use shard_cache::{
+use shard_cache_node::{
     clock::{Clock as _, Monotonic},
     coordinator::{
         Command, Consistency, Coordinator, Degrade, Detail, Request, RequestError, RequestOptions,

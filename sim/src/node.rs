@@ -5,20 +5,20 @@ use std::{
     sync::Arc,
 };
 
-use shard_cache::{
-    clock::Entropy,
-    config::Config,
-    node::{Addresses, Advertised, CoreDependencies, DataDirectory, Node},
-    security::Security,
-    telemetry::Machine,
-    transport::DialingIntroducer,
-};
 use shard_cache_membership::{
     agent::AgentError,
     protection::{Protection, Sealing},
     pump::Pump,
     resolver::{Resolution, Resolver},
     seal::SealKey,
+};
+use shard_cache_node::{
+    clock::Entropy,
+    config::Config,
+    node::{Addresses, Advertised, CoreDependencies, DataDirectory, Node},
+    security::Security,
+    telemetry::Machine,
+    transport::DialingIntroducer,
 };
 use tokio::sync::watch;
 
@@ -77,7 +77,7 @@ pub struct NodeOptions {
     /// Counts how often the node sends the same hint or page request again.
     pub repeats: Repeats,
     pub disk: Option<SimDisk>,
-    pub staging: shard_cache::staging::StagingLimits,
+    pub staging: shard_cache_node::staging::StagingLimits,
 }
 
 /// Starts the node's process on its host. `seed` determines its process id and all its random

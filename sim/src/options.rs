@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt, ops::Range, time::Duration};
 
 use rand::{SeedableRng as _, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
-use shard_cache::{
+use shard_cache_node::{
     config::{Config, GossipProfile, Isolation, SyncPolicy},
     staging::StagingLimits,
 };

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use shard_cache::telemetry::{
+use shard_cache_node::telemetry::{
     BreakerState, HedgeOutcome, HintDropReason, Metrics, RepairMode, ReplicaOp, ReplicaOutcome,
     StartOutcome, WalSource,
 };

@@ -20,7 +20,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use futures_core::Stream;
 use futures_util::StreamExt as _;
 use prost::Message;
-use shard_cache::{
+use shard_cache_node::{
     clock::BoxFuture,
     peer::{PeerApi, PeerParts},
     transport::{

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use shard_cache::grpc::cache::{CacheApi, KeyMessage};
+use shard_cache_node::grpc::cache::{CacheApi, KeyMessage};
 use shard_cache_proto::cache as pb;
 use tonic::{Code, Status, metadata::MetadataMap};
 

@@ -12,7 +12,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf as _, Bytes};
-use shard_cache::resp::{InProcessClient, Port};
+use shard_cache_node::resp::{InProcessClient, Port};
 
 use crate::{
     client_bugs,

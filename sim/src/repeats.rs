@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use shard_cache::transport::records;
+use shard_cache_node::transport::records;
 use shard_cache_proto::peer;
 use xxhash_rust::xxh3::Xxh3;
 

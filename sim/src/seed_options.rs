@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use clap::ValueEnum as _;
 use rand::{RngExt as _, rngs::SmallRng};
-use shard_cache::config::{GossipProfile, SyncPolicy};
+use shard_cache_node::config::{GossipProfile, SyncPolicy};
 
 use crate::{
     client_request::KEY_BYTES_MAX,

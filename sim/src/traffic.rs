@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
-use shard_cache::{config::Config, grpc::cache::CacheApi, node::Node};
 use shard_cache_membership::agent::AgentError;
+use shard_cache_node::{config::Config, grpc::cache::CacheApi, node::Node};
 use tokio::sync::mpsc;
 
 use crate::{

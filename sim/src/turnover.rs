@@ -9,11 +9,11 @@
 use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
 use rand::{RngExt as _, rngs::SmallRng, seq::SliceRandom as _};
-use shard_cache::{
+use shard_cache_membership::identity::NodeId;
+use shard_cache_node::{
     config::GossipProfile,
     key::{Key, Slot},
 };
-use shard_cache_membership::identity::NodeId;
 
 use crate::{
     client_request::{ClientRequest, Content, key_name},

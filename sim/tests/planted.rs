@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum as _;
-use shard_cache::config::Isolation;
+use shard_cache_node::config::Isolation;
 use shard_cache_sim::{
     check::Invariant,
     cli::{

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use shard_cache::config::Config;
+use shard_cache_node::config::Config;
 use shard_cache_sim::{
     scale::{PhaseTime, Variant, VariantResults, measure, table},
     traffic,

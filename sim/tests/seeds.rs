@@ -4,7 +4,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use shard_cache::config::{self, Sources};
+use shard_cache_node::config::{self, Sources};
 use shard_cache_sim::{
     cli::{check::Exit, judged::JudgedRun},
     options::Options,

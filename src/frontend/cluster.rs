@@ -126,15 +126,3 @@ impl From<NodeHealth> for pb::HealthResponse {
         }
     }
 }
-
-/// Removes the names of hot keys from a status report for a client that is not an operator. The hashes of the keys
-/// remain.
-pub fn hide_keys(status: &mut StatusResponse) {
-    let reports = status
-        .nodes
-        .iter_mut()
-        .filter_map(|node| node.report.as_mut());
-    for hot in reports.flat_map(|report| &mut report.hot_keys) {
-        hot.key.clear();
-    }
-}

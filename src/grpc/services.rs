@@ -19,9 +19,9 @@ use super::{
 };
 use crate::{
     coordinator::Unavailable,
+    documents::hide_keys,
     frontend::{
         admin::{expect_operator, progress_reports},
-        cluster::hide_keys,
         convert,
         limits::MessageLimit,
         status::ApiError,

@@ -23,8 +23,8 @@ use super::{
 };
 use crate::{
     config,
-    documents::history::HistoryDocument,
-    frontend::{AdminActions, AdminError, ApiError, Invalid, RequestGuard, hide_keys},
+    documents::{hide_keys, history::HistoryDocument},
+    frontend::{AdminActions, AdminError, ApiError, Invalid, RequestGuard},
     security::{Access, Denied},
 };
 

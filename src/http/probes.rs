@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 use super::Caller;
 use crate::{
     config::parse_boolean,
-    documents::status_document,
-    frontend::{NodeHealth, RequestGuard, hide_keys},
+    documents::{hide_keys, status_document},
+    frontend::{NodeHealth, RequestGuard},
     telemetry::Format,
 };
 

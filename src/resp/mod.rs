@@ -1,11 +1,9 @@
 //! The Redis protocol, RESP2 and RESP3. Any Redis client can use any node for any key.
 //!
-//! Each folder uses only the folders before it in this list, and the shared state in [`Port`].
+//! [`shard_cache_redis`] parses commands and defines their meaning. Each folder here uses only that crate, the folders
+//! before it in this list, and the shared state in [`Port`].
 //!
-//! - `wire`: the format of commands and replies.
-//! - `commands`: the table of commands, and what each command means.
 //! - `clients`: the connected clients, their users, and the pushes that wait for them.
-//! - `scripts`: the Lua interpreter, and the cache of scripts.
 //! - `push`: published messages and invalidations.
 //! - `monitoring`: statistics, the list of clients, the slow log and MONITOR.
 //! - `discovery`: tells Sentinel and cluster clients which node to use.
@@ -13,14 +11,11 @@
 //! - `connection`: receives commands, keeps the state of the session, and sends replies.
 
 mod clients;
-mod commands;
 mod connection;
 pub mod discovery;
 mod execute;
 mod monitoring;
 mod push;
-mod scripts;
-mod wire;
 
 use std::sync::{
     Arc,
@@ -28,6 +23,7 @@ use std::sync::{
 };
 
 use bytes::BytesMut;
+use shard_cache_redis::{commands, scripts, wire};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

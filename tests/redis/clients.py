@@ -35,7 +35,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 # The results of Redis 7.0 for the Lua scripts of known libraries. Each script is identified by its SHA-1. Each example has
 # the value and its TTL in seconds (0: no expiry), the arguments, the reply, and the value and TTL afterwards.
 SCRIPTS = HERE / "scripts.json"
-KNOWN = servers.ROOT / "src" / "resp" / "scripts" / "known.rs"
+KNOWN = servers.ROOT / "crates" / "redis" / "src" / "scripts" / "known.rs"
 # The requirements files. Each gets its own virtual environment.
 REQUIREMENTS = ("requirements", "requirements-5")
 # Debian's packages of the Node.js client and its dependencies.

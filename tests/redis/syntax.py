@@ -287,7 +287,7 @@ SYNTAX = """
 # Pipelines never contain the last three groups. The files in cases/ and moving.py test the first of these groups, and
 # pushes.py the second one. The replies of the third one describe the server.
 
-SOURCES = pathlib.Path(__file__).resolve().parents[2] / "src" / "resp"
+SOURCES = pathlib.Path(__file__).resolve().parents[2] / "crates" / "redis" / "src"
 # Maximum number of repetitions.
 REPEATED_MAX = 4
 OPTION_CHANCE = 0.35

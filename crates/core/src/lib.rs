@@ -23,6 +23,7 @@ pub mod quorum;
 pub mod ring;
 pub mod slot_set;
 pub mod store;
+pub mod subscription;
 pub mod survey;
 pub mod sync;
 pub mod time;

@@ -11,7 +11,7 @@
 pub mod background;
 pub mod clock;
 pub mod clock_skew;
-pub mod config;
+pub mod documents;
 pub mod overload;
 pub mod pacer;
 pub mod profiles;
@@ -19,4 +19,5 @@ pub mod security;
 pub mod telemetry;
 pub mod workers;
 
-use shard_cache_core::{key, sync, trace, version};
+pub use shard_cache_config as config;
+use shard_cache_core::{key, sync, trace};

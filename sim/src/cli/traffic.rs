@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use shard_cache::config::Config;
+use shard_cache_node::config::Config;
 
 use super::{check::Exit, scale::publish};
 use crate::traffic::{measure, render};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use shard_cache::{
+use shard_cache_membership::identity::NodeId;
+use shard_cache_node::{
     key::Key,
     node::Node,
     store::{Body, Lookup},
 };
-use shard_cache_membership::identity::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Cluster, lock, names};

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use shard_cache::{config::SyncPolicy, node::Node, telemetry::StartOutcome};
+use shard_cache_node::{config::SyncPolicy, node::Node, telemetry::StartOutcome};
 
 use super::{Cluster, lock, ring_member};
 use crate::{
@@ -126,7 +126,7 @@ impl Cluster {
         self.world().crash(HostId(index), HostState::Ended);
         self.disturbance().lose(self.world().now());
         self.lose_power(index);
-        if stopped != Ok(Some(shard_cache::node::Drained::Clean)) {
+        if stopped != Ok(Some(shard_cache_node::node::Drained::Clean)) {
             self.spoil(index);
         }
     }

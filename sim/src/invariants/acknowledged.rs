@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use shard_cache::key::{Key, Slot};
+use shard_cache_node::key::{Key, Slot};
 
 use crate::{
     client_request,

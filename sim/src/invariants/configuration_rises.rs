@@ -10,8 +10,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use shard_cache::{key::Slot, ring::slot_snapshot::SlotSnapshot};
 use shard_cache_membership::identity::BootId;
+use shard_cache_node::{key::Slot, ring::slot_snapshot::SlotSnapshot};
 
 use super::NodeSample;
 

@@ -11,12 +11,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use shard_cache::{
+use shard_cache_membership::identity::BootId;
+use shard_cache_node::{
     key::Slot,
     ring::slot::Configuration,
     store::{Lookup, Store},
 };
-use shard_cache_membership::identity::BootId;
 
 use super::{
     NodeSample,

@@ -23,8 +23,8 @@ use std::{
     time::Duration,
 };
 
-use shard_cache::{node::Node, ring::slot_snapshot::SlotSnapshot};
 use shard_cache_membership::identity::BootId;
+use shard_cache_node::{node::Node, ring::slot_snapshot::SlotSnapshot};
 
 use self::{
     configuration_rises::ConfigurationRises, full_covers::FullCovers,

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use shard_cache::{
+use shard_cache_node::{
     key::Slot,
     ring::slot::{Carry, Configuration, Vote},
 };

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use shard_cache::{key::Key, version::Version};
+use shard_cache_node::{key::Key, version::Version};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::NodeSample;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use rand::{rngs::SmallRng, seq::IndexedRandom as _};
-use shard_cache::resp::{InProcessClient, Port};
+use shard_cache_node::resp::{InProcessClient, Port};
 
 use crate::{cluster::Cluster, redis::Reply};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use rand::rngs::SmallRng;
-use shard_cache::config::SyncPolicy;
+use shard_cache_node::config::SyncPolicy;
 
 use super::{
     Workload,

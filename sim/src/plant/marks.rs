@@ -1,7 +1,7 @@
 //! Planted bugs in what an owner does when a peer seals it. The section "Marks" of `docs/internals/replication.md`
 //! defines *mark* and *seal*.
 
-use shard_cache::{
+use shard_cache_node::{
     peer::PeerParts,
     store::{Remnants, SlotSet},
     version::{Stamp, Version},

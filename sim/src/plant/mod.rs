@@ -23,7 +23,7 @@ use std::{fmt, time::Duration};
 
 use clap::ValueEnum;
 use serde::Serialize;
-use shard_cache::config::{Config, SyncPolicy};
+use shard_cache_node::config::{Config, SyncPolicy};
 
 use crate::history::Invariant;
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use shard_cache::{
+use shard_cache_node::{
     intent::{Decision, Intent, Outcome as Decided},
     key::{Database, Slot},
     peer::PeerParts,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use shard_cache::{
+use shard_cache_node::{
     collections,
     key::{Key, Slot},
     patch::Patch,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt::Display, ops::RangeInclusive, time::Duration};
 
-use shard_cache::version::DRIFT_MAX_MILLIS;
+use shard_cache_node::version::DRIFT_MAX_MILLIS;
 
 use super::Scenario;
 use crate::{

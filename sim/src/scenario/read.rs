@@ -8,7 +8,7 @@ use std::{
 
 use serde::{Deserialize, de::IgnoredAny};
 use serde_saphyr::{DefaultMessageFormatter, Error as YamlError, MessageFormatter as _, Spanned};
-use shard_cache::config::{ConfigError, Origin, Problem};
+use shard_cache_node::config::{ConfigError, Origin, Problem};
 
 use super::{Scenario, check};
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use rand::{RngExt as _, rngs::SmallRng, seq::IndexedRandom as _};
-use shard_cache::resp::{InProcessClient, Port};
+use shard_cache_node::resp::{InProcessClient, Port};
 
 use super::{
     Group, KEYS,

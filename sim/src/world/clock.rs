@@ -11,8 +11,8 @@ use std::{
     time::Duration,
 };
 
-use shard_cache::clock::{BoxFuture, Clock, Monotonic};
 use shard_cache_membership::{agent, pump::Time};
+use shard_cache_node::clock::{BoxFuture, Clock, Monotonic};
 
 use super::{HostId, Nanos, Shared, World, events::Event, nanos};
 

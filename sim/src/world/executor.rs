@@ -10,7 +10,7 @@ use std::{
 };
 
 use rand::seq::SliceRandom as _;
-use shard_cache::clock::BoxFuture;
+use shard_cache_node::clock::BoxFuture;
 
 use super::{HostId, Shared, State, logs};
 

@@ -18,7 +18,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use shard_cache::clock::BoxFuture;
+use shard_cache_node::clock::BoxFuture;
 
 use super::{
     HostId, Shared, World,

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use shard_cache::{clock::BoxFuture, workers::Workers};
+use shard_cache_node::{clock::BoxFuture, workers::Workers};
 
 use super::{HostId, Shared, World};
 

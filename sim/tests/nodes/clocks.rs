@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use shard_cache::{
+use shard_cache_node::{
     clock::Clock as _,
     coordinator::{
         Command, Consistency, Degrade, Detail, Outcome, Request, RequestOptions, Ttl, Unavailable,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use rand::{SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
-use shard_cache::config::{self, Config, Override, Sources};
+use shard_cache_node::config::{self, Config, Override, Sources};
 use shard_cache_sim::{
     node::{self, NodeOptions},
     world::{HostId, World},

@@ -9,7 +9,7 @@ mod strangers;
 
 use std::{sync::Arc, time::Duration};
 
-use shard_cache::{config::Config, node::Node};
+use shard_cache_node::{config::Config, node::Node};
 use shard_cache_sim::{
     node::{self, NodeOptions, SECRET},
     world::{HostId, World, nanos},

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shard_cache::node::Node;
+use shard_cache_node::node::Node;
 use shard_cache_sim::{node, world::World};
 
 use super::{run_for, start_with_secret};

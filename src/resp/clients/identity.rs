@@ -113,7 +113,7 @@ impl Identity {
             self.access = match &self.credentials {
                 None => accounts.without_token(self.is_certified),
                 Some(credentials) => accounts
-                    .by_token(self.is_certified, credentials.user(), &credentials.token)
+                    .by_token(self.is_certified, user_of(credentials), &credentials.token)
                     .unwrap_or_else(|_| accounts.without_token(self.is_certified)),
             };
         }
@@ -137,7 +137,8 @@ impl Identity {
                 Some(_) => Err(Fault::WrongPassword),
             };
         }
-        let access = accounts.by_token(self.is_certified, credentials.user(), &credentials.token);
+        let access =
+            accounts.by_token(self.is_certified, user_of(&credentials), &credentials.token);
         access
             .iter()
             .for_each(|access| guard.note_tolerated(self.is_certified, access));
@@ -198,21 +199,10 @@ impl Identity {
     }
 }
 
-impl Credentials {
-    /// The user to which the token must belong. `None` if the token alone identifies the user.
-    fn user(&self) -> Option<&[u8]> {
-        self.name.as_deref().filter(|name| *name != DEFAULT_USER)
-    }
-}
-
-impl From<Denied> for Fault {
-    fn from(denied: Denied) -> Self {
-        match denied {
-            Denied::NoCertificate => Self::NoCertificate,
-            Denied::NoToken => Self::NoAuth,
-            Denied::WrongToken => Self::WrongPassword,
-            Denied::Key | Denied::Read => Self::NoKeyRight,
-            Denied::Admin => Self::NoAdmin,
-        }
-    }
+/// The user to which the token must belong. `None` if the token alone identifies the user.
+fn user_of(credentials: &Credentials) -> Option<&[u8]> {
+    credentials
+        .name
+        .as_deref()
+        .filter(|name| *name != DEFAULT_USER)
 }

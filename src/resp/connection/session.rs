@@ -272,7 +272,9 @@ impl Session {
             ParsedCommand::Node(question) => {
                 Step::Answer(about::answer(&self.port, Some(&self.client), question))
             }
-            ParsedCommand::Discovery(it) => Step::Answer(it.answer(&self.port, &self.client)),
+            ParsedCommand::Discovery(it) => {
+                Step::Answer(crate::resp::discovery::answer(it, &self.port, &self.client))
+            }
             ParsedCommand::Session(command) => self.session_command(command),
             ParsedCommand::Script(call) => {
                 let access = self.identity.access().clone();

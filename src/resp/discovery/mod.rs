@@ -72,41 +72,39 @@ impl Discovery {
     }
 }
 
-impl DiscoveryCommand {
-    pub(super) fn answer(self, port: &Port, client: &Client) -> Reply {
-        let socket = client.socket.as_ref();
-        let is_cluster_port = socket.is_some_and(|socket| socket.kind == PortKind::Cluster);
-        let describe: fn(&Layout) -> Reply = match self {
-            Self::Role => {
-                let offset = Reply::Integer(REPLICATION_OFFSET);
-                return Reply::Array(match port.discovery.other_primary(client) {
-                    None => vec![Reply::text("master"), offset, Reply::Array(Vec::new())],
-                    Some(Endpoint { host, port }) => {
-                        vec![
-                            Reply::text("slave"),
-                            Reply::text(host),
-                            Reply::Integer(port.into()),
-                            Reply::text("connected"),
-                            offset,
-                        ]
-                    }
-                });
-            }
-            // If this command succeeds, StackExchange.Redis refuses databases and commands on keys of several slots.
-            Self::Nodes if !is_cluster_port => return NOT_THE_CLUSTER_PORT.into(),
-            Self::Nodes => Layout::nodes,
-            Self::Info => Layout::info,
-            Self::MyId => Layout::own_id,
-            Self::Shards => Layout::shards,
-            Self::Slots => Layout::slots,
-        };
-        let (Some(directory), Some(socket)) = (port.discovery.0.get(), socket) else {
-            return Fault::NoCluster.into();
-        };
-        let (remote, local) = (socket.remote.ip(), socket.local.ip());
-        describe(&Layout {
-            listing: directory.nodes().list(socket.kind, remote, local),
-            has_tls: !port.guard.ports.expiry().is_zero(),
-        })
-    }
+pub(super) fn answer(command: DiscoveryCommand, port: &Port, client: &Client) -> Reply {
+    let socket = client.socket.as_ref();
+    let is_cluster_port = socket.is_some_and(|socket| socket.kind == PortKind::Cluster);
+    let describe: fn(&Layout) -> Reply = match command {
+        DiscoveryCommand::Role => {
+            let offset = Reply::Integer(REPLICATION_OFFSET);
+            return Reply::Array(match port.discovery.other_primary(client) {
+                None => vec![Reply::text("master"), offset, Reply::Array(Vec::new())],
+                Some(Endpoint { host, port }) => {
+                    vec![
+                        Reply::text("slave"),
+                        Reply::text(host),
+                        Reply::Integer(port.into()),
+                        Reply::text("connected"),
+                        offset,
+                    ]
+                }
+            });
+        }
+        // If this command succeeds, StackExchange.Redis refuses databases and commands on keys of several slots.
+        DiscoveryCommand::Nodes if !is_cluster_port => return NOT_THE_CLUSTER_PORT.into(),
+        DiscoveryCommand::Nodes => Layout::nodes,
+        DiscoveryCommand::Info => Layout::info,
+        DiscoveryCommand::MyId => Layout::own_id,
+        DiscoveryCommand::Shards => Layout::shards,
+        DiscoveryCommand::Slots => Layout::slots,
+    };
+    let (Some(directory), Some(socket)) = (port.discovery.0.get(), socket) else {
+        return Fault::NoCluster.into();
+    };
+    let (remote, local) = (socket.remote.ip(), socket.local.ip());
+    describe(&Layout {
+        listing: directory.nodes().list(socket.kind, remote, local),
+        has_tls: !port.guard.ports.expiry().is_zero(),
+    })
 }

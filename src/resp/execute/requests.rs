@@ -74,7 +74,7 @@ pub(in crate::resp) fn request_of(
         Plain::Delete => (Command::Delete, Form::Found),
         Plain::Set { value, life } => {
             let value = crate::resp::commands::entry::value_of(value);
-            let command = match life.ttl(system_millis) {
+            let command = match ttl_of(life, system_millis) {
                 Some(ttl) => Command::Set { value, ttl },
                 // The expiry time has already passed, so the key is deleted.
                 None => Command::Delete,
@@ -479,19 +479,17 @@ fn unmet(done: &CommandResult) -> Option<UnchangedReason> {
     done.updated.as_ref().and_then(|updated| updated.unmet)
 }
 
-impl Life {
-    /// The time to live as of now. `None` if the expiry time has passed.
-    pub(in crate::resp) fn ttl(self, now_millis: impl FnOnce() -> u64) -> Option<Ttl> {
-        let after = |millis: i64| {
-            let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
-            millis.map(|millis| Ttl::After(std::time::Duration::from_millis(millis)))
-        };
-        match self {
-            Self::Forever => Some(Ttl::Never),
-            Self::Kept => Some(Ttl::Keep(None)),
-            Self::For(millis) => after(millis),
-            Self::Until(at) => after(at.saturating_sub_unsigned(now_millis())),
-        }
+/// The time to live as of now. `None` if the expiry time has passed.
+fn ttl_of(life: Life, now_millis: impl FnOnce() -> u64) -> Option<Ttl> {
+    let after = |millis: i64| {
+        let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
+        millis.map(|millis| Ttl::After(std::time::Duration::from_millis(millis)))
+    };
+    match life {
+        Life::Forever => Some(Ttl::Never),
+        Life::Kept => Some(Ttl::Keep(None)),
+        Life::For(millis) => after(millis),
+        Life::Until(at) => after(at.saturating_sub_unsigned(now_millis())),
     }
 }
 

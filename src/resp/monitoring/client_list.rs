@@ -15,40 +15,38 @@ use crate::{
     telemetry::ConnectionEnd,
 };
 
-impl Filter {
-    pub(in crate::resp) fn select(
-        &self,
-        port: &Port,
-        caller: &Client,
-        now: Monotonic,
-    ) -> Vec<Arc<Client>> {
-        let mut clients = port.clients.list();
-        clients.retain(|it| !(self.skips_caller && it.id == caller.id) && self.matches(it, now));
-        clients
-    }
+pub(in crate::resp) fn select(
+    filter: &Filter,
+    port: &Port,
+    caller: &Client,
+    now: Monotonic,
+) -> Vec<Arc<Client>> {
+    let mut clients = port.clients.list();
+    clients.retain(|it| !(filter.skips_caller && it.id == caller.id) && matches(filter, it, now));
+    clients
+}
 
-    fn matches(&self, client: &Client, now: Monotonic) -> bool {
-        let kind = if client.is_subscribed() {
-            ClientKind::Subscriber
-        } else {
-            ClientKind::Normal
-        };
-        self.ids.as_ref().is_none_or(|it| it.contains(&client.id))
-            && self.kind.is_none_or(|it| it == kind)
-            && self
-                .address
-                .as_ref()
-                .is_none_or(|it| *it == address_of(client))
-            && self
-                .local_address
-                .as_ref()
-                .is_none_or(|it| *it == local_address_of(client))
-            && self
-                .user
-                .as_ref()
-                .is_none_or(|it| it == client.profile.labels().user())
-            && now.saturating_sub(client.profile.connected) >= self.age_min
-    }
+fn matches(filter: &Filter, client: &Client, now: Monotonic) -> bool {
+    let kind = if client.is_subscribed() {
+        ClientKind::Subscriber
+    } else {
+        ClientKind::Normal
+    };
+    filter.ids.as_ref().is_none_or(|it| it.contains(&client.id))
+        && filter.kind.is_none_or(|it| it == kind)
+        && filter
+            .address
+            .as_ref()
+            .is_none_or(|it| *it == address_of(client))
+        && filter
+            .local_address
+            .as_ref()
+            .is_none_or(|it| *it == local_address_of(client))
+        && filter
+            .user
+            .as_ref()
+            .is_none_or(|it| it == client.profile.labels().user())
+        && now.saturating_sub(client.profile.connected) >= filter.age_min
 }
 
 /// Closes the connections of these clients. Returns their number.

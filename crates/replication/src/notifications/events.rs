@@ -13,10 +13,7 @@ use shard_cache_proto::peer::notice::{EventSetting, Kind, Publication};
 use tokio::sync::Notify;
 
 use super::{
-    Notifications, Refusal,
-    peer::OnReceipt,
-    state::State,
-    topics::{Topic, TopicKind},
+    Notifications, Refusal, Topic, TopicKind, peer::OnReceipt, state::State, wire::encode_topic,
 };
 use crate::{
     event::{Event, EventFlags},
@@ -160,7 +157,7 @@ impl Notifications {
             self.meet_members(state);
             self.context.metrics.messages_published.inc();
             let notice = Kind::Publish(Publication {
-                channel: Some((&channel).into()),
+                channel: Some(encode_topic(&channel)),
                 message,
             });
             for peer in state

@@ -28,15 +28,14 @@ use std::{
 };
 
 use shard_cache_proto::peer::notice::EventSetting;
-use thiserror::Error;
 
 use self::{events::Events, reporting::Watchers, state::State};
 pub use self::{
     events::{EndedValue, event_of},
     keys::{Change, Listener},
-    prefixes::TooManyPrefixes,
-    topics::{Delivery, Subscriber, Topic, TopicKind},
+    topics::{Delivery, Subscriber},
 };
+pub use crate::subscription::{Refusal, TooManyPrefixes, Topic, TopicKind};
 use crate::{
     context::NodeContext,
     event::EventFlags,
@@ -57,21 +56,6 @@ pub struct Settings {
     pub peer_wait: Duration,
     /// `server.resp.keyspace_events`.
     pub event_flags: EventFlags,
-}
-
-/// Why notices cannot be exchanged. Nothing has changed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum Refusal {
-    #[error(
-        "a member of the cluster runs a release without messages, blocking commands and tracking: upgrade it first"
-    )]
-    OldMember,
-    #[error("the notices belong to a session that has ended")]
-    OldSession,
-    #[error(
-        "a member of the cluster runs a release without keyspace notifications: upgrade it first"
-    )]
-    NoEvents,
 }
 
 /// The notifications of one node.

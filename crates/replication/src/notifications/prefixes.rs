@@ -19,28 +19,10 @@ use super::{
     ClientId,
     keys::{Change, Listener, Listeners},
 };
-use crate::{key::Database, store::Revision};
+use crate::{key::Database, store::Revision, subscription::TooManyPrefixes};
 
-/// Maximum number of different prefixes on a node. Owners compare each written key with all of them.
-const PREFIXES_MAX: usize = 1000;
 /// Number of recently changed keys whose reports are counted. Beyond it, listeners may be told of a write twice.
 const RECENT_KEYS_MAX: usize = 16_384;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the clients of this node would track {0} prefixes: at most {PREFIXES_MAX} are allowed")]
-pub struct TooManyPrefixes(usize);
-
-impl TooManyPrefixes {
-    /// # Errors
-    /// If a node cannot watch this number of prefixes.
-    pub const fn check(count: usize) -> Result<(), Self> {
-        if count > PREFIXES_MAX {
-            Err(Self(count))
-        } else {
-            Ok(())
-        }
-    }
-}
 
 /// The reports about one key.
 struct Reports {
@@ -254,7 +236,9 @@ mod tests {
 
     #[test]
     fn the_number_of_prefixes_is_limited() {
-        let many: Vec<Bytes> = (0..=PREFIXES_MAX).map(|it| it.to_string().into()).collect();
+        let many: Vec<Bytes> = (0..=crate::subscription::PREFIXES_MAX)
+            .map(|it| it.to_string().into())
+            .collect();
         let mut prefixes = WatchedPrefixes::default();
         let added = prefixes.add(&many, 1, &(Arc::new(Log::default()) as _));
         assert_eq!(added, Err(TooManyPrefixes(1001)));

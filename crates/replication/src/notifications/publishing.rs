@@ -10,11 +10,11 @@ use shard_cache_proto::peer::{
 use tokio::sync::oneshot;
 
 use super::{
-    ClientId, Notifications,
+    ClientId, Notifications, Topic,
     peer::{OnReceipt, Peer},
     state::State,
-    topics::{Announcement, Subscriber, Topic},
-    wire,
+    topics::{Announcement, Subscriber},
+    wire::{self, encode_topic},
 };
 use crate::telemetry::traces::{KeyValue, SpanKind, SpanScope};
 
@@ -30,10 +30,10 @@ impl Notifications {
         self.meet_members(state);
         for topic in topics {
             let announcement = state.subscriptions.add(topic, id, subscriber);
-            self.announce(state, announcement, Kind::Subscribe(topic.into()));
+            self.announce(state, announcement, Kind::Subscribe(encode_topic(topic)));
         }
         // Notices arrive in order, so this receipt confirms all earlier ones, including those of other subscribers.
-        let last = topics.last().map(|topic| Kind::Count(topic.into()));
+        let last = topics.last().map(|topic| Kind::Count(encode_topic(topic)));
         let awaited = last.map_or(Vec::new(), |it| self.ask_peers(state, &it, |_| true, None));
         async move {
             self.await_receipts(awaited).await;
@@ -45,7 +45,7 @@ impl Notifications {
         let state = &mut *self.state();
         for topic in topics {
             let announcement = state.subscriptions.remove(topic, id);
-            self.announce(state, announcement, Kind::Unsubscribe(topic.into()));
+            self.announce(state, announcement, Kind::Unsubscribe(encode_topic(topic)));
         }
     }
 
@@ -74,7 +74,7 @@ impl Notifications {
     ) -> impl Future<Output = u64> + Send + use<'a> {
         self.context.metrics.messages_published.inc();
         let notice = Kind::Publish(Publication {
-            channel: Some(channel.into()),
+            channel: Some(encode_topic(channel)),
             message,
         });
         self.count(notice, |peer| peer.topics.wants(channel), trace)
@@ -82,18 +82,19 @@ impl Notifications {
 
     /// The number of subscribers in the cluster that a message on this channel would reach.
     pub async fn reach(&self, channel: &Topic) -> u64 {
-        self.count(Kind::Reach(channel.into()), |_| true, None)
+        self.count(Kind::Reach(encode_topic(channel)), |_| true, None)
             .await
     }
 
     /// The number of subscribers of a topic in the cluster.
     pub async fn subscribers(&self, topic: &Topic) -> u64 {
-        self.count(Kind::Count(topic.into()), |_| true, None).await
+        self.count(Kind::Count(encode_topic(topic)), |_| true, None)
+            .await
     }
 
     /// The topics in the cluster that have the kind of `filter`, and match its name as a pattern.
     pub async fn topic_names(&self, filter: &Topic) -> BTreeSet<Bytes> {
-        let (own, awaited) = self.ask_all(Kind::List(filter.into()), |_| true, None);
+        let (own, awaited) = self.ask_all(Kind::List(encode_topic(filter)), |_| true, None);
         let receipts = self.await_receipts(awaited).await.into_iter();
         receipts.chain([own]).flat_map(|it| it.names).collect()
     }

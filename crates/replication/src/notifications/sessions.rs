@@ -21,7 +21,7 @@ use super::{
     Notifications, Refusal,
     peer::{OnReceipt, Peer, messages_in},
     state::State,
-    wire::{self, decode_revision, encode_revision},
+    wire::{self, decode_revision, decode_topic, encode_revision},
 };
 use crate::{
     key::Database,
@@ -342,7 +342,7 @@ impl Notifications {
         let topics = peer.map(|peer| &mut peer.topics.0);
         match kind {
             Kind::Publish(it) => {
-                let channel = it.channel.unwrap_or_default().into();
+                let channel = decode_topic(it.channel.unwrap_or_default());
                 receipt.subscribers = subscriptions.deliver(&channel, &it.message);
                 self.context
                     .metrics
@@ -351,22 +351,24 @@ impl Notifications {
             }
             Kind::Subscribe(topic) => {
                 if let Some(Some(topics)) = topics {
-                    topics.insert(topic.into());
+                    topics.insert(decode_topic(topic));
                 }
             }
             Kind::Unsubscribe(topic) => {
                 if let Some(Some(topics)) = topics {
-                    topics.remove(&topic.into());
+                    topics.remove(&decode_topic(topic));
                 }
             }
             Kind::Topics(it) => {
                 if let Some(topics) = topics {
-                    *topics = (!it.all).then(|| it.topics.into_iter().map(Into::into).collect());
+                    *topics = (!it.all).then(|| it.topics.into_iter().map(decode_topic).collect());
                 }
             }
-            Kind::Count(topic) => receipt.subscribers = subscriptions.count(&topic.into()),
-            Kind::Reach(channel) => receipt.subscribers = subscriptions.reach(&channel.into()),
-            Kind::List(filter) => receipt.names = subscriptions.names(&filter.into()),
+            Kind::Count(topic) => receipt.subscribers = subscriptions.count(&decode_topic(topic)),
+            Kind::Reach(channel) => {
+                receipt.subscribers = subscriptions.reach(&decode_topic(channel))
+            }
+            Kind::List(filter) => receipt.names = subscriptions.names(&decode_topic(filter)),
             Kind::Watch(key) => receipt.watching = self.add_watcher(&key, sender),
             Kind::Unwatch(key) => self.watchers.remove(&key, sender),
             Kind::Prefixes(it) => self.set_prefixes(sender, &it.prefixes),

@@ -2,14 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::Range,
     sync::Arc,
 };
 
 use bytes::Bytes;
 
 use super::ClientId;
-use crate::pattern::Pattern;
+use crate::subscription::Topic;
 
 /// A node with more topics than this, or with longer names in all, asks its peers for all messages instead of listing
 /// the topics. It lists them again when both are below half of these limits.
@@ -17,41 +16,6 @@ const LISTED_TOPICS_MAX: usize = 1000;
 const LISTED_BYTES_MAX: usize = 1 << 20;
 /// Maximum size in bytes of the names that one node contributes to a list of topics.
 const NAMES_BYTES_MAX: usize = 4 << 20;
-
-/// What a client can subscribe to.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Topic {
-    pub kind: TopicKind,
-    pub name: Bytes,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum TopicKind {
-    Channel,
-    /// All channels whose names match a glob pattern. Shard channels never match.
-    Pattern,
-    /// A channel of SSUBSCRIBE and SPUBLISH. These channels have a namespace of their own.
-    ShardChannel,
-}
-
-impl Topic {
-    /// The range that contains all patterns, if they can match `channel`. Otherwise an empty range.
-    fn patterns_for(channel: &Self) -> Range<Self> {
-        let first = |kind| Self {
-            kind,
-            name: Bytes::new(),
-        };
-        let end = match channel.kind {
-            TopicKind::Channel => TopicKind::ShardChannel,
-            TopicKind::Pattern | TopicKind::ShardChannel => TopicKind::Pattern,
-        };
-        first(TopicKind::Pattern)..first(end)
-    }
-
-    fn matches(&self, name: &[u8]) -> bool {
-        Pattern(self.name.clone()).matches(name)
-    }
-}
 
 /// A message on its way to the subscribers of one topic.
 pub struct Delivery<'a> {
@@ -215,6 +179,7 @@ mod tests {
     use std::sync::Mutex;
 
     use super::*;
+    use crate::subscription::TopicKind;
 
     #[derive(Default)]
     struct Inbox(Mutex<Vec<Bytes>>);

@@ -8,10 +8,9 @@ use shard_cache_proto::peer::notice::{Kind, Prefixes};
 use tokio::sync::oneshot;
 
 use super::{
-    ClientId, Notifications,
+    ClientId, Notifications, TooManyPrefixes,
     keys::{Change, Listener, Registration},
     peer::OnReceipt,
-    prefixes::TooManyPrefixes,
     state::State,
 };
 use crate::{clock::BoxFuture, key::Key, store::Revision, version::Version};

@@ -7,37 +7,33 @@ use shard_cache_proto::peer::{
     topic::Kind as WireKind,
 };
 
-use super::topics::{Subscriptions, Topic, TopicKind};
+use super::{Topic, TopicKind, topics::Subscriptions};
 use crate::{
     store::Revision,
     version::{Stamp, Version},
 };
 
-impl From<&Topic> for peer::Topic {
-    fn from(topic: &Topic) -> Self {
-        let kind = match topic.kind {
-            TopicKind::Channel => WireKind::Channel,
-            TopicKind::Pattern => WireKind::Pattern,
-            TopicKind::ShardChannel => WireKind::ShardChannel,
-        };
-        Self {
-            kind: kind.into(),
-            name: topic.name.clone(),
-        }
+pub(super) fn encode_topic(topic: &Topic) -> peer::Topic {
+    let kind = match topic.kind {
+        TopicKind::Channel => WireKind::Channel,
+        TopicKind::Pattern => WireKind::Pattern,
+        TopicKind::ShardChannel => WireKind::ShardChannel,
+    };
+    peer::Topic {
+        kind: kind.into(),
+        name: topic.name.clone(),
     }
 }
 
-impl From<peer::Topic> for Topic {
-    /// Copies the name, so that it does not keep the whole request in memory.
-    fn from(topic: peer::Topic) -> Self {
-        let kind = match topic.kind() {
-            WireKind::Channel => TopicKind::Channel,
-            WireKind::Pattern => TopicKind::Pattern,
-            WireKind::ShardChannel => TopicKind::ShardChannel,
-        };
-        let name = Bytes::copy_from_slice(&topic.name);
-        Self { kind, name }
-    }
+/// Copies the name, so that it does not keep the whole request in memory.
+pub(super) fn decode_topic(topic: peer::Topic) -> Topic {
+    let kind = match topic.kind() {
+        WireKind::Channel => TopicKind::Channel,
+        WireKind::Pattern => TopicKind::Pattern,
+        WireKind::ShardChannel => TopicKind::ShardChannel,
+    };
+    let name = Bytes::copy_from_slice(&topic.name);
+    Topic { kind, name }
 }
 
 pub(super) fn encode_revision(revision: Revision) -> peer::Revision {
@@ -60,6 +56,6 @@ pub(super) fn all_topics(subscriptions: &Subscriptions) -> Kind {
     let listed = subscriptions.listed();
     Kind::Topics(Topics {
         all: listed.is_none(),
-        topics: listed.into_iter().flatten().map(Into::into).collect(),
+        topics: listed.into_iter().flatten().map(encode_topic).collect(),
     })
 }

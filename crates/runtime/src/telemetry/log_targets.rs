@@ -2,9 +2,10 @@
 //! it, and under any name that the module has had in a release.
 
 const PREFIX: &str = "shard_cache::";
-/// The crates whose modules a filter can name with [`PREFIX`].
-const CRATES: [&str; 4] = [
+/// The crates that write log events. A filter can name their modules with [`PREFIX`].
+const CRATES: [&str; 5] = [
     "shard_cache",
+    "shard_cache_node",
     "shard_cache_core",
     "shard_cache_runtime",
     "shard_cache_replication",
@@ -64,7 +65,7 @@ mod tests {
         ("background", "shard_cache_runtime::background"),
         ("clock", "shard_cache_runtime::clock"),
         ("clock_skew", "shard_cache_runtime::clock_skew"),
-        ("config", "shard_cache_runtime::config"),
+        ("cli::serve", "shard_cache::cli::serve"),
         ("overload", "shard_cache_runtime::overload"),
         ("pacer", "shard_cache_runtime::pacer"),
         ("profiles", "shard_cache_runtime::profiles"),
@@ -88,25 +89,31 @@ mod tests {
             "hints::delivery",
             "shard_cache_replication::hints::delivery",
         ),
-        ("api", "shard_cache::frontend"),
-        ("api", "shard_cache::grpc"),
-        ("api", "shard_cache::peer"),
-        ("api::peer", "shard_cache::peer"),
-        ("api::peer::frames", "shard_cache::peer::frames"),
-        ("api::access", "shard_cache::frontend::access"),
-        ("api::connections", "shard_cache::frontend::connections"),
+        ("api", "shard_cache_node::frontend"),
+        ("api", "shard_cache_node::grpc"),
+        ("api", "shard_cache_node::peer"),
+        ("api::peer", "shard_cache_node::peer"),
+        ("api::peer::frames", "shard_cache_node::peer::frames"),
+        ("api::access", "shard_cache_node::frontend::access"),
+        (
+            "api::connections",
+            "shard_cache_node::frontend::connections",
+        ),
         (
             "api::request_guard::traced",
-            "shard_cache::frontend::request_guard::traced",
+            "shard_cache_node::frontend::request_guard::traced",
         ),
-        ("api::large_responses", "shard_cache::grpc::large_responses"),
-        ("node", "shard_cache::node"),
-        ("resp::clients", "shard_cache::resp::clients"),
+        (
+            "api::large_responses",
+            "shard_cache_node::grpc::large_responses",
+        ),
+        ("node", "shard_cache_node::node"),
+        ("resp::clients", "shard_cache_node::resp::clients"),
         (
             "resp::connection::transfer",
-            "shard_cache::resp::connection::transfer",
+            "shard_cache_node::resp::connection::transfer",
         ),
-        ("resp::discovery", "shard_cache::resp::discovery"),
+        ("resp::discovery", "shard_cache_node::resp::discovery"),
     ];
 
     fn shows_debug(filter: &str, target: &str) -> bool {
@@ -118,11 +125,12 @@ mod tests {
     fn exists(target: &str) -> bool {
         let (name, module) = target.split_once("::").unwrap();
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let package = match name.strip_prefix("shard_cache_") {
-            Some(folder) => root.join("crates").join(folder),
-            None => root,
+        let sources = match name.strip_prefix("shard_cache_") {
+            Some("node") => root.join("src"),
+            Some(folder) => root.join("crates").join(folder).join("src"),
+            None => root.join("program"),
         };
-        let source = package.join("src").join(module.replace("::", "/"));
+        let source = sources.join(module.replace("::", "/"));
         source.is_dir() || source.with_extension("rs").is_file()
     }
 
@@ -141,7 +149,7 @@ mod tests {
     #[test]
     fn the_more_specific_directive_applies_in_any_order() {
         let filter = "shard_cache::api::peer=off,shard_cache::api=debug";
-        assert!(shows_debug(filter, "shard_cache::grpc"));
-        assert!(!shows_debug(filter, "shard_cache::peer"));
+        assert!(shows_debug(filter, "shard_cache_node::grpc"));
+        assert!(!shows_debug(filter, "shard_cache_node::peer"));
     }
 }

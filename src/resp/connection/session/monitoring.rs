@@ -58,18 +58,18 @@ impl Session {
                 client_list::describe(std::slice::from_ref(client), now)
             }
             MonitoringCommand::Clients(filter) => {
-                client_list::describe(&filter.select(port, client, now), now)
+                client_list::describe(&client_list::select(&filter, port, client, now), now)
             }
             MonitoringCommand::Kill(Filter {
                 user: Some(user), ..
             }) if user != "default" && !port.guard.accounts.has_user(&user) => {
                 Reply::error(format!("ERR No such user '{user}'"))
             }
-            MonitoringCommand::Kill(filter) => {
-                Reply::count(client_list::kill(&filter.select(port, client, now)))
-            }
+            MonitoringCommand::Kill(filter) => Reply::count(client_list::kill(
+                &client_list::select(&filter, port, client, now),
+            )),
             MonitoringCommand::KillAddress(filter) => {
-                match client_list::kill(&filter.select(port, client, now)) {
+                match client_list::kill(&client_list::select(&filter, port, client, now)) {
                     0 => Reply::error("ERR No such client"),
                     _ => OK,
                 }

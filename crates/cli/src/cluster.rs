@@ -1,0 +1,133 @@
+//! `shard-cache cluster`.
+
+use clap::Subcommand;
+use serde_json::{Value, json};
+use shard_cache_client::cluster::Member;
+
+use super::{
+    cluster_status,
+    connection::{QueryArguments, WaitArguments},
+    exit::{Exit, Failure},
+    output::{self, Format, dash},
+};
+use crate::documents::member_document;
+
+/// Show the state of the cluster, and run operator commands.
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show the state of all nodes, and whether they agree on the members and the ring.
+    Status {
+        /// Exit with 6 if a node is not healthy or nodes disagree.
+        #[arg(long)]
+        exit_code: bool,
+        #[command(flatten)]
+        query: QueryArguments,
+    },
+    /// Check whether all nodes are healthy, and agree on the members and the ring.
+    ///
+    /// Exits with 0 if so. Otherwise it prints the problems and exits with 6.
+    Health {
+        #[command(flatten)]
+        wait: WaitArguments,
+        #[command(flatten)]
+        query: QueryArguments,
+    },
+    /// Show the members as one node sees them.
+    Members(QueryArguments),
+    /// Permanently remove an offline member from the ring.
+    ///
+    /// Slots no longer wait for its data, and it can rejoin only as an empty node. If no users are configured, the
+    /// command works only on the machine of the node that it connects to.
+    Forget {
+        /// Name or id of the member, as in `cluster members`.
+        #[arg(value_name = "NODE")]
+        node: String,
+        #[command(flatten)]
+        query: QueryArguments,
+    },
+    /// Let slots (parts of the key space) that lost their data serve requests again, if `cluster.on_loss` is manual.
+    ///
+    /// This applies to slots that have lost their data, and to those that lose it within a minute after the command. If
+    /// no users are configured, the command works only on the machine of the node that it connects to.
+    AcceptLosses(QueryArguments),
+}
+
+pub fn run(command: &ClusterCommand) -> Result<Exit, Failure> {
+    match command {
+        ClusterCommand::Status { exit_code, query } => cluster_status::run(*exit_code, query),
+        ClusterCommand::Health { wait, query } => cluster_status::health(*wait, query),
+        ClusterCommand::Members(query) => members(query),
+        ClusterCommand::Forget { node, query } => {
+            let response = query.call(async |client| client.forget(node).await)?;
+            let name = response
+                .member
+                .map(|member| member.name)
+                .unwrap_or_default();
+            let done = format!("{name} was removed from the cluster");
+            print_confirmations(query, &done, &response.told, &response.untold)
+        }
+        ClusterCommand::AcceptLosses(query) => {
+            let response = query.call(async |client| client.accept_losses().await)?;
+            print_confirmations(
+                query,
+                "losses were accepted",
+                &response.told,
+                &response.untold,
+            )
+        }
+    }
+}
+
+fn members(query: &QueryArguments) -> Result<Exit, Failure> {
+    let mut response = query.call(async |client| client.cluster_members().await)?;
+    response
+        .members
+        .sort_by(|a, b| (&a.zone, &a.name).cmp(&(&b.zone, &b.name)));
+    let table = render_members(&response.members);
+    let documents: Value = response.members.iter().map(member_document).collect();
+    query.output.print(
+        &format!("{table}\nview {}", response.view_version),
+        &documents,
+    )?;
+    Ok(Exit::Ok)
+}
+
+fn render_members(members: &[Member]) -> String {
+    let columns = [
+        "NODE", "LIVENESS", "PHASE", "RING", "PEER", "GRPC", "HTTP", "ZONE", "BOOT",
+    ];
+    let rows = members.iter().map(|member| {
+        vec![
+            dash(&member.name),
+            dash(&member.liveness),
+            dash(&member.phase),
+            if member.in_ring { "yes" } else { "no" }.to_owned(),
+            dash(&member.peer_address),
+            dash(&member.grpc_address),
+            dash(&member.http_address),
+            dash(&member.zone),
+            format!("{:016x}", member.boot_id),
+        ]
+    });
+    output::table(&columns, rows)
+}
+
+/// Prints the result of a command that all members must confirm.
+fn print_confirmations(
+    query: &QueryArguments,
+    done: &str,
+    told: &[String],
+    untold: &[String],
+) -> Result<Exit, Failure> {
+    query.output.print(
+        &format!("{done}; confirmed by {}", told.join(", ")),
+        &json!({ "told": told, "untold": untold }),
+    )?;
+    if query.output.format == Format::Table && !untold.is_empty() {
+        output::note(&output::printable(&format!(
+            "not confirmed yet by {}, which will receive the command with the next state exchange",
+            untold.join(", ")
+        )));
+    }
+    Ok(Exit::Ok)
+}

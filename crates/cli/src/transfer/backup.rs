@@ -1,0 +1,181 @@
+//! `shard-cache backup`: writes all keys to an RDB file.
+
+use std::{
+    collections::HashSet,
+    fs::{self, File},
+    io,
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use bytesize::ByteSize;
+use clap::Args;
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::{
+    PAGE_KEYS,
+    cluster::{Cluster, refusal},
+    link::{Reply, command},
+    tally::Tally,
+};
+use crate::{
+    connection::{QueryArguments, block_on},
+    exit::{Exit, Failure},
+    key::DATABASES,
+    rdb::file::Writer,
+};
+
+/// Write all keys of the cluster to an RDB file, which `shard-cache import` and Redis can load.
+///
+/// The backup is consistent for each key, and not a snapshot of one moment. If a node fails, the command continues at another
+/// one. It replaces the file only when the backup is complete.
+#[derive(Debug, Args)]
+pub struct BackupArguments {
+    /// The file to write.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    #[command(flatten)]
+    query: QueryArguments,
+}
+
+/// A file beside the target, which is removed unless it replaces the target.
+struct Draft {
+    path: PathBuf,
+    target: PathBuf,
+}
+
+impl Draft {
+    fn create(target: &Path) -> io::Result<(Self, File)> {
+        // A symbolic link stays, and its target is replaced.
+        let target = fs::canonicalize(target).or_else(|_| std::path::absolute(target))?;
+        if target.exists() && !target.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        let mut path = target.clone().into_os_string();
+        path.push(format!(".{:08x}.partial", std::process::id()));
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&path)?;
+        Ok((
+            Self {
+                path: path.into(),
+                target,
+            },
+            file,
+        ))
+    }
+
+    fn publish(self, file: &File) -> io::Result<()> {
+        if let Ok(old) = self.target.metadata() {
+            file.set_permissions(old.permissions())?;
+        }
+        file.sync_all()?;
+        fs::rename(&self.path, &self.target)?;
+        self.target
+            .parent()
+            .map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        drop(fs::remove_file(&self.path));
+    }
+}
+
+pub fn backup(arguments: &BackupArguments) -> Result<Exit, Failure> {
+    let (name, tally) = (arguments.file.display().to_string(), Tally::new("saved"));
+    let unwritable = |error: io::Error| Failure::system(&format!("cannot write {name}"), &error);
+    let bytes = block_on(async {
+        let listen =
+            |kind| signal(kind).map_err(|error| Failure::system("cannot handle signals", &error));
+        let (mut interrupt, mut terminate) = (
+            listen(SignalKind::interrupt())?,
+            listen(SignalKind::terminate())?,
+        );
+        let (draft, file) = Draft::create(&arguments.file).map_err(unwritable)?;
+        let mut writer = Writer::new(file).map_err(unwritable)?;
+        let save = async {
+            let cluster = Cluster::connect(&arguments.query).await?;
+            for database in 0..DATABASES {
+                save_database(&cluster, database, &mut writer, &tally).await?;
+            }
+            Ok(())
+        };
+        let saved: Result<(), Failure> = tokio::select! {
+            biased;
+            _ = interrupt.recv() => Err(Failure::failed("interrupted")),
+            _ = terminate.recv() => Err(Failure::failed("terminated")),
+            saved = save => saved,
+        };
+        saved.map_err(|failure| Failure {
+            message: format!("{}; {name} is unchanged", failure.message),
+            ..failure
+        })?;
+        let (file, bytes) = writer.finish().map_err(unwritable)?;
+        draft.publish(&file).map(|()| bytes).map_err(unwritable)
+    })?;
+    let text = format!("{} to {name} ({})", tally.summary(), ByteSize(bytes));
+    arguments.query.output.print(
+        &text,
+        &json!({ "saved": tally.keys.get(), "file": name, "bytes": bytes }),
+    )?;
+    Ok(Exit::Ok)
+}
+
+async fn save_database(
+    cluster: &Cluster,
+    database: u8,
+    writer: &mut Writer<File>,
+    tally: &Tally,
+) -> Result<(), Failure> {
+    let (mut cursor, mut previous) = (Bytes::from("0"), HashSet::new());
+    loop {
+        let mut keys = Vec::new();
+        let scan = [command(&[&b"SCAN"[..], &cursor, b"COUNT", PAGE_KEYS])];
+        cluster
+            .execute(database, &scan, |_, reply| {
+                (cursor, keys) = reply.page().ok_or_else(|| unexpected(&reply))?;
+                Ok(())
+            })
+            .await?;
+        // A page can begin with the last keys of the page before it. Redis refuses a file that has a key twice.
+        if !keys.is_empty() {
+            let repeated =
+                std::mem::replace(&mut previous, HashSet::from_iter(keys.iter().cloned()));
+            keys.retain(|key| !repeated.contains(key));
+        }
+        let reads = Vec::from_iter(keys.iter().map(|key| command(&[&b"DUMPEX"[..], key])));
+        let save = |index: usize, reply: Reply| match reply.items() {
+            [Reply::Text(payload), Reply::Integer(at)] => {
+                let added = writer.add(
+                    (database, &keys[index]),
+                    Some(*at).filter(|it| *it >= 0),
+                    payload,
+                );
+                added
+                    .map(|()| tally.count())
+                    .map_err(|error| Failure::failed(format!("cannot write the backup: {error}")))
+            }
+            _ if reply == Reply::Null => Ok(()),
+            _ => Err(unexpected(&reply)),
+        };
+        cluster.execute(database, &reads, save).await?;
+        if cursor == "0" {
+            return Ok(());
+        }
+    }
+}
+
+fn unexpected(reply: &Reply) -> Failure {
+    match reply {
+        Reply::Error(error) => refusal(error),
+        _ => Failure::failed("the cluster has sent a malformed reply"),
+    }
+}

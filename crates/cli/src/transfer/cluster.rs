@@ -1,0 +1,240 @@
+//! Sends commands to the cluster. If a node fails, it repeats them at another one, so they must be safe to repeat.
+
+use std::{
+    cell::{Cell, RefCell},
+    time::Duration,
+};
+
+use shard_cache_client::raw::Dialer;
+
+use super::link::{Access, Link, Refusal, Reply, command};
+use crate::{
+    clock::{Clock as _, Monotonic, SystemClock},
+    connection::QueryArguments,
+    exit::{Exit, Failure},
+};
+
+/// A command fails if no attempt has made progress for this long.
+const RETRY_TIME: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) struct Cluster {
+    access: Access,
+    /// The endpoints of the command line, and then the other nodes.
+    addresses: RefCell<Vec<String>>,
+    /// The index of the node to connect to.
+    preferred: Cell<usize>,
+    idle: RefCell<Vec<Link>>,
+    clock: SystemClock,
+}
+
+/// Bounds the attempts of one operation.
+pub(super) struct Retries<'a> {
+    clock: &'a SystemClock,
+    progressed_at: Monotonic,
+}
+
+impl Retries<'_> {
+    /// Pauses after an attempt has failed with this error.
+    pub(super) async fn pause(&mut self, error: &str) -> Result<(), Failure> {
+        if self.clock.monotonic() > self.progressed_at + RETRY_TIME {
+            let exit = if error.contains("no_quorum") {
+                Exit::NoQuorum
+            } else {
+                Exit::Unreachable
+            };
+            return Err(Failure::new(
+                exit,
+                "UNAVAILABLE",
+                format!("the cluster has failed for {RETRY_TIME:?}: {error}"),
+            ));
+        }
+        self.clock.sleep(RETRY_PAUSE).await;
+        Ok(())
+    }
+}
+
+/// Whether a command with this error may succeed later.
+pub(super) fn is_transient(error: &str) -> bool {
+    [
+        "MASTERDOWN",
+        "LOADING",
+        "ERR shard-cache: outcome not known",
+    ]
+    .iter()
+    .any(|it| error.starts_with(it))
+}
+
+/// The failure for an error that ends the whole command.
+pub(super) fn refusal(error: &str) -> Failure {
+    let failure = Failure::failed(format!("the cluster has replied: {error}"));
+    match error.split([' ', '\'']).take(3).collect::<Vec<_>>()[..] {
+        ["NOAUTH" | "WRONGPASS" | "NOPERM", ..] => {
+            failure.with_hint("set --token-file to the token of a user who may use all keys")
+        }
+        ["ERR", "unknown", "command"] => failure.with_hint("upgrade all nodes first"),
+        _ => failure,
+    }
+}
+
+impl Cluster {
+    /// Connects to the first reachable endpoint, and asks it for the other nodes.
+    pub(super) async fn connect(query: &QueryArguments) -> Result<Self, Failure> {
+        let dialer = Dialer::new(query.timeout, query.credentials.tls()?.as_ref())
+            .map_err(Failure::failed)?;
+        let credentials = Vec::from_iter(
+            query
+                .credentials
+                .token()?
+                .map(|it| it.trim_start_matches('\u{feff}').trim().into()),
+        );
+        let cluster = Self {
+            access: Access {
+                dialer,
+                credentials,
+                timeout: query.timeout,
+            },
+            addresses: RefCell::new(query.endpoints.clone()),
+            preferred: Cell::new(0),
+            idle: RefCell::default(),
+            clock: SystemClock::new(),
+        };
+        let mut errors = Vec::new();
+        for _ in &query.endpoints {
+            match cluster.open().await? {
+                Ok(link) => {
+                    cluster.idle.borrow_mut().push(link);
+                    return Ok(cluster);
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        let failure = Failure::new(
+            Exit::Unreachable,
+            "UNREACHABLE",
+            format!("cannot connect to {}", errors.join("; ")),
+        );
+        Err(failure.with_hint("check that a node is running there, or set another address with --endpoint or SHARD_CACHE_ENDPOINT"))
+    }
+
+    /// Connects to the preferred node. After the inner error, the next node is preferred.
+    async fn open(&self) -> Result<Result<Link, String>, Failure> {
+        let index = self.preferred.get();
+        let address = self.addresses.borrow()[index].clone();
+        let error = match Link::open(&address, &self.access).await {
+            Err(Refusal::Denied(error)) => return Err(refusal(&error)),
+            Err(Refusal::Unreachable(error)) => error,
+            Ok(mut link) => match link.call(&["CLUSTER", "SLOTS"]).await {
+                Ok(slots) => {
+                    let mut addresses = self.addresses.borrow_mut();
+                    let new = Vec::from_iter(
+                        slots
+                            .shards("")
+                            .concat()
+                            .into_iter()
+                            .filter(|it| !addresses.contains(it)),
+                    );
+                    addresses.extend(new);
+                    return Ok(Ok(link));
+                }
+                Err(error) => error,
+            },
+        };
+        self.prefer_after(index);
+        Ok(Err(format!("{address}: {error}")))
+    }
+
+    fn prefer_after(&self, failed: usize) {
+        self.preferred
+            .set((failed + 1) % self.addresses.borrow().len());
+    }
+
+    pub(super) fn retries(&self) -> Retries<'_> {
+        Retries {
+            clock: &self.clock,
+            progressed_at: self.clock.monotonic(),
+        }
+    }
+
+    /// Sends encoded commands to one node as a pipeline, and passes each reply to `handle` with the index of its command.
+    /// Returns an inner error if the connection fails.
+    pub(super) async fn attempt(
+        &self,
+        database: u8,
+        commands: &[&[u8]],
+        mut handle: impl FnMut(usize, Reply) -> Result<(), Failure>,
+    ) -> Result<Result<(), String>, Failure> {
+        let (idle, node) = (self.idle.borrow_mut().pop(), self.preferred.get());
+        let mut link = match idle {
+            Some(link) => link,
+            None => match self.open().await? {
+                Ok(link) => link,
+                Err(error) => return Ok(Err(error)),
+            },
+        };
+        let select = command(&["SELECT", &database.to_string()]);
+        let mut state = link
+            .send(&[&[&select[..]], commands].concat().concat())
+            .await;
+        let mut is_healthy = true;
+        for index in 0..=commands.len() {
+            let reply = if state.is_ok() {
+                link.receive().await
+            } else {
+                break;
+            };
+            is_healthy &= !matches!(&reply, Ok(Reply::Error(error)) if error.starts_with("LOADING") || error.contains("no_quorum"));
+            match (reply, index.checked_sub(1)) {
+                (Err(error), _) => state = Err(error),
+                (Ok(Reply::Error(error)), None) => return Err(refusal(&error)),
+                (Ok(_), None) => {}
+                (Ok(reply), Some(index)) => handle(index, reply)?,
+            }
+        }
+        if is_healthy && state.is_ok() {
+            self.idle.borrow_mut().push(link);
+        } else {
+            self.idle.borrow_mut().clear();
+            self.prefer_after(node);
+        }
+        Ok(state)
+    }
+
+    /// Executes independent commands, and repeats those that fail for a transient reason. Calls `handle` once for each.
+    pub(super) async fn execute(
+        &self,
+        database: u8,
+        commands: &[Vec<u8>],
+        mut handle: impl FnMut(usize, Reply) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let (mut is_done, mut retries) = (vec![false; commands.len()], self.retries());
+        loop {
+            let (indexes, open): (Vec<_>, Vec<_>) = commands
+                .iter()
+                .map(Vec::as_slice)
+                .enumerate()
+                .filter(|(index, _)| !is_done[*index])
+                .unzip();
+            if open.is_empty() {
+                return Ok(());
+            }
+            let mut last_error = None;
+            let attempt = self.attempt(database, &open, |index, reply| match reply {
+                Reply::Error(error) if is_transient(&error) => {
+                    last_error = Some(error);
+                    Ok(())
+                }
+                reply => {
+                    is_done[indexes[index]] = true;
+                    handle(indexes[index], reply)
+                }
+            });
+            if let Some(error) = attempt.await?.err().or(last_error) {
+                if indexes.iter().any(|it| is_done[*it]) {
+                    retries = self.retries();
+                }
+                retries.pause(&error).await?;
+            }
+        }
+    }
+}

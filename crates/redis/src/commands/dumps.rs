@@ -1,0 +1,122 @@
+//! DUMP and RESTORE, which move a value in the format of Redis.
+
+use super::{
+    call::Call,
+    entry::{Entry, Life},
+    expiry::bounded,
+    members::on_key,
+    row::{Group, ParseResult, read, write},
+};
+use crate::{
+    rdb::{self, Contents, Settings, Skipped},
+    wire::{
+        fault::Fault,
+        numbers::integer,
+        parser::Arguments,
+        reply::{OK, Reply},
+        subcommand::lower,
+    },
+};
+
+pub(crate) const GROUPS: &[Group] = &[Group {
+    commands: &[
+        read("dump", 2, |command| {
+            Ok(Call::listing(command, |_| Some(usize::MAX), |entry| Ok(dump(entry))).into())
+        }),
+        read("dumpex", 2, |command| {
+            Ok(Call::listing(
+                command,
+                |_| Some(usize::MAX),
+                |entry| Ok(dump_with_expiry(entry)),
+            )
+            .into())
+        }),
+        write("restore", -4, restore).options("REPLACE ABSTTL IDLETIME FREQ"),
+    ],
+    differences: "See [import and backup](import-backup.md). `IDLETIME` and `FREQ` have no effect. Only shard-cache has `DUMPEX`, which returns the results of `DUMP` and `PEXPIRETIME` from one read.",
+}];
+
+fn settings(entry: &Entry) -> Settings {
+    let context = entry.context();
+    Settings {
+        now_millis: context.now_millis,
+        system_offset: context.caller.system_offset,
+        bytes_max: context.limit().bytes(),
+    }
+}
+
+fn dump(entry: &Entry) -> Reply {
+    entry.raw().map_or(Reply::Null, |value| {
+        Reply::Bytes(rdb::dump(value, settings(entry)).into())
+    })
+}
+
+fn dump_with_expiry(entry: &Entry) -> Reply {
+    match dump(entry) {
+        Reply::Null => Reply::NullArray,
+        payload => Reply::Array(vec![
+            payload,
+            Reply::Integer(entry.expires_at().unwrap_or(-1)),
+        ]),
+    }
+}
+
+/// `RESTORE key millis payload [REPLACE] [ABSTTL] [IDLETIME seconds | FREQ frequency]`
+fn restore(command: &Arguments) -> ParseResult {
+    let (mut replaces, mut is_absolute, mut has_usage, mut options) =
+        (false, false, false, command.from(4));
+    while let Some(option) = options.next() {
+        let (max, error) = match lower(option).as_str() {
+            name @ ("replace" | "absttl") => {
+                *(if name == "replace" {
+                    &mut replaces
+                } else {
+                    &mut is_absolute
+                }) = true;
+                continue;
+            }
+            "idletime" if !has_usage => (i64::MAX, "ERR Invalid IDLETIME value, must be >= 0"),
+            "freq" if !has_usage => (255, "ERR Invalid FREQ value, must be >= 0 and <= 255"),
+            _ => return Err(Fault::Syntax),
+        };
+        has_usage = true;
+        if !(0..=max).contains(&integer(options.next().ok_or(Fault::Syntax)?)?) {
+            return Err(Fault::Other(error));
+        }
+    }
+    let life = match integer(command.get(2))? {
+        ..0 => return Err(Fault::Other("ERR Invalid TTL value, must be >= 0")),
+        0 => Life::Forever,
+        millis => bounded(if is_absolute {
+            Life::Until(millis)
+        } else {
+            Life::For(millis)
+        })
+        .ok_or(Fault::Expiry("restore"))?,
+    };
+    let payload = command.bytes(3);
+    on_key(command, move |entry| {
+        if entry.exists() && !replaces {
+            return Err(Fault::Other("BUSYKEY Target key name already exists."));
+        }
+        match rdb::restore(&payload, settings(entry)) {
+            Ok(Contents::Value(value)) => entry.put_restored(value, life)?,
+            Ok(Contents::Empty) => drop(entry.delete()),
+            Ok(Contents::Skipped(Skipped::Large { .. })) => {
+                return Err(Fault::LargeCollection(entry.context().limit()));
+            }
+            Ok(Contents::Skipped(reason)) => {
+                return Err(Fault::Described(format!(
+                    "ERR shard-cache: cannot store {reason}"
+                )));
+            }
+            Err(rdb::Error::Checksum) => {
+                return Err(Fault::Other(
+                    "ERR DUMP payload version or checksum are wrong",
+                ));
+            }
+            Err(error) => return Err(Fault::Described(format!("ERR Bad data format: {error}"))),
+        }
+        Ok(OK)
+    })
+}
