@@ -16,17 +16,29 @@ SCRIPTS := .ci/run .ci/fresh deploy/image.sh deploy/packages.sh deploy/debian/po
 HOST := $(shell rustc -vV | sed -n 's/^host: //p')
 LIBC_STATIC = $(filter /%,$(shell cc -print-file-name=libc.a 2>/dev/null))
 STATIC ?= $(if $(and $(filter %-linux-gnu,$(HOST)),$(LIBC_STATIC)),1,0)
-LINKED_RUSTFLAGS = -C force-frame-pointers=yes$(if $(filter 1,$(STATIC)), -C target-feature=+crt-static)
+STATIC_RUSTFLAGS = $(if $(filter 1,$(STATIC)), -C target-feature=+crt-static)
+LINKED_RUSTFLAGS = -C force-frame-pointers=yes$(STATIC_RUSTFLAGS)
+# DEBUG=1 adds line numbers and inlined functions to the optimised binary. `line-tables-only` would omit module names.
+ifeq ($(DEBUG),1)
+export CARGO_PROFILE_RELEASE_DEBUG = limited
+endif
 # The PGO profile. It only works with the compiler version that recorded it; other versions build without a profile. The
-# flag -no-pgo-warn-mismatch suppresses the warnings for functions that have changed since the recording.
+# flag -no-pgo-warn-mismatch suppresses the warnings for functions that have changed since the recording. PROFILE=none
+# builds without a profile.
 PROFILE := $(CURDIR)/bench/pgo/rustc-$(shell rustc -vV | sed -n 's/^release: //p')-$(HOST).profdata
 RELEASE_RUSTFLAGS = $(LINKED_RUSTFLAGS)$(if $(wildcard $(PROFILE)), -C profile-use=$(PROFILE) -C llvm-args=-no-pgo-warn-mismatch)
+# rustc runs faster if its allocator uses huge pages.
+ifneq ($(filter %-linux-gnu,$(HOST)),)
+HUGE_PAGES = MALLOC_CONF=thp:always,metadata_thp:always
+endif
+# Copies a binary from this folder of the target directory. It renames the copy, because a running binary cannot be overwritten.
+install = cp "$${CARGO_TARGET_DIR:-target}/$(1)/shard-cache" .shard-cache.new && mv .shard-cache.new shard-cache
 
 # Accepts exit code 77, which means that a check was skipped because a tool is missing. In CI, it is a failure.
 OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 
 .DEFAULT_GOAL := help
-.PHONY: help build run-local quick stop-local docker deb deb-installed kubernetes installed containers chaos-smoke chaos \
+.PHONY: help build build-sim measure bench-redis run-local quick stop-local docker deb deb-installed kubernetes installed containers chaos-smoke chaos \
 	compose-variants chaos-pods chaos-mutants planted soak chaos-soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
 	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-traffic sim-mutants model bench \
 	bench-scale bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
@@ -46,12 +58,22 @@ help: export HELP_GROUPS = $(GROUPS)
 help: ## Show this help
 	@awk -f scripts/help.awk $(MAKEFILE_LIST)
 
-build: ## Build the optimised binary ./shard-cache
+build: ## Build the optimised binary ./shard-cache (DEBUG=1 adds debug information)
 	@[ -e "$(PROFILE)" ] || echo "No PGO profile $(notdir $(PROFILE)): the node will be slower. Run \`make pgo\` to record one."
-	RUSTFLAGS="$(RELEASE_RUSTFLAGS)" $(CARGO) build --release --locked --target $(HOST) --package shard-cache --bin shard-cache
-	@# Rename the file: a running binary cannot be overwritten.
-	@cp "$${CARGO_TARGET_DIR:-target}/$(HOST)/release/shard-cache" .shard-cache.new && mv .shard-cache.new shard-cache
+	$(HUGE_PAGES) RUSTFLAGS="$(RELEASE_RUSTFLAGS)" $(CARGO) build --release --locked --target $(HOST) --package shard-cache --bin shard-cache
+	@$(call install,$(HOST)/release)
 	@[ ! -e "$(PROFILE)" ] || ! command -v $(PYTHON) >/dev/null || $(PYTHON) bench/pgo/fits "$(PROFILE)" shard-cache || true
+
+# Compiles the program with the profile `sim` and these flags of Cargo. Only the last crate gets the flag for static linking,
+# so that the simulator can share the dependencies.
+compile_sim = $(HUGE_PAGES) CARGO_INCREMENTAL=1 BUILD_PROFILE=sim $(CARGO) rustc --profile sim --locked --package shard-cache \
+	--bin shard-cache $(1) --$(STATIC_RUSTFLAGS)
+build-sim: ## Build ./shard-cache for tests under load: optimised, with assertions, and quick to rebuild
+	$(call compile_sim)
+	@$(call install,sim)
+
+# The target that builds the node for `redis`, `prometheus` and `chaos-processes`. `make full` sets it to `build`.
+NODE_BUILD ?= build-sim
 
 # The inputs of the binary. It is up to date if none of these files is newer.
 SOURCES = Cargo.toml Cargo.lock .cargo program src crates proto membership/src membership/Cargo.toml client/src client/Cargo.toml \
@@ -63,14 +85,10 @@ run-local: ## Start three nodes on this machine, write a key through one and rea
 	./shard-cache local status 2>/dev/null || ./shard-cache local up -n 3
 	./shard-cache local demo
 
-# rustc runs faster if its allocator uses huge pages.
-ifneq ($(filter %-linux-gnu,$(HOST)),)
-HUGE_PAGES = MALLOC_CONF=thp:always,metadata_thp:always
-endif
 quick:
 	@echo "compiling an unoptimised binary; the first build takes minutes"
 	$(HUGE_PAGES) $(CARGO) build --locked --no-default-features --package shard-cache --bin shard-cache
-	@cp "$${CARGO_TARGET_DIR:-target}/debug/shard-cache" .shard-cache.new && mv .shard-cache.new shard-cache
+	@$(call install,debug)
 
 stop-local: ## Stop the local nodes and remove their files
 	@if [ -x ./shard-cache ]; then ./shard-cache local down; else echo "./shard-cache does not exist, so no nodes are running"; fi
@@ -98,11 +116,10 @@ chaos-mutants: ## Build a node with planted bugs, and check that the chaos cases
 	chaos/mutants.sh
 
 PLANTED = $${CARGO_TARGET_DIR:-target}/planted
-planted: # Build the node with planted bugs in a separate target directory
-	RUSTFLAGS="$(RELEASE_RUSTFLAGS)" $(CARGO) build --release --locked --target $(HOST) --target-dir "$(PLANTED)" \
-		--package shard-cache --bin shard-cache --features planted-bugs
+planted: # Build the node with planted bugs, without replacing ./shard-cache
+	$(call compile_sim,--features planted-bugs)
 	@# With its symbol table, this binary exceeds the size limit of an image.
-	@strip -o "$(PLANTED)/shard-cache" "$(PLANTED)/$(HOST)/release/shard-cache"
+	@mkdir -p "$(PLANTED)" && strip -o "$(PLANTED)/shard-cache" "$${CARGO_TARGET_DIR:-target}/sim/shard-cache"
 
 SEED ?=
 SOAK ?=
@@ -137,7 +154,7 @@ installed: ## Test `cargo install`, and the client as a git dependency of anothe
 chaos-interrupted: docker ## Interrupt the smoke test at different times, and check that it leaves nothing behind
 	chaos/tests/interrupted.sh
 
-chaos-processes: build ## Inject faults into local processes under load, and check that no acknowledged write is lost
+chaos-processes: $(NODE_BUILD) ## Inject faults into local processes under load, and check that no acknowledged write is lost
 	chaos/processes
 	chaos/processes --data-dirs --min-during 0.1 rolling-restart kills scale split pause away-overflow
 
@@ -264,13 +281,13 @@ cost: build ## Check the CPU time of a quorum operation relative to that of the 
 	$(PYTHON) bench/cost
 
 COUNTING = $${CARGO_TARGET_DIR:-$(CURDIR)/target}/pgo
-pgo: ## Record the PGO profile after a change of compiler, dependencies or features; needs llvm-profdata and redis-benchmark
+pgo: ## Record the PGO profile, once per release; needs llvm-profdata and redis-benchmark
 	RUSTFLAGS="$(LINKED_RUSTFLAGS) -C profile-generate" $(CARGO) build --release --locked --target $(HOST) \
 		--target-dir "$(COUNTING)" --package shard-cache --bin shard-cache
 	bench/pgo/record --binary "$(COUNTING)/$(HOST)/release/shard-cache" --output "$(PROFILE)"
 
-BEFORE ?= 21aaf0c5
-build-times: ## Time the builds of `run-local`, `build` and `sim` in fresh clones, relative to an earlier commit (BEFORE=21aaf0c5)
+BEFORE ?= 66ba8b4d
+build-times: ## Time builds in fresh clones and after an edit, relative to an earlier commit (BEFORE=66ba8b4d)
 	$(PYTHON) bench/build-times $(BEFORE)
 
 pgo-fits: build # Check that the PGO profile matches the current dependencies and features
@@ -317,7 +334,7 @@ readme: ## Run the commands of the README and the manual, and compare their outp
 profiles: build ## Take profiles of a node under load with go tool pprof; skipped without Go
 	@$(PYTHON) tests/profiles.py $(OR_SKIPPED)
 
-redis: build ## Compare the responses of a node and a cluster with those of Redis 7.4, and test Redis clients, programs, failover and imports
+redis: $(NODE_BUILD) ## Compare the responses of a node and a cluster with those of Redis 7.4, and test Redis clients, programs, failover and imports
 	@for nodes in 1 3; do for run in oracle.py pushes.py clients.py programs.py monitoring.py; do \
 		echo "tests/redis/$$run --nodes $$nodes"; $(PYTHON) tests/redis/$$run --nodes $$nodes $(OR_SKIPPED) || exit 1; \
 	done; done
@@ -326,7 +343,7 @@ redis: build ## Compare the responses of a node and a cluster with those of Redi
 	$(PYTHON) tests/redis/moving.py $(OR_SKIPPED)
 	$(PYTHON) tests/redis/jobs.py $(OR_SKIPPED)
 
-prometheus: build ## Test metrics, alerts and dashboards with Prometheus and three nodes
+prometheus: $(NODE_BUILD) ## Test metrics, alerts and dashboards with Prometheus and three nodes
 	$(PYTHON) tests/prometheus.py
 
 external: ## Run the linters for other languages: shellcheck, yamllint, oxlint, ruff, mypy

@@ -51,7 +51,6 @@ finish() {
 }
 set_traps
 
-# The build has its own target directory, so that it does not replace the regular binary.
 make --no-print-directory --directory "$here/.." planted
 SHARD_CACHE_IMAGE=$IMAGE SHARD_CACHE_BINARY=${CARGO_TARGET_DIR:-$here/../target}/planted/shard-cache "$here/../deploy/image.sh"
 mkdir -p "$output"

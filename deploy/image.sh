@@ -26,7 +26,7 @@ fi
 stage=$(mktemp -d "${TMPDIR:-/tmp}/shard-cache-image.XXXXXX")
 trap 'rm -rf "$stage"' EXIT
 mkdir -p "$stage/root/tmp" "$stage/root/etc" "$stage/data"
-# Keep the symbol table for profilers. Remove the debug information, which would double the size of the image.
+# Keep the symbol table for profilers. Remove the debug information of `make build DEBUG=1`.
 strip --strip-debug -o "$stage/root/shard-cache" "$binary"
 echo 'nonroot:x:65532:65532::/tmp:/shard-cache' >"$stage/root/etc/passwd"
 echo 'nonroot:x:65532:' >"$stage/root/etc/group"

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_util::{
-    future::join,
+    future::{LocalBoxFuture, join},
     stream::{FuturesUnordered, StreamExt as _},
 };
 use serde_json::{Value, json};
@@ -74,6 +74,25 @@ struct Target {
 /// # Errors
 /// See [`BenchError`]. A failed request does not cause an error, but is counted in the report.
 pub async fn run(
+    plan: &Plan,
+    observer: &mut dyn FnMut(Progress<'_>),
+    stop: impl AsyncFn(),
+) -> Result<Report, BenchError> {
+    boxed(plan, observer, &|| Box::pin(stop())).await
+}
+
+/// The compiler generates a future's code in the crate that boxes or polls it. This function keeps that of the load
+/// generator in this crate, because the command line is optimised for size.
+#[inline(never)]
+fn boxed<'a, 'stop>(
+    plan: &'a Plan,
+    observer: &'a mut dyn FnMut(Progress<'_>),
+    stop: &'a dyn Fn() -> LocalBoxFuture<'stop, ()>,
+) -> LocalBoxFuture<'a, Result<Report, BenchError>> {
+    Box::pin(execute(plan, observer, async move || stop().await))
+}
+
+async fn execute(
     plan: &Plan,
     observer: &mut dyn FnMut(Progress<'_>),
     stop: impl AsyncFn(),

@@ -13,19 +13,19 @@ const FEATURES: &[&str] = &[
     "planted-bugs",
 ];
 
-/// The warning to show if this build is unoptimised. `None` in an optimised build.
-pub(super) const UNOPTIMISED: Option<&str> = if cfg!(debug_assertions) {
-    Some(
-        "this is an unoptimised build, for evaluation and tests only: `make build` creates an optimised one",
-    )
-} else {
-    None
+/// The kind of this build: `fast` from `make build`, `sim` from `make build-sim`, or `quick` without optimisations.
+const BUILD: &str = match (cfg!(debug_assertions), option_env!("BUILD_PROFILE")) {
+    (false, _) => "fast",
+    (true, Some(profile)) if matches!(profile.as_bytes(), b"sim") => "sim",
+    (true, _) => "quick",
 };
 
-const BUILD: &str = if UNOPTIMISED.is_some() {
-    "quick"
-} else {
-    "fast"
+/// The warning to show if this build is unoptimised. `None` in an optimised build.
+pub(super) const UNOPTIMISED: Option<&str> = match BUILD.as_bytes() {
+    b"quick" => Some(
+        "this is an unoptimised build, for evaluation and tests only: `make build` creates an optimised one",
+    ),
+    _ => None,
 };
 
 pub(super) fn run(output: OutputArguments) -> Result<Exit, Failure> {
