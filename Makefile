@@ -1,4 +1,4 @@
-# The commands of shard-cache. `make help` lists them.
+# The commands of shard-cache. `make help ALL=1` lists them.
 
 CARGO ?= cargo
 PYTHON ?= python3
@@ -44,18 +44,24 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
 	bench-scale bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
 	profiles prometheus redis external engine ci clean
 
-# The groups of `make help`. A target with a description that is in no group appears at the end.
-define GROUPS
-Start here: run-local stop-local build test docker chaos-smoke fmt ci
-Develop: full lint verify external proto readme cover clean help
-Simulate: sim sim-disks sim-blackouts sim-mutants sim-scale sim-traffic model race fuzz test-long
-Inject faults: soak chaos chaos-soak chaos-processes chaos-mutants chaos-scripts chaos-views chaos-interrupted power-cuts upgrade
-Package and integrate: deb deb-installed containers compose-variants kubernetes engine installed redis prometheus profiles test-profiling
-Measure: bench-load bench-scale bench bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost observed timings figures pgo
+# The groups of `make help`.
+define COMMON_GROUPS
+Start here: run-local stop-local build test docker chaos-smoke
+Develop: build-sim fmt lint ci proto sim redis upgrade clean help
+Release: full measure pgo deb
+endef
+# The further groups of `make help ALL=1`. A target with a description that is in no group appears at the end.
+define OTHER_GROUPS
+Check: verify external readme cover
+Simulate: sim-disks sim-blackouts sim-mutants sim-scale sim-traffic model race fuzz test-long
+Inject faults: soak chaos chaos-soak chaos-processes chaos-mutants chaos-scripts chaos-views chaos-interrupted power-cuts
+Package and integrate: deb-installed containers compose-variants kubernetes engine installed prometheus profiles test-profiling
+Measure: bench-load bench-scale bench bench-memory bench-hits bench-restart bench-large bench-console bench-redis build-times steady cost observed timings figures
 endef
 
-help: export HELP_GROUPS = $(GROUPS)
-help: ## Show this help
+help: export HELP_GROUPS = $(COMMON_GROUPS)
+help: export HELP_OTHER_GROUPS = $(if $(filter 1,$(ALL)),$(OTHER_GROUPS))
+help: ## Show the common targets (ALL=1 shows all)
 	@awk -f scripts/help.awk $(MAKEFILE_LIST)
 
 build: ## Build the optimised binary ./shard-cache (DEBUG=1 adds debug information)
