@@ -35,7 +35,8 @@ endif
 install = cp "$${CARGO_TARGET_DIR:-target}/$(1)/shard-cache" .shard-cache.new && mv .shard-cache.new shard-cache
 
 # Accepts exit code 77, which means that a check was skipped because a tool is missing. In CI, it is a failure.
-OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ]; }
+# tests/full.py learns of the skip through the file SKIP_MARKER.
+OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ] && : >"$${SKIP_MARKER:-/dev/null}"; }
 
 .DEFAULT_GOAL := help
 .PHONY: help build build-sim measure bench-redis run-local quick stop-local docker deb deb-installed kubernetes installed containers chaos-smoke chaos \
@@ -174,8 +175,12 @@ test: ## Run the tests; needs Rust, a C compiler and Python 3 (creates a virtual
 	@CARGO="$(CARGO)" $(PYTHON) tests/run.py
 
 PARTS ?=
-full: ## Run all checks for a release, which takes hours (PARTS="race sim" runs only these)
-	@CARGO="$(CARGO)" $(PYTHON) tests/full.py $(PARTS)
+FULL = CARGO="$(CARGO)" $(PYTHON) tests/full.py$(if $(filter 1,$(ANEW)), --anew)
+full: ## Run or resume the correctness checks of a release, which takes hours (PARTS="race sim", ANEW=1)
+	@$(FULL) $(PARTS)
+
+measure: ## Run or resume the speed and memory checks of a release; needs an idle machine (PARTS=cost, ANEW=1)
+	@$(FULL) --measure $(PARTS)
 
 test-long: ## Run the slow tests: all scenarios in the simulator, large memberships, more property test cases
 	PROPTEST_CASES=20000 $(CARGO) test --profile sim --locked --no-fail-fast --package shard-cache-sim --package shard-cache-checker --package shard-cache-membership -- --include-ignored
@@ -201,8 +206,9 @@ race: ## Explore thread interleavings of the store and the pending table with sh
 		echo "ThreadSanitizer: not run; it needs a nightly toolchain with rust-src (rustup toolchain install nightly -c rust-src)"; \
 	fi
 
+UPGRADE ?=
 upgrade: ## Test rolling upgrades from released versions and downgrades under load, without loss of acknowledged writes
-	@CARGO="$(CARGO)" $(PYTHON) tests/upgrade.py $(OR_SKIPPED)
+	@CARGO="$(CARGO)" $(PYTHON) tests/upgrade.py $(UPGRADE) $(OR_SKIPPED)
 
 # Coverage instrumentation for libFuzzer. Works with stable Rust.
 FUZZ_RUSTFLAGS = --cfg fuzzing -Ccodegen-units=1 -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
@@ -280,6 +286,12 @@ bench-large: build ## Check the cost of commands on a million elements, and of a
 bench-console: build ## Check that an open console page costs a node at most 0.5 % of a core
 	$(PYTHON) bench/console
 
+bench-redis: build ## Check how long Redis clients wait in a failover, and the time of an import
+	@failed=0; \
+	CARGO="$(CARGO)" $(PYTHON) tests/redis/failover.py $(OR_SKIPPED) || failed=1; \
+	$(PYTHON) tests/redis/moving.py --only speed $(OR_SKIPPED) || failed=1; \
+	exit $$failed
+
 steady: build ## Check errors and latency (p50 1 ms, p95 5 ms, p99 10 ms) of one node at 10000 requests/s and three at 30000 for a minute
 	bench/steady
 
@@ -344,9 +356,9 @@ redis: $(NODE_BUILD) ## Compare the responses of a node and a cluster with those
 	@for nodes in 1 3; do for run in oracle.py pushes.py clients.py programs.py monitoring.py; do \
 		echo "tests/redis/$$run --nodes $$nodes"; $(PYTHON) tests/redis/$$run --nodes $$nodes $(OR_SKIPPED) || exit 1; \
 	done; done
-	@echo tests/redis/failover.py; CARGO="$(CARGO)" $(PYTHON) tests/redis/failover.py $(OR_SKIPPED)
+	@echo tests/redis/failover.py; CARGO="$(CARGO)" $(PYTHON) tests/redis/failover.py --untimed $(OR_SKIPPED)
 	$(PYTHON) tests/redis/backlog.py
-	$(PYTHON) tests/redis/moving.py $(OR_SKIPPED)
+	$(PYTHON) tests/redis/moving.py --untimed $(OR_SKIPPED)
 	$(PYTHON) tests/redis/jobs.py $(OR_SKIPPED)
 
 prometheus: $(NODE_BUILD) ## Test metrics, alerts and dashboards with Prometheus and three nodes

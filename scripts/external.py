@@ -56,6 +56,7 @@ def main(scripts: list[str]) -> int:
         else:
             print(f"{tool}: ok")
     if absent:
+        run.mark_skipped()
         print(f"skipped because they are not installed: {', '.join(absent)}", file=sys.stderr)
     if failed:
         print(f"failed: {', '.join(failed)}", file=sys.stderr)

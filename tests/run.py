@@ -210,10 +210,17 @@ def redis_protocol() -> Outcome:
     return counted_or_skipped("redis/oracle.py", "--only", ".")
 
 
+def mark_skipped() -> None:
+    """Reports to tests/full.py that a tool is missing, so that it does not record the current part as passed."""
+    if marker := os.environ.get("SKIP_MARKER"):
+        pathlib.Path(marker).touch()
+
+
 def counted_or_skipped(program: str, *arguments: str) -> Outcome:
     """Runs a check that needs a tool. Outside CI, skips it if the tool is missing."""
     done = output_of([sys.executable, ROOT / "tests" / program, "--binary", binary(), *arguments])
     if done.returncode == TOOL_ABSENT and os.environ.get("CI") != "true":
+        mark_skipped()
         return Outcome(skipped=1, output=done.stdout, skip_reason=done.stdout.strip().rpartition("\n")[2])
     return counted(done)
 
@@ -279,6 +286,7 @@ def main() -> int:
         Part("the web console in Chromium", lambda: counted_or_skipped("console/check.py")),
         Part("the client's examples", examples),
         Part("generated code", generated),
+        Part("the runner of make full", lambda: counted(output_of([sys.executable, ROOT / "tests" / "full_tests.py"]))),
     ]
     print(f"compiled after {time.monotonic() - began:.0f} s; running {len(parts)} parts, {PARTS_AT_A_TIME} at a time",
           flush=True)

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Kills the node that a Sentinel client or a cluster client uses, under load, and measures what the client notices.
 
-    failover.py [--binary PATH] [--only PATTERN]
+    failover.py [--binary PATH] [--only PATTERN] [--untimed]
 
 Each check starts three nodes. It fails if a connection has more than one failed request, if a connection gets no reply
 for more than a second, or if an acknowledged write is lost. The measurement needs an idle machine. Builds the redis-rs
@@ -43,7 +43,7 @@ NODES = 3
 CONNECTIONS = 4
 FAILURES_MAX = 1
 GAP_SECONDS_MAX = 1.0
-# The number of successful requests of each connection before the node is killed.
+# The number of successful requests of each connection before the node is killed, and the minimum afterwards.
 WARM_UP_REQUESTS = 100
 WARM_UP_SECONDS_MAX = 60
 # The load continues this long before the kill. redis-py does not ask for the slots again within a second of connecting.
@@ -143,7 +143,7 @@ def longest_gap(events: list[Event], killed: float, ended: float) -> float:
     return max(later - earlier for earlier, later in itertools.pairwise(times) if later > killed)
 
 
-def fail_over(binary: pathlib.Path, client: programs.Program, kind: str, first: int | None, *,
+def fail_over(binary: pathlib.Path, is_timed: bool, client: programs.Program, kind: str, first: int | None, *,
               is_graceful: bool = False) -> None:
     """Runs one client through the loss of its node. The client's list of addresses starts with node `first`, which a
     Sentinel client must use unless it is None. If `is_graceful`, the node gets SIGTERM, and cluster clients use the cluster
@@ -170,6 +170,7 @@ def fail_over(binary: pathlib.Path, client: programs.Program, kind: str, first: 
         if is_graceful:
             servers.end(victim.process)
         kill(victim.process)
+        exited = time.time()
         time.sleep(LOAD_SECONDS)
         ended = time.time()
         for load in loads:
@@ -183,7 +184,10 @@ def fail_over(binary: pathlib.Path, client: programs.Program, kind: str, first: 
             check_writes(load, events, [node for node in nodes if node is not victim])
         worst = max(failures, key=len)
         assert len(worst) <= FAILURES_MAX, f"{len(worst)} failures on one connection: {[*dict.fromkeys(worst)][:5]}"
-        assert gap <= GAP_SECONDS_MAX, f"no service for {gap:.2f} s, the limit is {GAP_SECONDS_MAX} s"
+        for events in histories:
+            served = sum(event.kind != "failed" and event.time > exited for event in events)
+            assert served >= WARM_UP_REQUESTS, f"only {served} requests of a connection succeeded after the failover"
+        assert not is_timed or gap <= GAP_SECONDS_MAX, f"no service for {gap:.2f} s, the limit is {GAP_SECONDS_MAX} s"
 
 
 def redis_rs() -> programs.Program:
@@ -218,12 +222,12 @@ def jedis() -> programs.Program:
     return programs.Program(["java", "-cp", f"{folder}:{libraries}", "Load"], {})
 
 
-def checks(binary: pathlib.Path) -> Iterator[tuple[str, Callable[[], object]]]:
+def checks(binary: pathlib.Path, is_timed: bool) -> Iterator[tuple[str, Callable[[], object]]]:
     python = run.virtual_environment(servers.TOOLS / "redis-messaging", HERE / "requirements-messaging.txt")
     redis_py = programs.Program([str(python), str(HERE / "load.py")], {})
     php, ruby = programs.php_and_ruby("load")
     rust = redis_rs()
-    check = functools.partial(functools.partial, fail_over, binary)
+    check = functools.partial(functools.partial, fail_over, binary, is_timed)
     for first in range(NODES):
         yield f"redis-py, Sentinel, node {first + 1}", check(redis_py, "sentinel", first)
     yield "redis-py, RedisCluster", check(redis_py, "cluster", 0)
@@ -246,11 +250,12 @@ def main() -> int:
     parser.add_argument("--binary", type=pathlib.Path, default=servers.ROOT / "shard-cache",
                         help="the shard-cache binary")
     parser.add_argument("--only", metavar="PATTERN", default="", help="run only the checks whose names match")
+    parser.add_argument("--untimed", action="store_true", help="print durations, but do not judge them")
     arguments = parser.parse_args()
     servers.stop_on_signals()
     chosen, is_complete = [], True
     try:
-        for check in checks(arguments.binary.resolve()):
+        for check in checks(arguments.binary.resolve(), not arguments.untimed):
             chosen.append(check)
     except servers.AbsentError as error:
         print(f"skipped the checks after the first {len(chosen)}: {error}", file=sys.stderr)

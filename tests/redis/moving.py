@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Moves keys between real servers and three nodes, with `import`, `backup` and MIGRATE, and compares them.
 
-    moving.py [--binary PATH] [--only PATTERN] [--keys N]
+    moving.py [--binary PATH] [--only PATTERN] [--keys N] [--untimed]
 
 The last check imports a snapshot of N strings, and may take twice as long as `redis-cli --pipe`. It needs an optimised
 binary and an idle machine. Exits with code 77 if a server is not available. The last line is "N passed, M failed".
@@ -11,6 +11,7 @@ import argparse
 import contextlib
 import dataclasses
 import functools
+import math
 import pathlib
 import random
 import subprocess
@@ -220,7 +221,7 @@ def skipped_keys(target: Target, server: servers.Redis) -> None:
             target.has(expected)
 
 
-def speed(target: Target, server: servers.Redis, keys: int) -> None:
+def speed(target: Target, server: servers.Redis, keys: int, ratio_max: float) -> None:
     commands = b"".join(wire.command([b"SET", b"key:%d" % it, b"%0100d" % it]) for it in range(keys))
 
     def pipe(address: servers.Address) -> None:
@@ -243,17 +244,18 @@ def speed(target: Target, server: servers.Redis, keys: int) -> None:
         baseline = seconds(lambda: pipe(target.nodes[0]))
         ratios = {name: seconds(functools.partial(target.run, "import", it)) / baseline for name, it in origins.items()}
     print("        time / that of redis-cli --pipe:", ", ".join(f"{it:.2f} from {name}" for name, it in ratios.items()))
-    assert max(ratios.values()) <= TIME_RATIO_MAX, f"the limit is {TIME_RATIO_MAX}"
+    assert max(ratios.values()) <= ratio_max, f"the limit is {ratio_max}"
 
 
-def checks(target: Target, peers: dict[str, servers.Redis], keys: int) -> Iterator[tuple[str, Callable[[], object]]]:
+def checks(target: Target, peers: dict[str, servers.Redis], keys: int,
+           ratio_max: float) -> Iterator[tuple[str, Callable[[], object]]]:
     for name, server in peers.items():
         yield f"import and MIGRATE from {name}", functools.partial(from_server, target, server)
     for name in ("redis", "redis-8"):
         yield f"{name} loads a backup", functools.partial(to_server, target, peers[name])
     for check in (large_values, from_cluster, with_tls_and_password, skipped_keys):
         yield check.__name__.replace("_", " "), functools.partial(check, target, peers["redis-8"])
-    yield "speed", functools.partial(speed, target, peers["redis"], keys)
+    yield "speed", functools.partial(speed, target, peers["redis"], keys, ratio_max)
 
 
 def main() -> int:
@@ -261,7 +263,9 @@ def main() -> int:
     parser.add_argument("--binary", type=pathlib.Path, default=servers.ROOT / "shard-cache", help="the shard-cache binary")
     parser.add_argument("--only", metavar="PATTERN", default="", help="run only the checks whose names match")
     parser.add_argument("--keys", type=int, default=1_000_000, help="number of keys of the timed import")
+    parser.add_argument("--untimed", action="store_true", help="print durations, but do not judge them")
     arguments = parser.parse_args()
+    ratio_max = math.inf if arguments.untimed else TIME_RATIO_MAX
     servers.stop_on_signals()
     try:
         peers = {name: servers.Redis(name) for name in servers.PEERS}
@@ -271,7 +275,7 @@ def main() -> int:
     binary = arguments.binary.resolve()
     with servers.cluster(binary, 3) as nodes, tempfile.TemporaryDirectory(prefix="shard-cache-moving-") as folder:
         target = Target(binary, nodes, pathlib.Path(folder))
-        return run_checks(checks(target, peers, arguments.keys), arguments.only, target.flush)
+        return run_checks(checks(target, peers, arguments.keys, ratio_max), arguments.only, target.flush)
 
 
 if __name__ == "__main__":
