@@ -104,7 +104,7 @@ enum Command {
     ///
     /// The text output is docs/metrics.md. Each node serves its values at /metrics of the HTTP port.
     Metrics(OutputArguments),
-    /// Show the version of the program, and the features of the build.
+    /// Show the versions of the program, its protocol between nodes and its log format, and the kind of build.
     Version(OutputArguments),
 }
 

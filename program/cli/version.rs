@@ -6,6 +6,10 @@ use super::{
     exit::{Exit, Failure},
     output::OutputArguments,
 };
+use crate::{
+    protocol::{NEWEST, OLDEST},
+    wal::FORMAT_VERSION,
+};
 
 /// The test-only Cargo features that are enabled in this build. Released binaries have none.
 const FEATURES: &[&str] = &[
@@ -36,12 +40,15 @@ pub(super) fn run(output: OutputArguments) -> Result<Exit, Failure> {
         FEATURES.join(", ")
     };
     output.print(
-        &format!("shard-cache {version}\nfeatures: {features}\nbuild: {BUILD}"),
+        &format!("shard-cache {version}\nfeatures: {features}\nbuild: {BUILD}\nprotocol: {OLDEST} to {NEWEST}\nlog format: {FORMAT_VERSION}"),
         &json!({
             "name": "shard-cache",
             "version": version,
             "features": FEATURES,
             "build": BUILD,
+            "protocol_min": OLDEST,
+            "protocol_max": NEWEST,
+            "log_format": FORMAT_VERSION,
         }),
     )?;
     Ok(Exit::Ok)

@@ -150,6 +150,7 @@ impl NodeStatus {
             liveness: member.liveness.as_str().to_owned(),
             peer_address: member.peer_addr.to_string(),
             in_ring,
+            protocol_max: member.protocol_max.into(),
             ..pb::Member::default()
         };
         let Some(record) = member.record.as_deref() else {

@@ -77,6 +77,11 @@ async fn any_node_shows_the_cluster() {
     .await;
     let members = cluster[0].run("cluster members -o jsonl").await;
     let members: Vec<Value> = members.stdout.lines().map(parse).collect();
+    let version = run(&["version", "-o", "json"]).await.json();
+    assert_eq!(version["log_format"], shard_cache::wal::FORMAT_VERSION);
+    for document in members.iter().chain([&version]) {
+        assert_eq!(document["protocol_max"], shard_cache::protocol::NEWEST);
+    }
     let names: Vec<_> = members
         .iter()
         .map(|member| member["name"].clone())

@@ -123,6 +123,7 @@ fn render(status: &StatusResponse) -> String {
         "VERSION",
         "RING",
         "VIEW",
+        ">PROTOCOL",
     ];
     let rows = status.nodes.iter().map(row);
     let mut text = format!(
@@ -305,6 +306,10 @@ fn row(node: &NodeStatus) -> Vec<String> {
         of(|report| dash(&report.version)),
         of(|report| short_hash(&report.ring_hash)),
         of(|report| short_hash(&report.view_hash)),
+        match member.protocol_max {
+            0 => "-".to_owned(),
+            version => version.to_string(),
+        },
     ]
 }
 
@@ -360,6 +365,7 @@ mod tests {
             liveness: liveness.to_owned(),
             phase: "active".to_owned(),
             grpc_address: format!("{name}:8080"),
+            protocol_max: 15,
             ..Member::default()
         }
     }
@@ -415,9 +421,9 @@ mod tests {
             "\
 Cluster orders (asked node1): RF 3, R 2 / W 2; 1 up, 0 suspect, 1 down; rings agree: yes, views agree: NO
 {LEGEND}
---  NODE   ADDRESS     ZONE    OWNS  ENTRIES  MEM (LIMIT)            OPS  HIT%  HINTS  UP     VERSION  RING      VIEW
-UN  node1  node1:8080  -     100.0%     3301  41.0 MiB (512.0 MiB)  4120  93.1      0  3h12m  0.1.0    01234567  fedcba98
-DN  node3  node3:8080  -          -        -  -                        -     -      -  -      -        -         -
+--  NODE   ADDRESS     ZONE    OWNS  ENTRIES  MEM (LIMIT)            OPS  HIT%  HINTS  UP     VERSION  RING      VIEW      PROTOCOL
+UN  node1  node1:8080  -     100.0%     3301  41.0 MiB (512.0 MiB)  4120  93.1      0  3h12m  0.1.0    01234567  fedcba98        15
+DN  node3  node3:8080  -          -        -  -                        -     -      -  -      -        -         -               15
 views differ: node1 sees node1 alive, not node3
 node3: no report: not reachable\\x1b[2J"
         );

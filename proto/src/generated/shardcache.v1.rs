@@ -177,6 +177,9 @@ pub struct Member {
     /// Whether the called node's ring includes this member as an owner.
     #[prost(bool, tag = "10")]
     pub in_ring: bool,
+    /// The newest version of the protocol between nodes that the member supports. 0 if the called node does not report it.
+    #[prost(uint32, tag = "11")]
+    pub protocol_max: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {}

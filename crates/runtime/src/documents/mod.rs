@@ -98,6 +98,7 @@ pub fn member_document(member: &Member) -> Value {
         "grpc_address": member.grpc_address,
         "http_address": member.http_address,
         "zone": member.zone,
+        "protocol_max": (member.protocol_max > 0).then_some(member.protocol_max),
     })
 }
 
