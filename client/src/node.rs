@@ -1,6 +1,7 @@
 //! The connection to one node.
 
 use std::{
+    pin::Pin,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -59,21 +60,25 @@ pub(crate) struct Node {
 
 impl Node {
     /// Connects to the node at `endpoint`.
-    pub(crate) async fn connect(
+    // The future is boxed so that the HTTP/2 client is compiled once, instead of in each crate that awaits it.
+    #[inline(never)]
+    pub(crate) fn connect(
         endpoint: &str,
         options: ClientOptions,
         credentials: Credentials,
-    ) -> Result<Self, ClientError> {
-        let transport = transport(endpoint, options, &credentials)?;
-        let addresses = sequential_addresses(transport.uri()).await;
-        let longest = options.connect_timeout.saturating_mul(addresses);
-        let connector = Connector::new(longest, credentials.tls.clone());
-        let transport = transport.connect_timeout(longest);
-        let connected = transport.connect_with_connector(connector).await;
-        let channel = connected.map_err(|error| ClientError::unreachable(endpoint, &error))?;
-        let node = Self::new(endpoint, channel, credentials, options);
-        node.set_ready(true);
-        Ok(node)
+    ) -> Pin<Box<dyn Future<Output = Result<Self, ClientError>> + Send + '_>> {
+        Box::pin(async move {
+            let transport = transport(endpoint, options, &credentials)?;
+            let addresses = sequential_addresses(transport.uri()).await;
+            let longest = options.connect_timeout.saturating_mul(addresses);
+            let connector = Connector::new(longest, credentials.tls.clone());
+            let transport = transport.connect_timeout(longest);
+            let connected = transport.connect_with_connector(connector).await;
+            let channel = connected.map_err(|error| ClientError::unreachable(endpoint, &error))?;
+            let node = Self::new(endpoint, channel, credentials, options);
+            node.set_ready(true);
+            Ok(node)
+        })
     }
 
     /// Creates the node for an entry in the list of members. The connection is opened by the first call.

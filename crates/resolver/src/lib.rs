@@ -23,6 +23,7 @@ use std::{
     fs, io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::PathBuf,
+    pin::Pin,
 };
 
 use thiserror::Error;
@@ -166,22 +167,29 @@ impl HostResolver {
         Vec::new()
     }
 
-    async fn ask_dns(&self, host: &str) -> Result<Vec<SocketAddr>, LookupError> {
-        let name = dns::name(host).ok_or_else(|| LookupError::Invalid {
-            text: host.to_owned(),
-            expected: "a host name",
-        })?;
-        let text = fs::read(&self.resolv_conf).unwrap_or_default();
-        let own_domain = interfaces::own_domain();
-        let dns = Dns::new(&text, self.dns_port, own_domain.as_deref());
-        let found = dns.lookup(&name).await;
-        let host = host.to_owned();
-        let found = found.map_err(|failure| match failure {
-            Failure::Unknown => LookupError::Unknown { host },
-            Failure::ServerError(reason) | Failure::NoAnswer(reason) => {
-                LookupError::NoAnswer { host, reason }
-            }
-        })?;
-        Ok(found.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect())
+    // The future is boxed so that the DNS client is compiled once, instead of in each crate that awaits it.
+    #[inline(never)]
+    fn ask_dns<'a>(
+        &'a self,
+        host: &'a str,
+    ) -> Pin<Box<dyn Future<Output = Result<Vec<SocketAddr>, LookupError>> + Send + 'a>> {
+        Box::pin(async move {
+            let name = dns::name(host).ok_or_else(|| LookupError::Invalid {
+                text: host.to_owned(),
+                expected: "a host name",
+            })?;
+            let text = fs::read(&self.resolv_conf).unwrap_or_default();
+            let own_domain = interfaces::own_domain();
+            let dns = Dns::new(&text, self.dns_port, own_domain.as_deref());
+            let found = dns.lookup(&name).await;
+            let host = host.to_owned();
+            let found = found.map_err(|failure| match failure {
+                Failure::Unknown => LookupError::Unknown { host },
+                Failure::ServerError(reason) | Failure::NoAnswer(reason) => {
+                    LookupError::NoAnswer { host, reason }
+                }
+            })?;
+            Ok(found.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect())
+        })
     }
 }
