@@ -27,6 +27,11 @@ endif
 # builds without a profile.
 PROFILE := $(CURDIR)/bench/pgo/rustc-$(shell rustc -vV | sed -n 's/^release: //p')-$(HOST).profdata
 RELEASE_RUSTFLAGS = $(LINKED_RUSTFLAGS)$(if $(wildcard $(PROFILE)), -C profile-use=$(PROFILE) -C llvm-args=-no-pgo-warn-mismatch)
+# If the toolchain includes its linker LLD, as those of rustup do, LLD does the link-time optimisation (LTO). Unlike rustc, it
+# caches the machine code of the crates that an edit has not affected.
+LLD = $(shell rustc --print sysroot)/lib/rustlib/$(HOST)/bin/gcc-ld
+CACHED_LTO = -C linker-plugin-lto -C link-arg=-B$(LLD) -C link-arg=-fuse-ld=lld \
+	-C "link-arg=-Wl,--thinlto-cache-dir=$${CARGO_TARGET_DIR:-target}/lto,--thinlto-cache-policy=cache_size_bytes=1g,--thinlto-jobs=all"
 # rustc runs faster if its allocator uses huge pages.
 ifneq ($(filter %-linux-gnu,$(HOST)),)
 HUGE_PAGES = MALLOC_CONF=thp:always,metadata_thp:always
@@ -67,7 +72,8 @@ help: ## Show the common targets (ALL=1 shows all)
 
 build: ## Build the optimised binary ./shard-cache (DEBUG=1 adds debug information)
 	@[ -e "$(PROFILE)" ] || echo "No PGO profile $(notdir $(PROFILE)): the node will be slower. Run \`make pgo\` to record one."
-	$(HUGE_PAGES) RUSTFLAGS="$(RELEASE_RUSTFLAGS)" $(CARGO) build --release --locked --target $(HOST) --package shard-cache --bin shard-cache
+	$(HUGE_PAGES) RUSTFLAGS="$(RELEASE_RUSTFLAGS)" $(CARGO) rustc --release --locked --target $(HOST) --package shard-cache \
+		--bin shard-cache -- $(if $(wildcard $(LLD)/ld.lld),$(CACHED_LTO))
 	@$(call install,$(HOST)/release)
 	@[ ! -e "$(PROFILE)" ] || ! command -v $(PYTHON) >/dev/null || $(PYTHON) bench/pgo/fits "$(PROFILE)" shard-cache || true
 
