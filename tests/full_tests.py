@@ -15,9 +15,8 @@ from collections.abc import Callable
 sys.dont_write_bytecode = True
 sys.path.append(str(pathlib.Path(__file__).resolve().parent / "redis"))
 
-from tally import equal, run_checks  # noqa: E402
-
 import full  # noqa: E402
+from tally import equal, run_checks  # noqa: E402
 
 # Replaces the recipes of all parts. A part executes the file target/NAME, if it exists.
 RECIPES = f"""
