@@ -8,6 +8,7 @@ use shard_cache_proto::{
     cluster::{HistoryResponse, MembersResponse, NodeReport, OwnersResponse, StatusResponse},
 };
 
+pub use crate::documents::hide_keys;
 use crate::{clock::BoxFuture, key::Key, telemetry::Snapshot};
 
 /// Queries about the node and its cluster. The node implements them.

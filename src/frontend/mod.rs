@@ -26,9 +26,8 @@ pub mod status;
 pub(crate) mod summary;
 pub mod transit;
 
-pub use crate::documents::hide_keys;
 pub use admin::{AdminActions, AdminError, HintTarget, is_local};
-pub use cluster::{ClusterQueries, Condition, NodeHealth};
+pub use cluster::{ClusterQueries, Condition, NodeHealth, hide_keys};
 pub use connections::OtherProtocol;
 pub(crate) use connections::{AcceptedConnection, accept};
 pub use convert::Invalid;
