@@ -29,12 +29,13 @@ pub use shard_cache_core::{
     collections, event, intent, key, operation, patch, protocol, quorum, ring, slot_set, store,
     survey, trace, tree, update, value, version,
 };
-use shard_cache_core::{pattern, sync};
+use shard_cache_core::{pattern, scale, sync};
 pub use shard_cache_rdb as rdb;
 pub use shard_cache_replication::{
     cluster_map, context, coordinator, fetch, hints, keyspace, notifications, repair, replica,
     slot_copy, staging, transport, wal,
 };
+use shard_cache_replication::{expired_fields, popularity};
 pub use shard_cache_runtime::{
     background, clock, clock_skew, config, overload, security, telemetry, workers,
 };

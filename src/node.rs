@@ -3,6 +3,7 @@
 
 mod addresses;
 mod admin;
+mod buffers;
 mod build;
 mod clocks;
 mod data_directory;
@@ -318,11 +319,16 @@ impl Node {
     }
 
     fn watch_memory(&self, source: Box<dyn MemorySource>, allocator: Option<Allocator>) {
+        let buffers = buffers::Buffers {
+            context: self.context.clone(),
+            hints: Arc::clone(&self.status.hints),
+            transit: self.transit.clone(),
+        };
         let watch = MemoryWatch {
             source,
             purge: allocator.map(|allocator| allocator.purge),
             store: Arc::clone(&self.context.store),
-            transit: self.transit.clone(),
+            trim_buffers: Box::new(move |shortage| buffers.trim(shortage)),
             clock: Arc::clone(&self.context.clock),
             limit_bytes: self.status.memory_limit_bytes,
         };

@@ -10,7 +10,7 @@ use std::{
     net::IpAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -44,6 +44,10 @@ const OTHER_FILES_SHARE: usize = 8;
 /// It does not close them one by one, because finding the ones that have been idle longest requires a scan of all
 /// connections.
 const ROOM_SHARE: usize = 64;
+/// An estimate of the memory of a connection with its usual buffers, in bytes.
+pub(crate) const CONNECTION_BYTES: u64 = 24 << 10;
+/// Memory never limits the connections to fewer than this, which is the default of Redis.
+const AFFORDABLE_MIN: usize = 10_000;
 
 /// All open connections of the node. Clones share them.
 #[derive(Clone)]
@@ -56,6 +60,8 @@ struct Shared {
     now_millis: AtomicU64,
     registry: Mutex<Registry>,
     per_address_max: usize,
+    /// The number of connections that the memory of the node allows.
+    affordable: AtomicUsize,
     open: Gauge,
     ended: Handles<ConnectionEnd, Counter>,
 }
@@ -95,9 +101,25 @@ impl OpenConnections {
             now_millis: AtomicU64::new(0),
             registry: Mutex::default(),
             per_address_max,
+            affordable: AtomicUsize::new(usize::MAX),
             open: metrics.connections.clone(),
             ended: metrics.connections_ended.clone(),
         }))
+    }
+
+    /// Limits the connections to half of `server.cache.max_memory`.
+    #[must_use]
+    pub fn with_memory(self, memory_bytes: u64) -> Self {
+        let affordable = usize::try_from(memory_bytes / 2 / CONNECTION_BYTES).unwrap_or(usize::MAX);
+        self.0
+            .affordable
+            .store(affordable.max(AFFORDABLE_MIN), Relaxed);
+        self
+    }
+
+    /// The current limit on open connections.
+    pub(crate) fn limit(&self) -> usize {
+        connections_max().min(self.0.affordable.load(Relaxed))
     }
 
     /// Closes idle connections periodically, until the task is cancelled.
@@ -127,7 +149,7 @@ impl OpenConnections {
         let id = registry.registered;
         registry.open.insert(id, Arc::clone(&connection));
         self.0.open.inc();
-        let is_full = registry.open.len() > connections_max();
+        let is_full = registry.open.len() > self.limit();
         let per_address = registry.per_address.entry(from).or_default();
         *per_address += 1;
         let is_too_many = *per_address > self.0.per_address_max;
@@ -169,8 +191,8 @@ impl OpenConnections {
     }
 }
 
-/// The current limit on open connections. `usize::MAX` if the process has no limit on open files.
-pub(crate) fn connections_max() -> usize {
+/// The number of connections that the limit on open files allows. `usize::MAX` if the process has no such limit.
+fn connections_max() -> usize {
     let files = getrlimit(Resource::Nofile).current;
     let files = files.and_then(|files| usize::try_from(files).ok());
     files.map_or(usize::MAX, connections_for)

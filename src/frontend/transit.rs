@@ -6,9 +6,9 @@
 //! A transfer of more than [`SMALL_BYTES`] reserves its full size in advance, so that every admitted transfer can
 //! finish. If there is no room, it waits for a limited time and is then rejected. A rejected request is not executed.
 //!
-//! The memory guard ([`crate::overload::memory`]) evicts entries if the process uses too much memory. It ignores
-//! reserved bytes, because this budget limits them. While a request message waits for a reservation, the node already
-//! buffers its first bytes. The memory guard ignores up to [`WAITING_EXEMPT_MAX`] of these bytes in total.
+//! The sizes here are those of a small node. [`size_factor`] multiplies the budget and the share of requests.
+
+mod pipelines;
 
 use std::{
     sync::{
@@ -22,9 +22,11 @@ use bytes::Bytes;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+pub use self::pipelines::{Overdraft, ReplyRoom};
 use crate::{
     clock::Clock,
     overload::{Overloaded, SHED_PUSHBACK_MAX},
+    scale::size_factor,
     telemetry::{Metrics, ShedReason},
 };
 
@@ -44,8 +46,8 @@ pub const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// higher. This protects nodes with little memory, because the memory guard may evict entries to make room for waiting
 /// messages.
 const WAITING_SHARE: u64 = 8;
-/// The memory guard ignores this many bytes of waiting messages, so they cause no evictions. They count towards
-/// [`WAITING_BYTES_MAX`].
+/// Has no effect. It remains for programs that name it.
+#[doc(hidden)]
 pub const WAITING_EXEMPT_MAX: i64 = 8 * 1024 * 1024;
 /// HTTP/2 window of a stream: the bytes that a client may send before the node reads them. A message that waits for a
 /// reservation has received up to this much. A larger window allows more throughput over long distances.
@@ -73,9 +75,9 @@ pub struct Transit {
     /// The part of the budget that one connection may use. `None` if this is not the budget of a connection.
     connection: Option<ConnectionShare>,
     waiting: Arc<AtomicUsize>,
-    /// Bytes of responses that Redis clients have not read. They are not part of this budget:
-    /// `src/resp/connection/unread.rs` limits them.
-    unread_bytes: Gauge,
+    size_factor: usize,
+    /// The bytes of requests and of responses that are counted, but have taken no room.
+    overdrafts: Arc<[Gauge; 2]>,
     clock: Arc<dyn Clock>,
     waits: Counter,
     refusals: Counter,
@@ -129,13 +131,15 @@ impl Transit {
     pub fn new(clock: Arc<dyn Clock>, metrics: &Metrics, memory_bytes: u64) -> Self {
         let share = usize::try_from(memory_bytes / WAITING_SHARE).unwrap_or(usize::MAX);
         let waiting_bytes_max = share.min(WAITING_BYTES_MAX);
+        let size_factor = size_factor(memory_bytes);
         Self {
-            room: ByteSemaphore::new(TRANSIT_BYTES_MAX, &metrics.transit_bytes),
-            messages: Arc::new(Semaphore::new(MESSAGE_BYTES_MAX / PART_BYTES)),
+            room: ByteSemaphore::new(size_factor * TRANSIT_BYTES_MAX, &metrics.transit_bytes),
+            messages: Arc::new(Semaphore::new(size_factor * MESSAGE_BYTES_MAX / PART_BYTES)),
             queue: ByteSemaphore::new(waiting_bytes_max, &metrics.transit_waiting_bytes),
             connection: None,
             waiting: Arc::default(),
-            unread_bytes: metrics.unread_bytes.clone(),
+            size_factor,
+            overdrafts: Arc::default(),
             clock,
             waits: metrics.transit_waits.clone(),
             refusals: metrics.requests_shed.get(ShedReason::Transit).clone(),
@@ -217,13 +221,39 @@ impl Transit {
         Some(Reservation(Some(grant)))
     }
 
-    /// Bytes that the memory guard ignores: reserved ones, responses that Redis clients have not read, and up to
-    /// `WAITING_EXEMPT_MAX` bytes of waiting messages.
+    /// The same budget, without the limit of a connection. A response uses it if its own request may hold that share.
+    #[must_use]
+    pub fn for_node(&self) -> Self {
+        Self {
+            connection: None,
+            ..self.clone()
+        }
+    }
+
+    const fn bytes_max(&self) -> usize {
+        self.size_factor * TRANSIT_BYTES_MAX
+    }
+
+    /// The memory of large requests, including those that wait for room.
+    #[must_use]
+    pub fn request_bytes(&self) -> u64 {
+        let reserved =
+            self.size_factor * MESSAGE_BYTES_MAX - self.messages.available_permits() * PART_BYTES;
+        (reserved as u64)
+            .saturating_add_signed(self.queue.reserved_bytes.get() + self.overdrafts[0].get())
+    }
+
+    /// The memory of large requests and responses.
     #[must_use]
     pub fn in_transit_bytes(&self) -> u64 {
-        let waiting = self.queue.reserved_bytes.get().min(WAITING_EXEMPT_MAX);
-        let bytes = self.room.reserved_bytes.get() + self.unread_bytes.get() + waiting;
-        u64::try_from(bytes).unwrap_or_default()
+        let gauges = [&self.room.reserved_bytes, &self.queue.reserved_bytes]
+            .into_iter()
+            .chain(&*self.overdrafts);
+        gauges
+            .map(Gauge::get)
+            .sum::<i64>()
+            .try_into()
+            .unwrap_or_default()
     }
 
     /// Whether any transfer waits for room that all connections share. If so, stalled transfers should release their
@@ -232,7 +262,7 @@ impl Transit {
     /// Transfers that wait because their connection has reached `CONNECTION_BYTES_MAX` do not count.
     #[must_use]
     pub fn has_waiters(&self) -> bool {
-        self.waiting.load(Ordering::Relaxed) > 0
+        self.waiting.load(Ordering::Relaxed) > 0 || self.is_overdrawn()
     }
 
     /// Whether other requests of this connection wait because it has reached `CONNECTION_BYTES_MAX`.
@@ -248,7 +278,7 @@ impl Transit {
     pub fn reject(&self) -> Overloaded {
         self.refusals.inc();
         Overloaded::Transit {
-            bytes_max: TRANSIT_BYTES_MAX,
+            bytes_max: self.bytes_max(),
             pushback: SHED_PUSHBACK_MAX,
         }
     }
@@ -439,7 +469,7 @@ mod tests {
 
     fn account(patient: bool) -> (Transit, Metrics) {
         let metrics = Metrics::new();
-        let transit = Transit::new(Arc::new(FrozenClock(patient)), &metrics, u64::MAX);
+        let transit = Transit::new(Arc::new(FrozenClock(patient)), &metrics, 1 << 30);
         (transit, metrics)
     }
 

@@ -49,8 +49,10 @@ where
     let Received {
         mut message,
         encoded,
-        room: _room,
+        room: request_room,
     } = received;
+    let for_node = (!request_room.is_empty()).then(|| caller.transit.for_node());
+    let transit = for_node.as_ref().unwrap_or(&caller.transit);
     let mut kept: Option<(usize, Reservation)> = None;
     loop {
         let answer = answer(message).await?;
@@ -59,11 +61,11 @@ where
         // is released before a larger one is requested.
         let enough = kept.take().filter(|(reserved, _)| *reserved >= bytes);
         let room = enough.map(|(_, room)| room);
-        if let Some(room) = room.or_else(|| caller.transit.try_reserve(bytes)) {
+        if let Some(room) = room.or_else(|| transit.try_reserve(bytes)) {
             return Ok((answer, room));
         }
         drop(answer);
-        let room = caller.transit.reserve(bytes).await;
+        let room = transit.reserve(bytes).await;
         kept = Some((bytes, room.map_err(ApiError::from)?));
         message = decode(encoded.clone())?;
     }

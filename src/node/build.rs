@@ -40,12 +40,12 @@ use crate::{
     config::{self, Config},
     context::NodeContext,
     coordinator::{Coordinator, InFlightRequests, Policy, UpdateLimits},
-    fetch,
+    expired_fields, fetch,
     frontend::{OpenConnections, Transit},
     hints::{HintLimits, PendingHints, delivery::HintDelivery},
     notifications::{self, Notifications},
     overload::Admission,
-    protocol,
+    popularity, protocol,
     repair::{Agreements, Copier, Marks, Repair},
     replica::Replica,
     resp,
@@ -322,7 +322,8 @@ impl Node {
                 Arc::clone(&context.clock),
                 &context.metrics,
                 limits.max_connections_per_address.unwrap_or(usize::MAX),
-            ),
+            )
+            .with_memory(memory_limit_bytes),
             context,
             status: Arc::new(status),
             in_flight,
@@ -383,6 +384,10 @@ impl Node {
         spawn("fetches", Box::pin(fetch::run(context())));
         spawn("staged values", Box::pin(fetch::tend_staging(context())));
         spawn("expiry", Box::pin(expire(context())));
+        let fields = expired_fields::run(context(), Arc::clone(&status.coordinator));
+        spawn("expired fields", Box::pin(fields));
+        let popular = popularity::run(context(), Arc::clone(&status.coordinator));
+        spawn("popular values", Box::pin(popular));
         let NodeContext {
             clocks, node_clock, ..
         } = context();

@@ -2,16 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
+use super::buffers::Shortage;
 use crate::{
-    clock::{Clock, until_tick},
-    frontend::Transit,
+    clock::{Clock, Monotonic, until_tick},
     overload::{
-        memory::{INTERVAL, MemoryGuard},
+        memory::{INTERVAL, MemoryGuard, Reading, headroom_bytes},
         purge::PurgePolicy,
         scratch::{self, ScratchMeter},
         system::MemorySource,
     },
     store::{Eviction, Store},
+    tree::free_garbage,
     workers,
 };
 
@@ -21,6 +22,8 @@ const STEP_VALUES: usize = 2048;
 /// steps take about as long as the normal interval between two readings.
 const STEPS_MAX: usize = 8;
 const STEP_PAUSE: Duration = Duration::from_millis(1);
+/// Time between two counts of the buffers.
+const TRIM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Task that watches resident memory as long as the node runs.
 pub(super) struct MemoryWatch {
@@ -28,7 +31,8 @@ pub(super) struct MemoryWatch {
     /// Makes the allocator return unused pages, if it supports that.
     pub(super) purge: Option<fn()>,
     pub(super) store: Arc<Store>,
-    pub(super) transit: Transit,
+    /// [`Buffers::trim`](super::buffers::Buffers::trim).
+    pub(super) trim_buffers: Box<dyn Fn(Shortage) -> u64 + Send>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) limit_bytes: u64,
 }
@@ -39,44 +43,88 @@ impl MemoryWatch {
         let mut guard = MemoryGuard::new(self.limit_bytes);
         let mut purge_policy = PurgePolicy::default();
         let mut scratch_meter = ScratchMeter::default();
-        let mut pause = INTERVAL;
+        let (mut pause, mut buffers, mut trim_due) = (INTERVAL, 0, Monotonic::ZERO);
+        let mut has_fallen = false;
         loop {
             self.clock.sleep(pause).await;
-            let mut interval = INTERVAL;
+            let (now, mut interval) = (self.clock.monotonic(), INTERVAL);
+            if now >= trim_due {
+                (buffers, trim_due) = (
+                    (self.trim_buffers)(Shortage::No),
+                    now + TRIM_INTERVAL - INTERVAL / 2,
+                );
+            }
             if let Some(resident) = self.source.resident_bytes() {
                 let used = self.store.stats().memory_bytes as u64;
-                // Requests and responses in transit have their own memory limit. Their size is subtracted from resident
-                // memory, so that they cause no evictions.
-                let in_transit = self.transit.in_transit_bytes();
-                let lasting = resident.saturating_sub(in_transit);
-                let temporary = scratch_meter.step(lasting, used, scratch::take_peak());
-                self.adjust_limit(&mut guard, lasting - temporary, used);
-                if purge_policy.should_purge(resident, used, self.clock.monotonic())
-                    || scratch_meter.should_purge()
-                {
+                let temporary = scratch_meter.step(resident, used, scratch::take_peak());
+                let mut reading = self.reading(resident - temporary, buffers);
+                // Entries go last: after the allocator's free pages, and after the buffers that can be dropped.
+                for shortage in [Shortage::No, Shortage::Yes] {
+                    if guard.would_fall(reading)
+                        && (shortage == Shortage::No || reading.resident > guard.ceiling())
+                    {
+                        buffers = (self.trim_buffers)(shortage);
+                        self.purge().await;
+                        let resident = self.source.resident_bytes().unwrap_or(resident);
+                        reading = self.reading(resident.saturating_sub(temporary), buffers);
+                    }
+                }
+                has_fallen |= guard.would_fall(reading);
+                self.adjust_limit(&mut guard, reading);
+                if purge_policy.should_purge(resident, used, now) || scratch_meter.should_purge() {
                     self.purge().await;
                 }
                 interval = guard.interval(resident);
             }
-            pause = if self.shrink().await {
+            pause = STEP_PAUSE;
+            if self.shrink().await {
                 if self.store.eviction() != Eviction::All {
                     guard.keep(self.store.stats().memory_bytes as u64);
                 }
-                until_tick(self.clock.wall_millis(), interval)
-            } else {
-                STEP_PAUSE
-            };
+                // The next reading must show the effect of the evictions before further growth hides it.
+                match std::mem::take(&mut has_fallen) {
+                    true => self.purge().await,
+                    false => pause = until_tick(self.clock.wall_millis(), interval),
+                }
+            }
         }
     }
 
-    fn adjust_limit(&self, guard: &mut MemoryGuard, resident: u64, used: u64) {
-        let before = guard.is_lowered();
-        let allowed = guard.step(resident, used);
+    fn reading(&self, resident: u64, buffers: u64) -> Reading {
+        // Without evictions, a lower allowance only rejects writes. Buffers never cause that, so they need no headroom.
+        let (resident, buffers) = match self.store.eviction() {
+            Eviction::None => (
+                resident.saturating_sub(buffers),
+                headroom_bytes(self.limit_bytes),
+            ),
+            Eviction::All | Eviction::Expiring => (resident, buffers),
+        };
+        let (used, now) = (
+            self.store.stats().memory_bytes as u64,
+            self.clock.monotonic(),
+        );
+        Reading {
+            resident,
+            used,
+            buffers,
+            now,
+        }
+    }
+
+    fn adjust_limit(&self, guard: &mut MemoryGuard, reading: Reading) {
+        let (
+            before,
+            Reading {
+                resident, buffers, ..
+            },
+        ) = (guard.is_lowered(), reading);
+        let allowed = guard.step(reading);
         self.store
             .allow_bytes(usize::try_from(allowed).unwrap_or(usize::MAX));
         match (before, guard.is_lowered()) {
             (false, true) => tracing::info!(
                 resident,
+                buffers,
                 allowed,
                 "resident memory is too high: lowering the memory limit for entries"
             ),
@@ -88,8 +136,15 @@ impl MemoryWatch {
     /// Makes the allocator return unused pages. The task takes no readings of resident memory until this is done,
     /// because resident memory is still shrinking.
     async fn purge(&mut self) {
+        // Evicted and dropped trees are freed first.
+        let free = |purge: fn()| {
+            move || {
+                while free_garbage() > 0 {}
+                purge();
+            }
+        };
         if let Some(purge) = self.purge
-            && let Err(error) = workers::run_blocking(purge).await
+            && let Err(error) = workers::run_blocking(free(purge)).await
         {
             tracing::warn!(%error, "the allocator did not return memory");
         }
@@ -120,10 +175,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        clock::{BoxFuture, Monotonic},
+        clock::BoxFuture,
         key::Key,
         store::{Body, Form, Limits, Record, Value},
-        telemetry::Metrics,
         version::{Stamp, Version},
     };
 
@@ -217,7 +271,7 @@ mod tests {
             source: Box::new(source),
             purge: None,
             store: Arc::clone(store),
-            transit: Transit::new(Arc::clone(&clock), &Metrics::new(), u64::MAX),
+            trim_buffers: Box::new(|_| 0),
             clock,
             limit_bytes: LIMIT as u64,
         }
@@ -234,7 +288,7 @@ mod tests {
     #[test]
     fn the_limit_follows_resident_memory_down_and_up() {
         let store = full_store();
-        watch(&store, DoubledMemory(Some(Arc::clone(&store))), 30);
+        watch(&store, DoubledMemory(Some(Arc::clone(&store))), 150);
         let used = store.stats().memory_bytes;
         // Resident memory may exceed `max_memory` by 2.5 % plus 40 MiB.
         assert!(2 * used <= LIMIT + LIMIT / 40 + (40 << 20), "{used}");

@@ -70,12 +70,15 @@ pub struct Port {
     seed: AtomicU64,
     /// The memory budget for buffering the commands and replies of clients that do not read their replies.
     unread: Arc<UnreadBudget>,
+    /// Multiplies the limits that follow the size of the node.
+    size_factor: usize,
 }
 
 impl Port {
     #[must_use]
     pub fn new(guard: Arc<RequestGuard>, number: u16) -> Arc<Self> {
         let memory_bytes = guard.queries.snapshot().memory_limit_bytes;
+        let size_factor = crate::scale::size_factor(memory_bytes);
         // Nodes that start at the same time must not draw the same random numbers.
         let seed = xxh3_64_with_seed(guard.node.as_bytes(), guard.clock.system_millis() << 20);
         let script_timeout = guard.limits.script_timeout.as_millis();
@@ -84,7 +87,11 @@ impl Port {
             unread: UnreadBudget::new(memory_bytes, guard.metrics.unread_bytes.clone()),
             clients: Clients::new(seed),
             monitoring: monitoring::Monitoring::new(&guard),
-            scripts: Arc::new(Scripts::new(guard.metrics.cached_scripts.clone())),
+            scripts: Arc::new(Scripts::new(
+                guard.metrics.cached_scripts.clone(),
+                size_factor,
+            )),
+            size_factor,
             guard,
             number,
             discovery: discovery::Discovery::default(),

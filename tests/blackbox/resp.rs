@@ -3,6 +3,8 @@
 mod blocking;
 mod discovery;
 mod events;
+mod full_caches;
+mod large_replies;
 mod large_values;
 mod monitoring;
 mod pipelines;

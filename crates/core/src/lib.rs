@@ -21,6 +21,7 @@ pub mod planted;
 pub mod protocol;
 pub mod quorum;
 pub mod ring;
+pub mod scale;
 pub mod slot_set;
 pub mod store;
 pub mod subscription;

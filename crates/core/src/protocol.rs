@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 15;
+pub const NEWEST: u8 = 16;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +48,8 @@ pub enum Feature {
     Streams = 14,
     /// One operation reads several keys. Older members get an operation for each key.
     Reads = 15,
+    /// Owners report access counts and remove expired fields, and a fetch splits large elements.
+    FullCaches = 16,
 }
 
 impl Feature {

@@ -4,7 +4,7 @@
 use crate::{
     key::{Database, Slot},
     ring::{SlotConfiguration, slot::Vote},
-    store::{KeyPage, KeysWanted},
+    store::{AccessCount, KeyPage, KeysWanted, Lacking},
     version::{Stamp, Version},
 };
 
@@ -18,7 +18,7 @@ pub struct Survey {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SurveyKind {
-    /// Requests nothing but the node's hybrid clock. A flush begins with this survey, to choose a version above all
+    /// Requests the node's hybrid clock and its flushes. A flush begins with this survey, to choose a version above all
     /// acknowledged writes. The results of the other kinds contain the clock as well.
     Clock,
     Keys(KeysWanted),
@@ -29,6 +29,8 @@ pub enum SurveyKind {
     /// Raises the node's seal to this version, and asks it to raise the slots' cutoffs as well. Requests the present
     /// cutoffs, and the digests of the slots' values.
     Seal(Version),
+    /// Reports the access counts of popular values. This survey lists no slots, because its result counts in no quorum.
+    Popular(Vec<AccessCount>),
 }
 
 /// The result of a survey. Fields that were not requested have their default.
@@ -48,4 +50,8 @@ pub struct SurveyResult {
     /// After a flush, the highest ballot that the node has promised for any key. If it is above the flush's version, an
     /// atomic update could restore flushed data, so the coordinator repeats the flush with a higher version.
     pub promised: Option<Version>,
+    /// With the clock, the databases that were flushed, and up to which version.
+    pub flushed: Vec<(Database, Version)>,
+    /// After a report, the indexes of the popular values that the node should have and lacks.
+    pub lacking: Vec<(u32, Lacking)>,
 }

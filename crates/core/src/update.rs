@@ -73,6 +73,11 @@ pub trait Function: fmt::Debug + Send + Sync {
     fn listed_bytes(&self, _tree: &Tree) -> usize {
         0
     }
+
+    /// Whether a read may fetch a large value for the function. If it may not, its result has neither value nor reply.
+    fn may_fetch(&self) -> bool {
+        true
+    }
 }
 
 impl PartialEq for dyn Function {

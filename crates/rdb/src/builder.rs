@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use super::{Contents, Error, Settings, Skipped, input::Input};
-use crate::collections::{Collection, ELEMENT_BYTES_MAX};
+use crate::collections::Collection;
 
 /// What an element counts besides its bytes.
 const ELEMENT_OVERHEAD_BYTES: usize = 8;
@@ -12,6 +12,7 @@ pub(super) struct Builder<T> {
     collection: Result<T, Skipped>,
     bytes: usize,
     bytes_max: usize,
+    element_bytes_max: usize,
 }
 
 impl<T: Collection> Builder<T> {
@@ -20,6 +21,7 @@ impl<T: Collection> Builder<T> {
             collection: Ok(T::default()),
             bytes: 0,
             bytes_max: settings.bytes_max,
+            element_bytes_max: settings.element_bytes_max,
         }
     }
 
@@ -54,8 +56,11 @@ impl<T: Collection> Builder<T> {
                     bytes_max: self.bytes_max,
                 })
             }
-            Ok(_) if size > ELEMENT_BYTES_MAX => {
-                self.collection = Err(Skipped::LargeElement { size })
+            Ok(_) if size > self.element_bytes_max => {
+                self.collection = Err(Skipped::LargeElement {
+                    size,
+                    max: self.element_bytes_max,
+                })
             }
             Ok(collection) => drop(add(collection)),
             Err(_) => {}

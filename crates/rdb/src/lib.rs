@@ -2,7 +2,7 @@
 //!
 //! - `input`, `output`: lengths and strings. `compact`: the encodings of small collections. `checksum`: CRC-64.
 //! - `read`, `write`: values. `streams`: streams in both directions. `builder`: a value while it is read.
-//! - `file`: snapshots.
+//! - `file`: snapshots. `pieces`: output in pieces.
 //!
 //! Readers allocate memory only for bytes that they have received, and stop storing a value at [`Settings::bytes_max`].
 
@@ -17,6 +17,7 @@ mod compact;
 pub mod file;
 mod input;
 mod output;
+mod pieces;
 mod read;
 mod streams;
 #[cfg(test)]
@@ -29,6 +30,10 @@ use shard_cache_core::{collections, store};
 use thiserror::Error;
 
 use self::{checksum::crc64, input::Input};
+pub use self::{
+    pieces::{Pieces, after_sum},
+    write::Dump,
+};
 use crate::store::Value;
 
 /// The types of values, by their numbers in the format.
@@ -76,6 +81,8 @@ pub struct Settings {
     pub system_offset: i64,
     /// A larger value is skipped.
     pub bytes_max: usize,
+    /// A value with a larger element is skipped.
+    pub element_bytes_max: usize,
 }
 
 impl Settings {
@@ -84,6 +91,7 @@ impl Settings {
         now_millis: 0,
         system_offset: 0,
         bytes_max: 512 << 20,
+        element_bytes_max: collections::LARGE_ELEMENT_BYTES_MAX,
     };
 }
 
@@ -100,8 +108,8 @@ pub enum Contents {
 pub enum Skipped {
     #[error("a value of more than {bytes_max} bytes")]
     Large { bytes_max: usize },
-    #[error("a value with an element of {size} bytes: the limit is 8 MiB")]
-    LargeElement { size: usize },
+    #[error("a value with an element of {size} bytes: the limit is {} MiB", max >> 20)]
+    LargeElement { size: usize, max: usize },
     #[error("a value of the module type {0}")]
     Module(String),
     #[error("{0}")]
@@ -133,12 +141,12 @@ impl From<io::Error> for Error {
     }
 }
 
-/// The payload of a value. It names the lowest version of the format that has its type, so that older servers accept it.
+/// The payload of a value, in one piece.
 pub fn dump(value: &Value, settings: Settings) -> Vec<u8> {
     let mut payload = Vec::with_capacity(value.size() + 32);
-    write::value(value, settings, &mut payload);
-    payload.extend(write::version_of(payload[0]).to_le_bytes());
-    payload.extend(crc64(0, &payload).to_le_bytes());
+    Dump::new(value, settings)
+        .pieces()
+        .for_each(|it| payload.extend_from_slice(&it));
     payload
 }
 

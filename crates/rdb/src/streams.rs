@@ -5,14 +5,16 @@
 //! entry:  flags | two differences from the id of the block | values, or else a count, names and values | number of elements
 //! ```
 
-use std::{borrow::Cow, collections::BTreeMap, io::Read};
+use std::{borrow::Cow, collections::BTreeMap, io::Read, ops::RangeInclusive};
 
 use super::{
     Contents, Error, Settings,
     builder::Builder,
     compact::{Element, Elements, Encoding, listpack},
     input::Input,
-    output, types,
+    output,
+    pieces::{Pieces, after_sum, of_items},
+    types,
 };
 use crate::collections::{
     Collection as _, Stream,
@@ -216,18 +218,37 @@ fn skip_producers(input: &mut Input<impl Read>) -> Result<(), Error> {
     input.skip_lengths(2)
 }
 
-/// Appends the type and the value.
-pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
+/// The type and the value.
+pub(super) fn write(stream: &Stream) -> Pieces<'_> {
     let has_consumers = stream
         .groups()
         .any(|(name, _)| stream.consumers(&name).len() > 0);
-    out.push(if has_consumers {
+    let number = if has_consumers {
         types::STREAM_WITH_ACTIVITY
     } else {
         types::STREAM_WITH_COUNTERS
+    };
+    let entries = after_sum(blocks(stream).map(|_| 1), move |count| {
+        let mut first = vec![number];
+        output::length(count, &mut first);
+        of_items(first, blocks(stream), |block, out| write_block(&block, out))
     });
-    let (mut blocks, mut count, mut entries) = (Vec::new(), 0_usize, stream.iter().peekable());
-    while entries.peek().is_some() {
+    let (counters, mut out) = (stream.counters(), Vec::new());
+    output::length(stream.len(), &mut out);
+    for id in [counters.last_id, stream.first_id(), counters.max_deleted_id] {
+        write_id(id, &mut out);
+    }
+    output::length(counters.entries_added, &mut out);
+    output::length(stream.groups().len(), &mut out);
+    let groups = stream
+        .groups()
+        .flat_map(|(name, group)| write_group(stream, name.to_vec(), group));
+    Box::new(entries.chain([out]).chain(groups))
+}
+
+fn blocks(stream: &Stream) -> impl Iterator<Item = Vec<StreamEntry<'_>>> {
+    let mut entries = stream.iter().peekable();
+    std::iter::from_fn(move || {
         let (mut block, mut bytes) = (Vec::new(), 0);
         while let Some(entry) =
             entries.next_if(|_| block.len() < BLOCK_ENTRIES && bytes < BLOCK_BYTES)
@@ -235,21 +256,8 @@ pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
             bytes += entry.size();
             block.push(entry);
         }
-        write_block(&block, &mut blocks);
-        count += 1;
-    }
-    output::length(count, out);
-    out.append(&mut blocks);
-    let counters = stream.counters();
-    output::length(stream.len(), out);
-    [counters.last_id, stream.first_id(), counters.max_deleted_id]
-        .iter()
-        .for_each(|id| write_id(*id, out));
-    output::length(counters.entries_added, out);
-    output::length(stream.groups().len(), out);
-    stream
-        .groups()
-        .for_each(|(name, group)| write_group(stream, (&name, group), out));
+        Some(block).filter(|it| !it.is_empty())
+    })
 }
 
 fn write_id(id: StreamId, out: &mut Vec<u8>) {
@@ -293,29 +301,36 @@ fn write_block(entries: &[StreamEntry<'_>], out: &mut Vec<u8>) {
     output::string(&listpack(elements.into_iter()), out);
 }
 
-fn write_group(stream: &Stream, (name, group): (&[u8], Group), out: &mut Vec<u8>) {
-    let ids =
-        |consumer: Option<&[u8]>| stream.pending_ids(name, consumer, StreamId::MIN..=StreamId::MAX);
-    output::string(name, out);
-    write_id(group.last_delivered_id, out);
-    output::length(group.entries_read.unwrap_or(u64::MAX), out);
-    output::length(ids(None).len(), out);
-    for id in ids(None) {
+fn write_group(stream: &Stream, name: Vec<u8>, group: Group) -> Pieces<'_> {
+    const ALL: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
+    let (mut first, ids, group_name) = (
+        Vec::new(),
+        stream.pending_ids(&name, None, ALL),
+        name.clone(),
+    );
+    output::string(&name, &mut first);
+    write_id(group.last_delivered_id, &mut first);
+    output::length(group.entries_read.unwrap_or(u64::MAX), &mut first);
+    output::length(ids.len(), &mut first);
+    let pending = of_items(first, ids, move |id, out| {
         let (at, deliveries) = stream
-            .pending(name, id)
+            .pending(&group_name, id)
             .map_or((0, 0), |it| (it.delivered_at, it.deliveries));
         out.extend(id.to_bytes().into_iter().chain(at.to_le_bytes()));
         output::length(deliveries, out);
-    }
-    output::length(stream.consumers(name).len(), out);
-    for (consumer, Consumer { seen_at, active_at }) in stream.consumers(name) {
-        output::string(&consumer, out);
-        out.extend(
+    });
+    let (mut count, consumers) = (Vec::new(), stream.consumers(&name));
+    output::length(consumers.len(), &mut count);
+    let consumers = consumers.flat_map(move |(consumer, Consumer { seen_at, active_at })| {
+        let (mut first, ids) = (Vec::new(), stream.pending_ids(&name, Some(&consumer), ALL));
+        output::string(&consumer, &mut first);
+        first.extend(
             [seen_at, active_at.unwrap_or(u64::MAX)]
                 .into_iter()
                 .flat_map(u64::to_le_bytes),
         );
-        output::length(ids(Some(&consumer)).len(), out);
-        out.extend(ids(Some(&consumer)).flat_map(StreamId::to_bytes));
-    }
+        output::length(ids.len(), &mut first);
+        of_items(first, ids, |id, out| out.extend(id.to_bytes()))
+    });
+    Box::new(pending.chain([count]).chain(consumers))
 }

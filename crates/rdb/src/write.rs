@@ -1,8 +1,16 @@
 //! Writes values, in the simplest encodings. Redis converts them when it loads them.
 
-use super::{Settings, output, streams, types};
+use bytes::Bytes;
+
+use super::{
+    Settings, TRAILER_BYTES,
+    checksum::crc64,
+    output,
+    pieces::{PIECE_BYTES, Pieces, of_items},
+    streams, types,
+};
 use crate::{
-    collections::{Collection, Hash, Kind, List, Set, SortedSet, Stream, flatten, kind_of},
+    collections::{Collection, Hash, Kind, List, Set, SortedSet, Stream, kind_of},
     store::{Form, Value},
 };
 
@@ -19,65 +27,116 @@ pub(super) const fn version_of(number: u8) -> u16 {
     }
 }
 
-/// Appends the type and the value. A malformed collection, which only a gRPC or HTTP client can write, counts as a string.
-pub(super) fn value(value: &Value, settings: Settings, out: &mut Vec<u8>) {
-    let written = kind_of(value).and_then(|kind| match kind {
-        Kind::List => List::read(value)
-            .ok()
-            .map(|it| members(types::LIST, it.iter(), out)),
-        Kind::Set => Set::read(value)
-            .ok()
-            .map(|it| members(types::SET, it.iter(), out)),
-        Kind::SortedSet => SortedSet::read(value).ok().map(|it| sorted_set(&it, out)),
-        Kind::Hash => Hash::read(value)
-            .ok()
-            .map(|it| hash(&it.at(settings.now_millis), settings, out)),
-        Kind::Stream => Stream::read(value).ok().map(|it| streams::write(&it, out)),
-    });
-    if written.is_none() {
-        let bytes = flatten(value.clone());
-        out.push(types::STRING);
-        match value.form() == Form::of(&bytes) {
-            true => output::length(bytes.len(), out),
-            false => output::long_length(bytes.len() as u64, out),
+/// A value whose payload is written in pieces.
+pub struct Dump {
+    value: Typed,
+    system_offset: i64,
+}
+
+enum Typed {
+    String(Value),
+    List(List),
+    Set(Set),
+    SortedSet(SortedSet),
+    Hash(Hash),
+    Stream(Stream),
+}
+
+impl Dump {
+    /// A malformed collection, which only a gRPC or HTTP client can write, counts as a string.
+    pub fn new(value: &Value, settings: Settings) -> Self {
+        let collection = kind_of(value).map(|kind| match kind {
+            Kind::List => List::read(value).map(Typed::List),
+            Kind::Set => Set::read(value).map(Typed::Set),
+            Kind::SortedSet => SortedSet::read(value).map(Typed::SortedSet),
+            Kind::Hash => Hash::read(value).map(|it| Typed::Hash(it.at(settings.now_millis))),
+            Kind::Stream => Stream::read(value).map(Typed::Stream),
+        });
+        Self {
+            value: (collection.and_then(Result::ok))
+                .unwrap_or_else(|| Typed::String(value.clone())),
+            system_offset: settings.system_offset,
         }
-        out.extend_from_slice(&bytes);
+    }
+
+    /// The payload. It names the lowest version of the format that has its type, so that older servers accept it.
+    pub fn pieces(&self) -> Pieces<'_> {
+        let (mut number, mut checksum) = (None, 0);
+        let pieces = self.body().map(Some).chain([None]).map(move |piece| {
+            let Some(piece) = piece else {
+                let version = version_of(number.unwrap_or_default()).to_le_bytes();
+                return [&version[..], &crc64(checksum, &version).to_le_bytes()].concat();
+            };
+            (number, checksum) = (number.or(piece.first().copied()), crc64(checksum, &piece));
+            piece
+        });
+        Box::new(pieces)
+    }
+
+    /// The sizes of the [pieces](Self::pieces).
+    pub fn sizes(&self) -> impl Iterator<Item = usize> + Send {
+        self.body().map(|it| it.len()).chain([TRAILER_BYTES])
+    }
+
+    /// The type and the value.
+    fn body(&self) -> Pieces<'_> {
+        let member = |it: Bytes, out: &mut Vec<u8>| output::string(&it, out);
+        match &self.value {
+            Typed::String(value) => string(value),
+            Typed::List(list) => of_items(header(types::LIST, list.len()), list.iter(), member),
+            Typed::Set(set) => of_items(header(types::SET, set.len()), set.iter(), member),
+            Typed::SortedSet(set) => of_items(
+                header(types::SORTED_SET, set.len()),
+                set.iter(),
+                |(member, score), out| {
+                    output::string(&member, out);
+                    out.extend(score.to_le_bytes());
+                },
+            ),
+            Typed::Hash(it) => hash(it, self.system_offset),
+            Typed::Stream(stream) => streams::write(stream),
+        }
     }
 }
 
-fn members(number: u8, members: impl ExactSizeIterator<Item = bytes::Bytes>, out: &mut Vec<u8>) {
-    out.push(number);
-    output::length(members.len(), out);
-    members.for_each(|member| output::string(&member, out));
+fn header(number: u8, length: usize) -> Vec<u8> {
+    let mut out = vec![number];
+    output::length(length, &mut out);
+    out
 }
 
-fn sorted_set(set: &SortedSet, out: &mut Vec<u8>) {
-    out.push(types::SORTED_SET);
-    output::length(set.len(), out);
-    for (member, score) in set.iter() {
-        output::string(&member, out);
-        out.extend(score.to_le_bytes());
-    }
-}
-
-fn hash(hash: &Hash, settings: Settings, out: &mut Vec<u8>) {
-    let expiry_of = |name: &[u8]| {
-        hash.expiry_of(name)
-            .map(|at| at.saturating_add_signed(settings.system_offset))
+/// A long form of the length marks a string that is bytes, although it may be valid UTF-8.
+fn string(value: &Value) -> Pieces<'_> {
+    let size = value.size();
+    let may_be_text = || match value.flat() {
+        Some(bytes) => Form::of(bytes) == Form::Text,
+        None => true,
     };
-    let earliest = hash.iter().filter_map(|(name, _)| expiry_of(&name)).min();
-    out.push(earliest.map_or(types::HASH, |_| types::EXPIRING_HASH));
-    out.extend(earliest.into_iter().flat_map(u64::to_le_bytes));
-    let fields = hash.iter();
-    output::length(fields.len(), out);
-    for (name, value) in fields {
+    let mut first = vec![types::STRING];
+    match value.form() == Form::Bytes && may_be_text() {
+        true => output::long_length(size as u64, &mut first),
+        false => output::length(size, &mut first),
+    }
+    of_items(first, (0..size).step_by(PIECE_BYTES), |start, out| {
+        out.extend_from_slice(&value.slice(start..start + PIECE_BYTES))
+    })
+}
+
+fn hash(hash: &Hash, system_offset: i64) -> Pieces<'_> {
+    let earliest = hash.next_expiry();
+    let mut first = vec![earliest.map_or(types::HASH, |_| types::EXPIRING_HASH)];
+    first.extend(
+        earliest
+            .iter()
+            .flat_map(|at| at.saturating_add_signed(system_offset).to_le_bytes()),
+    );
+    output::length(hash.len(), &mut first);
+    of_items(first, hash.fields(), move |(name, value), out| {
         if let Some(earliest) = earliest {
-            output::length(
-                expiry_of(&name).map_or(0, |at| (at - earliest).saturating_add(1)),
-                out,
-            );
+            let after = hash.expiry_of(&name).map(|at| at.saturating_sub(earliest));
+            output::length(after.map_or(0, |it| it.saturating_add(1)), out);
         }
         output::string(&name, out);
         output::string(&value, out);
-    }
+    })
 }

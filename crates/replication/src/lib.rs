@@ -19,10 +19,12 @@
 pub mod cluster_map;
 pub mod context;
 pub mod coordinator;
+pub mod expired_fields;
 pub mod fetch;
 pub mod hints;
 pub mod keyspace;
 pub mod notifications;
+pub mod popularity;
 pub mod repair;
 pub mod replica;
 pub mod slot_copy;
@@ -34,7 +36,7 @@ pub mod wal;
 #[cfg(feature = "planted-bugs")]
 use shard_cache_core::planted;
 use shard_cache_core::{
-    collections, event, intent, key, operation, patch, protocol, quorum, ring, slot_set, store,
-    subscription, survey, sync, trace, tree, update, value, version,
+    collections, event, intent, key, operation, patch, protocol, quorum, ring, scale, slot_set,
+    store, subscription, survey, sync, trace, tree, update, value, version,
 };
 use shard_cache_runtime::{background, clock, clock_skew, config, security, telemetry, workers};

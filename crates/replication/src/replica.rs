@@ -25,8 +25,8 @@ use crate::{
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     staging::{Purpose, Staging, StagingLimits, Wanted},
     store::{
-        Applied, Eviction, Fingerprint, Holder, Inventory, Lookup, NotPromised, Record, Remnants,
-        ScanPage, SlotSet, Store, ValuesDigest,
+        AccessCount, Applied, Eviction, Fingerprint, Holder, Inventory, Lookup, NotPromised,
+        Record, Remnants, ScanPage, SlotSet, Store, ValuesDigest,
     },
     telemetry::traces::{KeyValue, Tracer},
     trace::TraceParent,
@@ -226,9 +226,11 @@ impl Replica {
                 };
                 let now_millis = self.clock.now(wall_millis).millis();
                 let mut reply = match (ballot, lease, function) {
-                    (None, None, None) if *is_peek => {
-                        read_reply(self.store.peek(key, now_millis), *projection, vote)
-                    }
+                    (None, None, None) if *is_peek => read_reply(
+                        self.store.read_without_access(key, now_millis),
+                        *projection,
+                        vote,
+                    ),
                     (None, None, None) if *projection == Projection::Version => {
                         read_reply(self.store.read_version(key, now_millis), *projection, vote)
                     }
@@ -236,7 +238,11 @@ impl Replica {
                         read_reply(self.store.read(key, now_millis), *projection, vote)
                     }
                     (None, None, Some(function)) => {
-                        self.evaluate(key, function, *projection, (now_millis, vote))
+                        let found = match is_peek {
+                            true => self.store.read_without_access(key, now_millis),
+                            false => self.store.read(key, now_millis),
+                        };
+                        self.evaluate(found, function, *projection, (now_millis, vote))
                     }
                     (None, Some(lease), _) => {
                         self.lease(key, **lease, *projection, (now_millis, vote))
@@ -325,16 +331,15 @@ impl Replica {
         })
     }
 
-    /// Reads a key. If its value is larger than `projection` allows a reply to contain, returns the version and the
+    /// Answers a read. If the value is larger than `projection` allows a reply to contain, returns the version and the
     /// reply of `function` instead of the value.
     fn evaluate(
         &self,
-        key: &Key,
+        found: Lookup,
         function: &Bytes,
         projection: Projection,
         (now_millis, vote): (u64, Vote),
     ) -> ReadReply {
-        let found = self.store.read(key, now_millis);
         if let Lookup::Hit(record) = &found
             && !projection.includes(record)
             && let Some(function) = (self.decode_function)(function)
@@ -433,6 +438,26 @@ impl Replica {
         now: Now,
     ) -> MergeResult {
         self.merge_with(Store::take_over, root_of, records, now)
+    }
+
+    /// Like [`Self::take_over`], but the `popular` values of the page evict other values.
+    pub fn take_over_page(
+        &self,
+        root_of: impl Fn(Slot) -> Option<u64>,
+        (records, popular): (Vec<(Key, Record)>, &[AccessCount]),
+        now: Now,
+    ) -> MergeResult {
+        let apply = |store: &Store, key: &Key, record, now_millis| match popular
+            .binary_search_by_key(&store.place_of(key), |it| it.position)
+        {
+            Ok(_) => store.take_over_popular(key, &record, now_millis),
+            Err(_) => store.take_over(key, record, now_millis),
+        };
+        let merged = self.merge_with(apply, root_of, records, now);
+        for count in popular {
+            self.store.adopt_count(*count);
+        }
+        merged
     }
 
     fn merge_with(

@@ -37,6 +37,11 @@ pub async fn yield_to_ready_tasks() {
     .await;
 }
 
+/// Yields until this thread has polled its sockets, so that requests which have just arrived need not wait for a long task.
+pub async fn yield_to_sockets() {
+    tokio::task::yield_now().await;
+}
+
 /// Starts a job that may block, on a thread of the current runtime's pool. The job cannot be cancelled.
 pub fn start_blocking(job: Box<dyn FnOnce() + Send>) {
     drop(tokio::task::spawn_blocking(job));

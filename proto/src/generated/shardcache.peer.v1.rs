@@ -434,6 +434,12 @@ pub struct Function {
     /// The reply ends with the names of the keyspace events, separated by spaces, and their size in four bytes. Since version 14.
     #[prost(bool, tag = "10")]
     pub has_events: bool,
+    /// All members can fetch elements above 8 MiB. Since version 16.
+    #[prost(bool, tag = "11")]
+    pub has_large_elements: bool,
+    /// The function has no commands, and removes expired fields of a hash instead. Since version 16.
+    #[prost(bool, tag = "12")]
+    pub removes_expired_fields: bool,
 }
 /// Nested message and enum types in `Function`.
 pub mod function {
@@ -841,6 +847,10 @@ pub struct FetchRequest {
     pub chunk_bytes: u32,
     #[prost(fixed64, tag = "7")]
     pub seed: u64,
+    /// For ENTRIES: the bytes of the first entry that the sender already has. If it is absent, the page has whole entries.
+    /// Older releases ignore this field.
+    #[prost(uint64, optional, tag = "8")]
+    pub offset: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `FetchRequest`.
 pub mod fetch_request {
@@ -903,6 +913,9 @@ pub struct FetchResponse {
     /// The first of the requested chunks or packed entries, as many as fit into a page.
     #[prost(bytes = "bytes", tag = "6")]
     pub page: ::prost::bytes::Bytes,
+    /// The page ends within its only entry.
+    #[prost(bool, tag = "7")]
+    pub is_partial: bool,
 }
 /// Nested message and enum types in `FetchResponse`.
 pub mod fetch_response {
@@ -951,6 +964,9 @@ pub struct PullSlotsResponse {
     /// Values of the page that are too large for `records`. Only if the request accepts trees.
     #[prost(message, repeated, tag = "13")]
     pub references: ::prost::alloc::vec::Vec<Reference>,
+    /// The popular values of the page, including omitted ones. Older releases ignore this field.
+    #[prost(message, optional, tag = "14")]
+    pub popular: ::core::option::Option<AccessCounts>,
 }
 /// Nested message and enum types in `PullSlotsResponse`.
 pub mod pull_slots_response {
@@ -981,6 +997,15 @@ pub mod pull_slots_response {
         #[prost(fixed64, tag = "3")]
         pub writer: u64,
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AccessCounts {
+    /// The slot of each value in the upper 16 bits, and 48 bits of the key's hash below.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub places: ::prost::alloc::vec::Vec<u64>,
+    /// One byte for each place.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub counts: ::prost::bytes::Bytes,
 }
 /// A flush: all records of the database at or below this version are invalid, in all slots.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1171,7 +1196,7 @@ pub struct SurveyRequest {
     #[prost(uint32, repeated, tag = "6")]
     pub places: ::prost::alloc::vec::Vec<u32>,
     /// A request without a subject only returns the receiver's clock.
-    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9, 10")]
+    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9, 10, 11")]
     pub subject: ::core::option::Option<survey_request::Subject>,
 }
 /// Nested message and enum types in `SurveyRequest`.
@@ -1208,6 +1233,9 @@ pub mod survey_request {
         /// the digests of the slots' values. Since version 11 of the protocol between nodes.
         #[prost(message, tag = "10")]
         Seal(super::Ballot),
+        /// Raise the access counts of these values. Since version 16 of the protocol between nodes.
+        #[prost(message, tag = "11")]
+        Popular(super::AccessCounts),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1243,6 +1271,14 @@ pub struct SurveyResponse {
     /// Those of `keys` that have an intent. Since version 13 of the protocol between nodes.
     #[prost(bytes = "bytes", repeated, tag = "11")]
     pub keys_with_intents: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// For a request without a subject. Since version 16.
+    #[prost(message, repeated, tag = "12")]
+    pub flushed: ::prost::alloc::vec::Vec<Flushed>,
+    /// For popular values: the indexes of those of which the receiver has only a ghost, and only a mark.
+    #[prost(uint32, repeated, tag = "13")]
+    pub lacks_value: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, repeated, tag = "14")]
+    pub lacks_ghost: ::prost::alloc::vec::Vec<u32>,
 }
 /// Nested message and enum types in `SurveyResponse`.
 pub mod survey_response {

@@ -125,12 +125,14 @@ impl CacheApi {
         metadata: &MetadataMap,
         received: Received<pb::UpdateRequest>,
     ) -> Result<(pb::UpdateResponse, Reservation), Status> {
+        let for_node = (!received.room.is_empty()).then(|| caller.transit.for_node());
+        let transit = for_node.as_ref().unwrap_or(&caller.transit);
         let answer = |request: pb::UpdateRequest| async move {
             let response = self.execute(metadata, request).await?;
             if response.applied == Some(false) {
                 return Ok((response, None));
             }
-            let room = caller.transit.reserve(response.encoded_len()).await;
+            let room = transit.reserve(response.encoded_len()).await;
             let room = room.map_err(|_overloaded| ApiError::ResponseDropped)?;
             Ok((response, Some(room)))
         };

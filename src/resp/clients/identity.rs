@@ -54,6 +54,7 @@ pub(in crate::resp) fn authorize_question(
         Question::Keys(pattern) => access.scan(&pattern.prefix()),
         Question::RandomKey
         | Question::Count
+        | Question::DataId
         | Question::SetEvents(_)
         | Question::Flush
         | Question::FlushAll

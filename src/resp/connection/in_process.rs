@@ -19,6 +19,7 @@ use crate::{
             entry::{Caller, Entry},
         },
         execute::{
+            reply_room::ReplyPlace,
             requests::{Requests, Route},
             step::Step,
             transactions::Transaction,
@@ -97,6 +98,7 @@ impl InProcessClient {
             route: Arc::clone(&self.route),
             arrived: self.route.guard.clock.monotonic(),
             trace: None,
+            place: ReplyPlace::Next,
         };
         match step.run(requests.clone()).await {
             Reply::Deferred(later) => {

@@ -62,10 +62,17 @@ impl Connection {
                 .map(|(key, caller, calls)| change(&mut inline, key, caller, &calls, &mut replies));
             if let Some(changed) = changed {
                 changed?;
+                let mut event = None;
                 for reply in replies.drain(..) {
-                    let protocol = self.pending.pop_front()?.protocol;
-                    // There is no event to handle: only a GET or MGET of large values causes one.
-                    let _none = self.push_reply(protocol, reply);
+                    let (protocol, reply) =
+                        (self.pending.pop_front()?.protocol, route.counted(reply));
+                    match event {
+                        None => event = self.push_reply(protocol, reply),
+                        Some(_) => self.window.push_finished(protocol, reply),
+                    }
+                }
+                if event.is_some() {
+                    return event;
                 }
                 continue;
             }
@@ -120,9 +127,9 @@ fn execute(inline: &mut InlineRequests<'_>, route: &Route, step: &mut Step) -> O
             let done = inline.execute(key, command)?;
             Some(route.reserve(form.reply(done), key))
         }
-        Step::Call(key, call, caller) if !call.is_write => {
+        Step::Call(key, call, caller) if !call.is_write && !call.is_backup() => {
             let done = inline.execute(key, &Command::Get)?;
-            Some(call.apply_to_one(&mut route.entry(done.hit, *caller)))
+            Some(route.counted(call.apply_to_one(&mut route.entry(done.hit, *caller))))
         }
         _ => execute_rare(inline, route, step),
     }

@@ -10,6 +10,7 @@
 
 pub(super) mod in_process;
 mod inline;
+mod large_replies;
 mod order;
 mod outbox;
 mod pushes;
@@ -50,6 +51,7 @@ use super::{
     execute::{
         access_set::Order,
         blocking::Blocked,
+        reply_room::ReplyPlace,
         requests::{Requests, Route, is_unavailable},
         step::Step,
         traced::begin_span,
@@ -58,7 +60,7 @@ use super::{
     wire::{
         fault::size_error,
         parser::{Arguments, Bounds, Parsed, Parser, ProtocolError, Rejection},
-        reply::{Protocol, Reply, RestOfValues},
+        reply::{Protocol, Reply},
     },
 };
 use crate::{
@@ -72,7 +74,6 @@ use crate::{
     key::Key,
     security::Stream,
     telemetry::traces::Span,
-    tree::Tree,
     workers::{PollOnWake, yield_to_ready_tasks},
 };
 
@@ -86,10 +87,9 @@ const FAILURES_MAX: u32 = 16;
 /// Maximum size of the values of one command, such as an MSET, in bytes. If `server.limits.max_batch_bytes` or
 /// the limit of one argument is larger, the larger limit applies.
 const COMMAND_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Maximum size of one argument, in bytes.
+/// Maximum size of one argument on a small node, in bytes.
 const ARGUMENT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Size of the pieces in which a long string is sent, in bytes.
-const PIECE_BYTES: usize = 64 * 1024;
+
 /// Maximum size of the keys, options and encoding of a command, in addition to its values, in bytes.
 const COMMAND_OVERHEAD_BYTES: usize = 64 * 1024;
 
@@ -162,13 +162,8 @@ fn changes_of_one_key(
 
 /// An event that the connection handles before it continues with other commands.
 enum Event {
-    /// The next reply is a large value, for which there was no memory. It must be read again. Contains its last known
-    /// size in bytes.
-    Deferred(Protocol, Key, usize),
-    /// The rest of the values of a large MGET must be read and sent.
-    Rest(Protocol, RestOfValues),
-    /// The next reply is this string, which is sent in pieces.
-    LongString(Tree),
+    /// The next reply is sent in pieces, or has values that must still be read.
+    LargeReply(Protocol, Reply),
     /// The rest of a large argument, with this size in bytes, needs a reservation. There is no memory for it now, and
     /// no command of this connection is in flight that could release some.
     NoReservation(usize),
@@ -193,11 +188,12 @@ impl Connection {
         let limits = port.guard.limits;
         let usual_bytes_max =
             (limits.max_batch_bytes.max(limits.max_value_size)).min(COMMAND_BYTES_MAX);
+        let argument_bytes_max = port.size_factor * ARGUMENT_BYTES_MAX;
         let (value_bytes_max, argument_limit) = match limits.max_resp_value_size {
             None => (limits.max_value_size, MAX_VALUE_SIZE),
-            Some(max @ ..=ARGUMENT_BYTES_MAX) => (max, MAX_RESP_VALUE_SIZE),
+            Some(max) if max <= argument_bytes_max => (max, MAX_RESP_VALUE_SIZE),
             Some(_) => (
-                ARGUMENT_BYTES_MAX,
+                argument_bytes_max,
                 "the limit of one argument, whatever server.resp.max_value_size allows",
             ),
         };
@@ -261,11 +257,9 @@ impl Connection {
                 self.pause_timer();
             }
             let handled = match event {
-                Ok(Event::Deferred(protocol, key, bytes)) => {
-                    self.send_deferred(protocol, key, bytes).await
+                Ok(Event::LargeReply(protocol, reply)) => {
+                    Box::pin(self.send_large(protocol, reply)).await
                 }
-                Ok(Event::Rest(protocol, rest)) => self.send_rest(protocol, rest).await,
-                Ok(Event::LongString(tree)) => self.send_long_string(tree).await,
                 Ok(Event::NoReservation(bytes)) => self.await_reservation(bytes).await,
                 Ok(Event::Block(protocol, blocked, span)) => {
                     Box::pin(self.block(protocol, (*blocked, span), &token)).await
@@ -293,6 +287,7 @@ impl Connection {
         let event = self.poll_event(is_closing, context);
         if event.is_pending() {
             if self.out.is_empty() {
+                self.free_large_buffers();
                 self.poll_stalled_sender(context)?;
             } else {
                 self.poll_stalled_reader(context)?;
@@ -481,7 +476,7 @@ impl Connection {
         span: Option<Box<Span>>,
         context: &mut Context<'_>,
     ) {
-        let requests = self.requests();
+        let requests = self.requests_at(place);
         match span {
             None => self.window.start(place, step.run(requests), context),
             Some(span) => {
@@ -520,7 +515,9 @@ impl Connection {
         });
         let places = places.collect();
         self.window.note_order(order);
-        let work = self.requests().change_pipeline(key, function);
+        let work = self
+            .requests(ReplyPlace::Combined)
+            .change_pipeline(key, function);
         self.window.start_batch(places, work, context);
         true
     }
@@ -611,9 +608,11 @@ impl Connection {
 
     /// Buffers the replies of the window's first commands, as far as they have finished and fit.
     fn push_replies(&mut self) -> Option<Event> {
-        while !self.out.is_full()
-            && let Some((protocol, reply)) = self.window.pop_reply()
-        {
+        while !self.out.is_full() {
+            let Some((protocol, reply)) = self.window.pop_reply() else {
+                self.route.sent_replies.advance_to(self.window.first());
+                break;
+            };
             if let Some(event) = self.push_reply(protocol, reply) {
                 return Some(event);
             }
@@ -621,26 +620,14 @@ impl Connection {
         None
     }
 
-    /// Buffers a reply. Returns an event if a value for the reply must still be read: one that was dropped for lack of
-    /// memory, or the rest of a large MGET.
+    /// Buffers a reply, unless it is an [`Event::LargeReply`].
     fn push_reply(&mut self, protocol: Protocol, mut reply: Reply) -> Option<Event> {
         if self.session.is_undecided() && self.pending.is_empty() && self.window.is_empty() {
             // This is the reply to the transaction, because no later command has been parsed.
             reply = self.session.decide(reply);
         }
-        if let Reply::Deferred(deferred) = reply {
-            let (key, bytes) = *deferred;
-            return Some(Event::Deferred(protocol, key, bytes));
-        }
-        if let Reply::Begun(begun) = reply {
-            let (count, values, rest) = *begun;
-            self.out.push(protocol, Reply::ArrayHeader(count));
-            let values = values.into_iter();
-            values.for_each(|value| self.out.push(protocol, value));
-            return Some(Event::Rest(protocol, rest));
-        }
-        if let Reply::LongString(tree) = reply {
-            return Some(Event::LongString(tree));
+        if matches!(reply, Reply::Deferred(_) | Reply::Begun(_)) {
+            return Some(Event::LargeReply(protocol, reply));
         }
         if let Some(error) = size_error(&reply) {
             self.port.guard.note_too_large(&error);
@@ -651,74 +638,25 @@ impl Connection {
         } else {
             0
         };
-        self.out.push(protocol, reply);
-        None
+        let large = self.out.push_unless_large(protocol, reply)?;
+        Some(Event::LargeReply(protocol, large))
     }
 
-    fn requests(&self) -> Requests {
+    /// For the command at this place of the window.
+    fn requests_at(&self, place: Place) -> Requests {
+        self.requests(match place == self.window.first() {
+            true => ReplyPlace::Next,
+            false => ReplyPlace::After(place),
+        })
+    }
+
+    fn requests(&self, place: ReplyPlace) -> Requests {
         Requests {
             route: Arc::clone(&self.route),
             arrived: self.arrived,
             trace: None,
+            place,
         }
-    }
-
-    /// Writes all earlier replies, then reads a large value again and writes it.
-    async fn send_deferred(
-        &mut self,
-        protocol: Protocol,
-        key: Key,
-        bytes: usize,
-    ) -> io::Result<()> {
-        self.write_out().await?;
-        self.arrived = self.port.guard.clock.monotonic();
-        let requests = self.requests();
-        let mut read = pin!(requests.read_deferred(key, bytes));
-        // Also polls the commands in flight, so that they finish and release memory that this read may wait for.
-        let reply = std::future::poll_fn(|context| {
-            self.window.poll(context);
-            read.as_mut().poll(context)
-        });
-        let reply = reply.await;
-        match self.push_reply(protocol, reply) {
-            Some(Event::LongString(tree)) => self.send_long_string(tree).await,
-            _ => self.write_out().await,
-        }
-    }
-
-    /// Sends a string from a snapshot, as fast as the client reads it.
-    async fn send_long_string(&mut self, tree: Tree) -> io::Result<()> {
-        let (string, len) = (&tree.sequences()[0], tree.bytes());
-        self.out.push_raw(format!("${len}\r\n").as_bytes());
-        for start in (0..len).step_by(PIECE_BYTES) {
-            (string.pieces(start..len.min(start + PIECE_BYTES)))
-                .for_each(|it| self.out.push_raw(it));
-            self.write_out().await?;
-            yield_to_ready_tasks().await;
-        }
-        self.out.push_raw(b"\r\n");
-        Ok(())
-    }
-
-    /// Reads the remaining values of an MGET, and sends them. If a read fails, the connection ends, because the client
-    /// would mistake an error in the array for a value.
-    async fn send_rest(&mut self, protocol: Protocol, mut rest: RestOfValues) -> io::Result<()> {
-        while !rest.is_empty() {
-            self.write_out().await?;
-            self.arrived = self.port.guard.clock.monotonic();
-            let requests = self.requests();
-            let mut read = pin!(requests.get_some(rest));
-            // Also polls the commands in flight, so that they finish and release memory that this read may wait for.
-            let read = std::future::poll_fn(|context| {
-                self.window.poll(context);
-                read.as_mut().poll(context)
-            });
-            let (values, left) = read.await.map_err(io::Error::other)?;
-            let values = values.into_iter();
-            values.for_each(|value| self.out.push(protocol, value));
-            rest = left;
-        }
-        self.write_out().await
     }
 
     /// Waits for a reservation for the rest of an argument. Rejects the command if no memory becomes available in time.

@@ -69,7 +69,7 @@ impl Connection {
         });
         let (steps, places): (Vec<Step>, _) = commands.unzip();
         let work = self
-            .requests()
+            .requests(super::ReplyPlace::Combined)
             .transact_pipeline(steps, self.session.next_caller());
         self.window.note_order(Order::Always);
         self.window.start_batch(places, work, context);

@@ -16,7 +16,10 @@ use tokio::io::AsyncWrite as _;
 use super::unread::ConnectionBudget;
 use crate::{
     frontend::transit::SMALL_BYTES,
-    resp::wire::reply::{Protocol, Reply},
+    resp::wire::{
+        reply::{Protocol, Reply},
+        streamed::STREAMED_BYTES_MIN,
+    },
     security::Stream,
     wal::Logged,
 };
@@ -54,14 +57,24 @@ impl Outbox {
         }
     }
 
+    /// Like [`Self::push`], but returns a reply that must be sent in pieces.
+    #[inline]
+    pub(in crate::resp) fn push_unless_large(
+        &mut self,
+        protocol: Protocol,
+        reply: Reply,
+    ) -> Option<Reply> {
+        match reply.value_bytes() {
+            ..=SMALL_BYTES => reply.write(protocol, &mut self.current.bytes),
+            bytes if bytes > STREAMED_BYTES_MIN => return Some(reply),
+            _ => self.push(protocol, reply),
+        }
+        None
+    }
+
     /// The buffer, for replies that need no reservation.
     pub(in crate::resp) const fn buffer(&mut self) -> &mut BytesMut {
         &mut self.current.bytes
-    }
-
-    /// Adds a part of an encoded reply.
-    pub(in crate::resp) fn push_raw(&mut self, part: &[u8]) {
-        self.current.bytes.extend_from_slice(part);
     }
 
     /// Whether replies must be written or queued before more are added.

@@ -90,7 +90,7 @@ impl Connection {
         (blocked, span): (Blocked, Option<Box<Span>>),
         closing: &CancellationToken,
     ) -> io::Result<()> {
-        let (requests, is_muted) = (self.requests(), blocked.is_muted);
+        let (requests, is_muted) = (self.requests(super::ReplyPlace::Next), blocked.is_muted);
         let run = |requests: Requests| async move { blocked.run(&requests).await };
         let mut reply = match span {
             Some(span) => requests.traced(span, run),
@@ -111,7 +111,7 @@ impl Connection {
         self.has_just_arrived = false;
         self.port.monitoring.errors.note(&reply);
         if !is_muted {
-            self.out.push(protocol, reply);
+            self.send(protocol, reply).await?;
         }
         Ok(())
     }

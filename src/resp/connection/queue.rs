@@ -111,7 +111,7 @@ impl Connection {
                 commands.push((database, names, caller));
             }
         }
-        let work = self.requests().get_many_together(commands);
+        let work = self.requests_at(places[0]).get_many_together(commands);
         self.window.start_batch(places, work, context);
         true
     }
@@ -159,7 +159,9 @@ impl Connection {
         if count < 2 {
             return false;
         }
-        let (requests, mut places) = (self.requests(), Vec::with_capacity(count));
+        // The replies of a batch never wait for room. All of them count as being ahead of others.
+        let end = self.window.first().wrapping_add(self.window.len());
+        let (requests, mut places) = (self.requests_at(end), Vec::with_capacity(count));
         let members = self.queued.extract_if(.., |it| can_join(it)).take(count);
         let steps = members.map(|it| {
             places.push(it.place);

@@ -13,7 +13,10 @@ use bytes::Bytes;
 
 use crate::{
     config::Isolation,
-    frontend::ApiError,
+    frontend::{
+        ApiError,
+        transit::{Overdraft, SMALL_BYTES},
+    },
     key::{Database, Key},
     resp::{
         Port,
@@ -61,6 +64,8 @@ const WATCHED_MAX: usize = 10_000;
 struct Queue {
     commands: VecDeque<(Arguments, ParsedCommand)>,
     bytes: usize,
+    /// Counts the memory of a large queue.
+    overdraft: Option<Overdraft>,
     /// One of them is invalid, so EXEC executes none.
     is_aborted: bool,
 }
@@ -218,6 +223,8 @@ impl Session {
             }
             _ => {
                 queue.bytes += command.size();
+                queue.overdraft = (queue.bytes > SMALL_BYTES)
+                    .then(|| self.port.guard.transit.count_request(queue.bytes));
                 let parsed = match parsed {
                     ParsedCommand::Session(
                         SessionCommand::Subscribe(_) | SessionCommand::Unsubscribe(..),
@@ -358,6 +365,7 @@ impl Session {
             let has_streams = port.guard.coordinator.supports_streams();
             Caller {
                 has_streams,
+                has_large_elements: port.guard.coordinator.supports_large_elements(),
                 has_events: has_streams && port.guard.has_events(),
                 protocol: self.protocol,
                 system_offset: port.guard.coordinator.system_offset(),

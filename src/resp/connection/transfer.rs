@@ -19,15 +19,18 @@ use tokio_util::io::poll_read_buf;
 
 use super::{
     Connection,
+    large_replies::HeldMemory,
     outbox::Outbox,
     unread::{ConnectionBudget, LimitReached},
 };
-use crate::{clock::BoxFuture, telemetry::ConnectionEnd};
+use crate::{clock::BoxFuture, frontend::transit::Overdraft, telemetry::ConnectionEnd};
 
 /// Minimum free space in the buffer before each read, in bytes. It is larger while a large argument arrives.
 const READ_BYTES: usize = 8 * 1024;
 /// Size of the buffers for commands that wait until the client reads replies, in bytes.
 const BACKLOG_CHUNK_BYTES: usize = 64 * 1024;
+/// After a larger transfer, a connection frees its buffers as soon as it is idle. In bytes.
+const KEPT_BYTES_MAX: usize = 32 * 1024;
 /// Interval between checks for progress, while the client does not read replies or has not sent all of a large command.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// If a connection has reached its memory limit for unread replies and waiting commands, it is closed when the client
@@ -50,10 +53,15 @@ pub(super) struct Transfer {
     unread_checks: u32,
     /// Set while the node does not read from the socket because the connection has reached its memory limit.
     limit_reached: Option<LimitReached>,
+    pub(super) held: HeldMemory,
+    /// Whether a large command or reply may have enlarged the buffers.
+    has_large_buffers: bool,
+    /// Counts what the last large command needs beyond its reservation.
+    overdraft: Option<Overdraft>,
 }
 
 impl Transfer {
-    pub(super) const fn new(budget: ConnectionBudget) -> Self {
+    pub(super) fn new(budget: ConnectionBudget) -> Self {
         Self {
             budget,
             backlog: VecDeque::new(),
@@ -62,6 +70,9 @@ impl Transfer {
             has_sent: false,
             unread_checks: 0,
             limit_reached: None,
+            held: HeldMemory::default(),
+            has_large_buffers: false,
+            overdraft: None,
         }
     }
 
@@ -101,6 +112,11 @@ impl Connection {
             "the backlog must be parsed first"
         );
         self.input.reserve(missing.max(READ_BYTES));
+        if self.input.len() + missing > KEPT_BYTES_MAX {
+            let unreserved = self.input.len().saturating_sub(self.reserved_bytes);
+            self.transfer.overdraft = Some(self.port.guard.transit.count_request(unreserved));
+            self.transfer.has_large_buffers = true;
+        }
         let stream = Pin::new(&mut self.stream);
         let read = ready!(poll_read_buf(stream, context, &mut self.input));
         if self.note_read(read) {
@@ -147,6 +163,20 @@ impl Connection {
         Poll::Ready(())
     }
 
+    /// Frees enlarged buffers if the connection is idle. All replies must be written.
+    #[inline]
+    pub(super) fn free_large_buffers(&mut self) {
+        if self.transfer.has_large_buffers
+            && self.input.is_empty()
+            && self.window.is_empty()
+            && !self.parser.is_within_command()
+        {
+            (self.transfer.has_large_buffers, self.transfer.overdraft) = (false, None);
+            (self.input, self.arguments) = Default::default();
+            self.out.clear();
+        }
+    }
+
     /// Records the result of a read. Returns whether data was received.
     fn note_read(&mut self, read: io::Result<usize>) -> bool {
         match read {
@@ -174,6 +204,7 @@ impl Connection {
             self.port.note_sent(written);
             self.entry.connection.note_bytes();
             self.transfer.has_read = true;
+            self.transfer.has_large_buffers |= written > KEPT_BYTES_MAX;
             self.transfer.unread_checks = 0;
         }
         if outcome.is_ready() {
@@ -216,6 +247,8 @@ impl Connection {
                 return Ok(());
             }
             transfer.next_check = None;
+            self.check_snapshots()?;
+            let transfer = &mut self.transfer;
             if transfer.has_read {
                 continue;
             }
@@ -265,6 +298,7 @@ impl Connection {
     /// Whether the connection holds a reservation for a large value. Other connections may wait for it.
     fn holds_reservation(&self) -> bool {
         !self.reservation.is_empty()
+            || self.transfer.held.has_reservation
             || self.out.holds_reservation()
             || self.window.holds_reservation()
             || self

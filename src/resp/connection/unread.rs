@@ -4,7 +4,6 @@
 //! Most clients read the replies to a pipeline only after they have sent all of it.
 //!
 //! A connection reserves memory here before it buffers a *chunk*, a block of encoded replies or of received commands.
-//! The node does not evict cache entries to make room for these bytes.
 
 use std::sync::{
     Arc,
@@ -28,8 +27,7 @@ pub(in crate::resp) struct UnreadBudget {
     reserved: AtomicUsize,
     /// Number of connections whose last reservation failed because of the limit per node.
     waiting: AtomicUsize,
-    /// The metric for [`Self::reserved`]. The memory guard (`overload::memory`) reads it, so that it evicts no cache
-    /// entries to make room for these bytes.
+    /// The metric for [`Self::reserved`].
     gauge: Gauge,
 }
 

@@ -76,6 +76,16 @@ impl Window {
         self.commands.len()
     }
 
+    /// The place of the first command whose reply has not been removed.
+    pub(in crate::resp) const fn first(&self) -> Place {
+        self.first
+    }
+
+    /// The replies of the commands that have finished.
+    pub(in crate::resp) fn replies(&self) -> impl Iterator<Item = &Reply> {
+        self.commands.iter().filter_map(|it| it.reply.as_ref())
+    }
+
     /// Number of commands that may enter.
     pub(in crate::resp) fn available(&self) -> usize {
         if self.is_full {
@@ -92,7 +102,7 @@ impl Window {
             let has_large = command
                 .reply
                 .as_ref()
-                .is_some_and(|it| it.value_bytes() > SMALL_BYTES);
+                .is_some_and(|it| it.held_bytes() > SMALL_BYTES);
             has_large || !command.reservation.is_empty()
         })
     }
@@ -170,9 +180,14 @@ impl Window {
         if self.commands.is_empty() {
             return Some(reply);
         }
+        self.push_finished(protocol, reply);
+        None
+    }
+
+    /// Like [`Self::push`], even if no earlier command is in flight.
+    pub(in crate::resp) fn push_finished(&mut self, protocol: Protocol, reply: Reply) {
         let place = self.enter(AccessSet::Empty, protocol, Reservation::EMPTY);
         self.finish(place, reply);
-        None
     }
 
     pub(in crate::resp) fn start(

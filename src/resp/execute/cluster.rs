@@ -47,6 +47,12 @@ impl Requests {
                 });
                 count.await.map(Reply::count)
             }
+            Question::DataId => {
+                let id = self.ask_keyspace(Op::Scan, async |keyspace: &Keyspace, deadline| {
+                    Ok(keyspace.data_id(deadline).await?)
+                });
+                id.await.map(|id| Reply::text(format!("{id:016x}")))
+            }
             Question::Flush => self.flush(Scope::Database(database)).await,
             Question::FlushAll => self.flush(Scope::All).await,
             Question::LoadScript(text) => {
@@ -132,9 +138,10 @@ impl Requests {
                 bytes += key.len();
                 keys.push(Reply::Bytes(key));
             }
-            if bytes > KEYS_BYTES_MAX {
+            let max = self.route.port.size_factor * KEYS_BYTES_MAX;
+            if bytes > max {
                 return Ok(Reply::error(format!(
-                    "ERR the keys have more than {KEYS_BYTES_MAX} bytes together: use SCAN"
+                    "ERR the keys have more than {max} bytes together: use SCAN"
                 )));
             }
             next = page.next_cursor;

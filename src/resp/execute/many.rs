@@ -261,16 +261,8 @@ impl Requests {
     /// array for a value. If the values have more than `server.limits.max_batch_bytes`, returns only a first part. The
     /// connection then reads the remaining values while it sends this part.
     async fn get_many(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
-        let mut reply = self.get_unreserved(database, names, caller).await;
-        let values = match &mut reply {
-            Reply::Array(values) => values,
-            Reply::Begun(begun) => &mut begun.1,
-            _ => return reply,
-        };
-        match self.reserve_for(values.iter_mut()).await {
-            Ok(()) => reply,
-            Err(refusal) => refused(&refusal),
-        }
+        let reply = self.get_unreserved(database, names, caller).await;
+        self.reserved(reply).await.unwrap_or_else(|it| refused(&it))
     }
 
     /// Executes MGETs of at most [`CONCURRENT_MAX`] keys each concurrently. Returns an array with the reply to each.
@@ -281,19 +273,14 @@ impl Requests {
         let reads = commands
             .into_iter()
             .map(|(database, names, caller)| self.get_unreserved(database, names, caller));
-        let mut replies = join_all(reads).await;
-        // One reservation for all, because a reply must not wait for the memory of a later one.
-        let large = replies
-            .iter_mut()
-            .filter(|it| it.value_bytes() > SMALL_BYTES);
-        let values = large.flat_map(|reply| match reply {
-            Reply::Array(values) => &mut values[..],
-            _ => &mut [],
-        });
-        match self.reserve_for(values).await {
-            Ok(()) => Reply::Array(replies),
-            Err(refusal) => refused(&refusal),
+        let replies = join_all(reads).await;
+        if replies.iter().all(|it| it.value_bytes() <= SMALL_BYTES) {
+            return Reply::Array(replies);
         }
+        // One reservation for all, because a reply must not wait for the memory of a later one.
+        self.reserved(Reply::Array(replies))
+            .await
+            .unwrap_or_else(|it| refused(&it))
     }
 
     /// Like [`Self::get_many`], but reserves no memory for the reply.
@@ -321,27 +308,6 @@ impl Requests {
         corrected.unwrap_or(Reply::Array(values))
     }
 
-    /// Reserves memory for values. The reservation is attached to the last one, and is released when that is dropped.
-    async fn reserve_for(
-        &self,
-        values: impl Iterator<Item = &mut Reply> + Send,
-    ) -> Result<(), ApiError> {
-        let (mut bytes, mut last) = (0, None);
-        for value in values {
-            bytes += value.value_bytes();
-            if let Reply::Bytes(value) = value
-                && !value.is_empty()
-            {
-                last = Some(value);
-            }
-        }
-        let reservation = self.route.transit.reserve(bytes).await?;
-        if let Some(value) = last {
-            *value = reservation.attach_to(std::mem::take(value));
-        }
-        Ok(())
-    }
-
     /// Reads values until they have more than `server.limits.max_batch_bytes`. Returns these values, and the keys that
     /// have not been read yet.
     pub(in crate::resp) async fn get_some(
@@ -349,16 +315,22 @@ impl Requests {
         mut rest: RestOfValues,
     ) -> Result<(Vec<Reply>, RestOfValues), ApiError> {
         let names = rest.names.make_contiguous();
-        let mut values = self
+        let values = self
             .read_values(
                 rest.database,
                 names,
                 (Detail::ResultOnly, &mut Snapshot::default()),
             )
             .await?;
-        self.reserve_for(values.iter_mut()).await?;
         rest.names.drain(..values.len());
-        Ok((values, rest))
+        // The reply has begun, so its rest cannot be rejected.
+        Ok((
+            values
+                .into_iter()
+                .map(|it| self.route.counted(it))
+                .collect(),
+            rest,
+        ))
     }
 
     /// The values of the first keys, as for [`Self::get_some`].

@@ -23,6 +23,7 @@ mod own_flush;
 mod pending_keys;
 mod pipelines;
 pub(super) mod remote;
+pub(in crate::resp) mod reply_room;
 pub(super) mod requests;
 pub(super) mod scripts;
 pub(super) mod step;

@@ -8,6 +8,7 @@ use shard_cache_proto::peer::{self, function::Replies as WireReplies};
 
 use super::scripts;
 use crate::{
+    expired_fields::RemoveExpiredFields,
     resp::{
         commands::{
             call::{Call, KeyFunction, Replies, WatchedState},
@@ -23,12 +24,15 @@ use crate::{
 
 /// Decodes a forwarded *function*: Redis commands on one key that are executed together on its value.
 pub fn decode_function(encoded: &Bytes) -> Option<Arc<dyn Function>> {
-    decode(encoded).map(|function| Arc::new(function) as Arc<dyn Function>)
+    let function = peer::Function::decode(encoded.clone()).ok()?;
+    if function.removes_expired_fields {
+        return Some(Arc::new(RemoveExpiredFields));
+    }
+    decode(function).map(|function| Arc::new(function) as Arc<dyn Function>)
 }
 
 /// Decodes a function that another node has encoded.
-fn decode(encoded: &Bytes) -> Option<KeyFunction> {
-    let function = peer::Function::decode(encoded.clone()).ok()?;
+fn decode(function: peer::Function) -> Option<KeyFunction> {
     let replies = function.replies();
     let calls = function.commands.into_iter().map(|command| {
         let command = Arguments::of_parts(&command.arguments);
@@ -49,6 +53,7 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
             WireReplies::Transaction => Replies::Transaction,
             WireReplies::Pipeline => Replies::Pipeline,
         },
+        may_fetch: true,
         watched,
         caller: Caller {
             protocol: if function.resp3 {
@@ -61,6 +66,7 @@ fn decode(encoded: &Bytes) -> Option<KeyFunction> {
             // supports lists, sets and sorted sets.
             has_collections: true,
             has_streams: function.has_streams,
+            has_large_elements: function.has_large_elements,
             has_events: function.has_events,
             seed: function.seed,
             script_timeout_millis: function.script_timeout_millis,

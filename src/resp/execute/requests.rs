@@ -7,10 +7,13 @@ use std::{
 
 use bytes::Bytes;
 
-use super::absent_watches::AbsentWatches;
+use super::{
+    absent_watches::AbsentWatches,
+    reply_room::{ReplyPlace, SentReplies},
+};
 use crate::{
     clock::{BoxFuture, Monotonic},
-    collections::{flatten, kind_of},
+    collections::kind_of,
     config::Isolation,
     coordinator::{
         Command, CommandResult, Consistency, Degrade, Detail, Hit, Request, RequestError,
@@ -19,7 +22,6 @@ use crate::{
     frontend::{
         ApiError, Invalid, Limits, RequestGuard, Transit, convert,
         limits::{MAX_RESP_VALUE_SIZE, MAX_VALUE_SIZE},
-        transit::SMALL_BYTES,
     },
     key::{Database, Key},
     resp::{
@@ -34,11 +36,12 @@ use crate::{
         wire::{
             fault::Fault,
             reply::{OK, Reply},
+            streamed::substring,
         },
     },
     store::Value,
     telemetry::{Api, Op, traces::SpanScope},
-    update::{Change, Condition, Function as _, NotUpdated, UnchangedReason},
+    update::{Change, Condition, NotUpdated, UnchangedReason},
 };
 
 /// Deadline of an atomic update, as a multiple of `server.limits.request_timeout`.
@@ -46,8 +49,6 @@ use crate::{
 /// An update takes several round trips, and clients cannot safely repeat it when its outcome is unknown. Owners with a
 /// low CPU limit may need a few hundred milliseconds for each round trip.
 const UPDATE_TIMEOUT_FACTOR: u32 = 4;
-/// A string tree with more bytes is sent in pieces instead of being copied.
-const STREAMED_BYTES_MIN: usize = 256 * 1024;
 
 /// Converts a key name from a client to the stored key, which includes the database. Fails if the name is too long.
 pub(in crate::resp) fn key_of(
@@ -100,10 +101,10 @@ impl Form {
                 None => Reply::Null,
                 Some(hit) if kind_of(&hit.value).is_some() => Fault::WrongType.into(),
                 Some(Hit {
-                    value: Value::Tree(tree),
+                    value: Value::Flat { bytes, .. },
                     ..
-                }) if tree.bytes() > STREAMED_BYTES_MIN => Reply::LongString(tree),
-                Some(hit) => Reply::Bytes(flatten(hit.value)),
+                }) => Reply::Bytes(bytes),
+                Some(Hit { value, .. }) => substring(&value, 0..value.size()),
             },
             Self::Ok => OK,
             Self::Found => Reply::flag(done.found),
@@ -128,6 +129,7 @@ pub(in crate::resp) struct Route {
     /// Set for the requests of a client that has CLIENT TRACKING on.
     pub(in crate::resp) tracked: Option<Tracked>,
     pub(super) absent_watches: AbsentWatches,
+    pub(in crate::resp) sent_replies: Arc<SentReplies>,
     /// Number of MGETs since the last one with large values. At most this many MGETs start together, because their values use
     /// memory before they reserve it.
     pub(in crate::resp) small_multi_gets: AtomicUsize,
@@ -141,26 +143,13 @@ impl Route {
             port: Arc::clone(port),
             tracked: None,
             absent_watches: AbsentWatches::default(),
+            sent_replies: Arc::default(),
             small_multi_gets: AtomicUsize::new(0),
         })
     }
 
     pub(in crate::resp) fn isolation(&self) -> Isolation {
         isolation(&self.guard)
-    }
-
-    /// Reserves memory for a large value in a reply. If no memory is available, drops the value. The connection reads
-    /// it again after it has written all earlier replies.
-    pub(in crate::resp) fn reserve(&self, reply: Reply, key: &Key) -> Reply {
-        match reply {
-            Reply::Bytes(value) if value.len() > SMALL_BYTES => {
-                match self.transit.try_reserve(value.len()) {
-                    Some(room) => Reply::Bytes(room.attach_to(value)),
-                    None => Reply::Deferred(Box::new((key.clone(), value.len()))),
-                }
-            }
-            reply => reply,
-        }
     }
 
     /// Converts the result of a read to an `Entry`, on which commands can be executed.
@@ -185,6 +174,7 @@ pub(in crate::resp) struct Requests {
     pub(in crate::resp) arrived: Monotonic,
     /// The span of the command, if it is sampled for tracing.
     pub(in crate::resp) trace: Option<Arc<SpanScope>>,
+    pub(in crate::resp) place: ReplyPlace,
 }
 
 impl Requests {
@@ -194,6 +184,7 @@ impl Requests {
             route: Arc::clone(&self.route),
             arrived: self.route.guard.clock.monotonic(),
             trace: self.trace.clone(),
+            place: self.place,
         }
     }
 
@@ -205,12 +196,14 @@ impl Requests {
             port: Arc::clone(&self.route.port),
             tracked,
             absent_watches: self.route.absent_watches.clone(),
+            sent_replies: Arc::clone(&self.route.sent_replies),
             small_multi_gets: AtomicUsize::new(0),
         };
         Self {
             arrived: route.guard.clock.monotonic(),
             route: Arc::new(route),
             trace: self.trace.clone(),
+            place: self.place,
         }
     }
 
@@ -288,6 +281,7 @@ impl Requests {
             route,
             arrived,
             trace,
+            ..
         } = self;
         if let Some(tracked) = &route.tracked {
             return self
@@ -300,6 +294,8 @@ impl Requests {
             let command = checked(command, guard)?;
             let degrade = match command {
                 Command::Update { .. } => Degrade::Refuse,
+                // A backup must not take a degraded miss for a deleted key.
+                _ if detail.is_peek() => Degrade::Refuse,
                 Command::Get
                 | Command::Evaluate(_)
                 | Command::Exists
@@ -357,7 +353,7 @@ impl Requests {
     pub(in crate::resp) async fn change(&self, key: Key, function: Arc<KeyFunction>) -> Reply {
         let notified = function.has_events().then(|| Box::new(key.clone()));
         match self.ask(key, update_of(function)).await {
-            Ok(done) => self.reserved(self.reply_of_update(done, notified)).await,
+            Ok(done) => self.reply_of_update(done, notified),
             Err(refusal) => refused(&refusal),
         }
     }
@@ -375,63 +371,7 @@ impl Requests {
                 .notifications
                 .publish_events(&key, events::split_off(encoded));
         }
-        reply
-    }
-
-    /// Executes commands on one key that only read it. If the value is large and stored on other nodes, one of these
-    /// nodes executes the commands.
-    pub(in crate::resp) async fn read(&self, key: Key, function: KeyFunction) -> Reply {
-        let function = Arc::new(function);
-        let mut hit = match self
-            .ask(key, Command::Evaluate(Arc::clone(&function) as _))
-            .await
-        {
-            Ok(done) if done.updated.is_some() => return encoded_reply(done),
-            Ok(done) => done.hit,
-            Err(refusal) => return refused(&refusal),
-        };
-        let transit = &self.route.guard.transit;
-        match hit.as_mut().map(|hit| &mut hit.value) {
-            None => {}
-            // If the reply contains slices of the value, the memory stays reserved until the reply is dropped.
-            Some(Value::Flat { bytes, .. }) => match transit.reserve(bytes.len()).await {
-                Ok(room) => *bytes = room.attach_to(std::mem::take(bytes)),
-                Err(overloaded) => return refused(&overloaded.into()),
-            },
-            // The reply has copies of the elements of a tree.
-            Some(Value::Tree(tree)) => {
-                let listed_bytes = function.listed_bytes(tree);
-                let room = match transit.reserve(listed_bytes).await {
-                    Ok(room) => room,
-                    Err(overloaded) => return refused(&overloaded.into()),
-                };
-                let reply = function.execute(&mut self.route.entry(hit, function.caller));
-                if reply.value_bytes() <= SMALL_BYTES {
-                    return reply;
-                }
-                let encoded = function.encode_reply(&reply);
-                drop(reply);
-                return match listed_bytes {
-                    ..=SMALL_BYTES => self.reserved(Reply::Encoded(encoded)).await,
-                    _ => Reply::Encoded(room.attach_to(encoded)),
-                };
-            }
-        }
-        function.execute(&mut self.route.entry(hit, function.caller))
-    }
-
-    /// Waits until there is memory for a large reply.
-    async fn reserved(&self, reply: Reply) -> Reply {
-        let bytes = reply.value_bytes();
-        match reply {
-            Reply::Encoded(encoded) if bytes > SMALL_BYTES => {
-                match self.route.guard.transit.reserve(bytes).await {
-                    Ok(room) => Reply::Encoded(room.attach_to(encoded)),
-                    Err(_counted) => refused(&ApiError::ResponseDropped),
-                }
-            }
-            reply => reply,
-        }
+        self.route.counted(reply)
     }
 }
 
@@ -456,7 +396,7 @@ pub(in crate::resp) fn update_of(function: Arc<KeyFunction>) -> Command {
 }
 
 /// Extracts the encoded reply of the commands that a request has executed on a key.
-fn encoded_reply(done: CommandResult) -> Reply {
+pub(super) fn encoded_reply(done: CommandResult) -> Reply {
     let reply = done.updated.and_then(|updated| updated.reply);
     reply.map_or(Reply::Null, Reply::Encoded)
 }

@@ -156,7 +156,9 @@ impl Step {
                 requests.read(key, KeyFunction::single(call, caller)).await
             }
             Self::Each(database, keys, caller) => requests.ask_many(database, keys, caller).await,
-            Self::Ask(database, question) => requests.ask_cluster(database, question).await,
+            Self::Ask(database, question) => requests
+                .route
+                .counted(requests.ask_cluster(database, question).await),
             Self::Watch(watched) => requests.watch(&watched).await,
             Self::Transaction(transaction) => requests.transact(*transaction).await,
             Self::Script(script, caller) => requests.run_script(script, caller).await,
@@ -247,6 +249,14 @@ impl Requests {
             Err(refusal) => return refused(&refusal),
         };
         match again {
+            // A connection holds one fetched string at a time.
+            Some(key)
+                if matches!(reply, Reply::Streamed(_))
+                    && self.is_ahead()
+                    && !self.route.is_owner(&key) =>
+            {
+                Reply::Deferred(Box::new((key, 0)))
+            }
             Some(key) => self.route.reserve(reply, &key),
             None => reply,
         }
@@ -311,27 +321,6 @@ impl Requests {
             replies.push(self.next_turn().change(key.clone(), single).await);
         }
         replies
-    }
-
-    /// Repeats a read whose result was dropped for lack of memory. `bytes` is the last known size of the value.
-    pub(in crate::resp) async fn read_deferred(&self, key: Key, mut bytes: usize) -> Reply {
-        loop {
-            // Reserve from the node's budget of in-flight bytes, not from the connection's. Later commands may hold the
-            // connection's budget, and cannot release it before this reply is written.
-            let room = match self.route.guard.transit.reserve(bytes).await {
-                Ok(room) => room,
-                Err(overloaded) => return refused(&overloaded.into()),
-            };
-            let reply = match self.ask(key.clone(), Command::Get).await {
-                Ok(done) => Form::Value.reply(done),
-                Err(refusal) => return refused(&refusal),
-            };
-            match reply {
-                Reply::Bytes(value) if value.len() > bytes => bytes = value.len(),
-                Reply::Bytes(value) => return Reply::Bytes(room.attach_to(value)),
-                reply => return reply,
-            }
-        }
     }
 }
 

@@ -23,6 +23,7 @@ use futures_util::future::join_all;
 
 pub(in crate::resp) use self::deletes::ATOMIC_KEYS_MAX;
 use super::{
+    reply_room::ReplyPlace,
     requests::{Form, Requests, refused},
     scripts::ScriptStep,
 };
@@ -270,7 +271,13 @@ impl Requests {
                 return self.transact_by_key(&transaction, groups).await;
             }
         }
-        self.transact_on_several_keys(transaction).await
+        // The transaction may run together with those of other connections, so it must not wait for this one.
+        let combined = Self {
+            place: ReplyPlace::Combined,
+            ..self.clone()
+        };
+        self.route
+            .counted(combined.transact_on_several_keys(transaction).await)
     }
 
     /// Executes a transaction that contains questions (commands such as KEYS). The commands between two questions run

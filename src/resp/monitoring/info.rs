@@ -98,7 +98,7 @@ fn server(
 fn clients(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
     let (metrics, clients) = (&port.guard.metrics, port.clients.list());
     fields.add("connected_clients", clients.len());
-    fields.add("maxclients", clients_max());
+    fields.add("maxclients", clients_max(port));
     fields.add("blocked_clients", metrics.blocked_clients.get());
     let (keys, keys_of_groups) = port.waiters.count_keys();
     fields.add("total_blocking_keys", keys);

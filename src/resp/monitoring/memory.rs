@@ -4,7 +4,7 @@ use super::fields::Fields;
 use crate::{
     resp::{Port, wire::reply::Reply},
     sync::lock,
-    telemetry::Snapshot,
+    telemetry::{Snapshot, labels::Label as _},
 };
 
 /// The memory figures that all three commands use, in bytes.
@@ -93,6 +93,10 @@ pub(super) fn info(port: &Port, snapshot: &Snapshot, fields: &mut Fields) {
         fields.add("mem_fragmentation_ratio", format_args!("{ratio:.2}"));
         fields.add("mem_fragmentation_bytes", bytes);
     }
+    for (part, bytes) in port.guard.metrics.buffer_bytes.each() {
+        fields.add(format_args!("mem_{}", part.as_str()), bytes.get());
+    }
+    fields.add("maxmemory_effective", snapshot.memory_limit_effective_bytes);
     fields.add("mem_clients_normal", client_bytes(port));
     fields.add_all(
         0,

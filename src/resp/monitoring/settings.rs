@@ -2,7 +2,7 @@
 
 use super::slowlog;
 use crate::{
-    frontend::idle::{IDLE_TIMEOUT, connections_max},
+    frontend::idle::IDLE_TIMEOUT,
     key::DATABASES,
     pattern::Pattern,
     resp::{
@@ -21,8 +21,8 @@ pub(in crate::resp) fn reply(port: &Port, kind: PortKind, patterns: &[Pattern]) 
 }
 
 /// The limit on connections, in the range that Redis has for `maxclients`.
-pub(super) fn clients_max() -> u32 {
-    u32::try_from(connections_max()).unwrap_or(u32::MAX)
+pub(super) fn clients_max(port: &Port) -> u32 {
+    u32::try_from(port.guard.connections.limit()).unwrap_or(u32::MAX)
 }
 
 fn settings(port: &Port, kind: PortKind) -> Vec<(&'static str, String)> {
@@ -49,7 +49,7 @@ fn settings(port: &Port, kind: PortKind) -> Vec<(&'static str, String)> {
             "latency-monitor-threshold",
             slow.as_millis().max(1).to_string(),
         ),
-        ("maxclients", clients_max().to_string()),
+        ("maxclients", clients_max(port).to_string()),
         ("maxmemory", snapshot.memory_limit_bytes.to_string()),
         ("maxmemory-policy", text(snapshot.eviction)),
         (

@@ -24,7 +24,7 @@ async fn refused_scripts_evict_nothing() {
             "64 MiB",
         ),
         ("redis.pcall('KEYS', long .. i)", "64 MiB"),
-        ("kept[i] = long .. i", "16 MiB"),
+        ("kept[i] = long .. i", "32 MiB"),
     ] {
         let script =
             format!("local long, kept = string.rep('d', 5e5), {{}} for i = 1, 1000 do {step} end");

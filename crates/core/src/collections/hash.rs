@@ -177,6 +177,13 @@ impl Hash {
         self.table.iter(live_rows, field)
     }
 
+    /// Like [`Self::iter`], but needs no memory for a large hash with expired fields, and does not know its length.
+    pub fn fields(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let has_expired = self.expired() > 0;
+        (self.table.iter(rows, field))
+            .filter(move |(name, _)| !(has_expired && self.is_expired(name)))
+    }
+
     /// The page of about `count` fields that begins at `cursor`.
     pub fn scan(&self, cursor: u64, count: usize) -> Page<(Bytes, Bytes)> {
         let item = |entry: Entry<'_>| field(&self.table, without_insertion(entry));

@@ -42,8 +42,11 @@ pub use self::{
 };
 use crate::{tree::TreeKind, value::Value};
 
-/// Largest element, with its name and its value, in bytes. One message between nodes must have room for it.
+/// Largest element, with its name and its value, while a member has a protocol version below 16, in bytes. Such a member
+/// fetches an element in one message.
 pub const ELEMENT_BYTES_MAX: usize = 8 << 20;
+/// Largest element otherwise, if the limit on values allows it. The log has an element in one frame.
+pub const LARGE_ELEMENT_BYTES_MAX: usize = 128 << 20;
 
 /// The type of a collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

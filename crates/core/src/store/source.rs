@@ -39,20 +39,24 @@ pub(super) enum Source {
     WriteBack,
     /// A hint or a repair. It is no access, and a new value evicts no other value.
     Background,
-    /// A handoff. Like `Background`, but it is stored in spite of a promise.
-    Handoff,
+    /// A handoff. Like `Background`, but it is stored in spite of a promise. A popular value evicts other values.
+    Handoff { is_popular: bool },
 }
 
 impl Source {
     /// Whether the record is a hint, or was copied from another owner.
     pub(super) const fn is_copy(self) -> bool {
-        matches!(self, Self::Background | Self::Handoff)
+        matches!(self, Self::Background | Self::Handoff { .. })
     }
 
     pub(super) const fn warmth(self) -> Warmth {
         match self {
-            Self::Client | Self::Update | Self::Replacement { .. } | Self::WriteBack => Warmth::Hot,
-            Self::Background | Self::Handoff => Warmth::Cold,
+            Self::Client
+            | Self::Update
+            | Self::Replacement { .. }
+            | Self::WriteBack
+            | Self::Handoff { is_popular: true } => Warmth::Hot,
+            Self::Background | Self::Handoff { is_popular: false } => Warmth::Cold,
         }
     }
 }
@@ -79,18 +83,18 @@ pub(super) fn rejection(
         // It is computed again, and then needs a promise.
         (_, Source::Replacement { version, .. }) => Some(Applied::Newer { version }),
         (VersionOrder::Higher, _)
-        | (VersionOrder::Sealed(_), Source::Background | Source::Handoff) => None,
+        | (VersionOrder::Sealed(_), Source::Background | Source::Handoff { .. }) => None,
         #[cfg(feature = "planted-bugs")]
         (VersionOrder::Lower(_), _) if planted::Bug::StaleWins.is_planted() => None,
         (VersionOrder::Same, Source::Client | Source::Update | Source::WriteBack) => {
             shard.touch(probe);
             Some(Applied::Same)
         }
-        (VersionOrder::Same, Source::Background | Source::Handoff) => Some(Applied::Same),
+        (VersionOrder::Same, Source::Background | Source::Handoff { .. }) => Some(Applied::Same),
         (VersionOrder::Lower(held), _)
         | (
             VersionOrder::Overtaken(held),
-            Source::Client | Source::Update | Source::Background | Source::Handoff,
+            Source::Client | Source::Update | Source::Background | Source::Handoff { .. },
         ) => Some(Applied::Newer { version: held }),
         // An update may not have seen this version, or a mark may cover it. The read must settle the key instead.
         (
@@ -104,7 +108,7 @@ pub(super) fn rejection(
             Source::Client | Source::Update | Source::WriteBack | Source::Background,
         ) => Some(Applied::Promised { version }),
         // What is copied past a promise is in doubt until the key is settled.
-        (VersionOrder::Promised(_), Source::Handoff) => None,
+        (VersionOrder::Promised(_), Source::Handoff { .. }) => None,
         (VersionOrder::Sunk(known), Source::Client | Source::Update | Source::WriteBack)
         | (
             VersionOrder::Untraced(known) | VersionOrder::Sealed(known),
@@ -112,11 +116,12 @@ pub(super) fn rejection(
         ) => Some(Applied::Newer { version: known }),
         // A client that asks for what was given up is a reason to have it again; repair is none.
         (VersionOrder::GivenUp, Source::Client | Source::Update | Source::WriteBack) => None,
-        (VersionOrder::Untraced(_), Source::Background | Source::Handoff) => {
+        (VersionOrder::Untraced(_), Source::Background | Source::Handoff { .. }) => {
             Some(Applied::BelowMark)
         }
-        (VersionOrder::Sunk(_) | VersionOrder::GivenUp, Source::Background | Source::Handoff) => {
-            Some(Applied::Refused)
-        }
+        (
+            VersionOrder::Sunk(_) | VersionOrder::GivenUp,
+            Source::Background | Source::Handoff { .. },
+        ) => Some(Applied::Refused),
     }
 }

@@ -15,6 +15,7 @@ mod chunks;
 mod difference;
 pub mod format;
 mod sequence;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ pub use self::{
     chunks::{Chunk, Chunker, Rebuild},
     format::Format,
     sequence::{Iter, Sequence, free_garbage, prefix_of},
+    snapshot::{Snapshot, UnsharedBytes},
 };
 
 /// The number of sequences of a tree.

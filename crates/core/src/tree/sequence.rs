@@ -3,12 +3,14 @@
 //! A clone takes constant time and shares all nodes. A change copies the shared nodes on the path to its leaf. The shape
 //! of the tree is private to a node: no message and no file depends on it.
 
+mod census;
 mod garbage;
 mod iter;
 mod splice;
 
 use std::{ops::Range, sync::Arc};
 
+pub(super) use census::Census;
 pub use garbage::free_garbage;
 pub use iter::Iter;
 

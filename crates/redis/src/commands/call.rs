@@ -290,6 +290,11 @@ impl Call {
         self.is_any_of(&NAMES) || self.is_any_of(&["set"]) && !(3..command.len()).any(is_condition)
     }
 
+    /// Whether the command is the read of a backup, which does not count as an access.
+    pub fn is_backup(&self) -> bool {
+        self.parsed.count_listed.is_some() && self.is_any_of(&["dumpex"])
+    }
+
     /// Whether the command only changes the expiry of its key.
     pub fn is_expiry(&self) -> bool {
         self.is_any_of(&["expire", "pexpire", "expireat", "pexpireat", "persist"])
@@ -351,7 +356,7 @@ pub enum Replies {
 /// once.
 pub struct ReplyLimit {
     bytes: usize,
-    bytes_max: usize,
+    pub(super) bytes_max: usize,
 }
 
 impl ReplyLimit {
@@ -409,6 +414,8 @@ pub struct KeyFunction {
     /// The state of the key at WATCH, if the client watches it. If the key has changed since, no command is executed.
     pub watched: Option<Box<WatchedState>>,
     pub caller: Caller,
+    /// See [`Function::may_fetch`].
+    pub may_fetch: bool,
 }
 
 impl KeyFunction {
@@ -419,6 +426,7 @@ impl KeyFunction {
             replies: Replies::Single,
             watched: None,
             caller,
+            may_fetch: true,
         }
     }
 
@@ -429,6 +437,7 @@ impl KeyFunction {
             replies,
             watched: None,
             caller,
+            may_fetch: true,
         }
     }
 
@@ -513,6 +522,10 @@ impl Function for KeyFunction {
         self.calls.iter().filter_map(count).sum::<usize>() * tree.bytes().div_ceil(len.max(1))
     }
 
+    fn may_fetch(&self) -> bool {
+        self.may_fetch
+    }
+
     fn encode(&self) -> Bytes {
         let commands = self.calls.iter().map(|call| peer::function::Command {
             arguments: call.parsed.command.bytes_from(0),
@@ -543,6 +556,8 @@ impl Function for KeyFunction {
             value_bytes_max: self.caller.value_bytes_max,
             has_streams: self.caller.has_streams,
             has_events: self.caller.has_events,
+            has_large_elements: self.caller.has_large_elements,
+            removes_expired_fields: false,
         };
         function.encode_to_vec().into()
     }

@@ -106,6 +106,7 @@ pub enum Question {
     Keys(Pattern),
     RandomKey,
     Count,
+    DataId,
     Flush,
     FlushAll,
     /// Makes a script known to all nodes, so that it can be called by its digest.

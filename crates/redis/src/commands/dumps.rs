@@ -2,18 +2,21 @@
 
 use super::{
     call::Call,
+    command::{ParsedCommand, Question},
     entry::{Entry, Life},
     expiry::bounded,
     members::on_key,
-    row::{Group, ParseResult, read, write},
+    row::{Group, ParseResult, other, read, write},
 };
 use crate::{
     rdb::{self, Contents, Settings, Skipped},
+    store::Value,
     wire::{
         fault::Fault,
         numbers::integer,
         parser::Arguments,
         reply::{OK, Reply},
+        streamed::{STREAMED_BYTES_MIN, Shape, Streamed, bulk},
         subcommand::lower,
     },
 };
@@ -31,9 +34,12 @@ pub(crate) const GROUPS: &[Group] = &[Group {
             )
             .into())
         }),
+        other("dataid", 1, |_| {
+            Ok(ParsedCommand::Cluster(Question::DataId))
+        }),
         write("restore", -4, restore).options("REPLACE ABSTTL IDLETIME FREQ"),
     ],
-    differences: "See [import and backup](import-backup.md). `IDLETIME` and `FREQ` have no effect. Only shard-cache has `DUMPEX`, which returns the results of `DUMP` and `PEXPIRETIME` from one read.",
+    differences: "See [import and backup](import-backup.md). `IDLETIME` and `FREQ` have no effect. Only shard-cache has `DUMPEX` and `DATAID`. `DUMPEX` returns the results of `DUMP` and `PEXPIRETIME` from one read, which is no access. `DATAID` returns an id that changes when the cluster is flushed, loses a slot or restarts empty.",
 }];
 
 fn settings(entry: &Entry) -> Settings {
@@ -42,13 +48,22 @@ fn settings(entry: &Entry) -> Settings {
         now_millis: context.now_millis,
         system_offset: context.caller.system_offset,
         bytes_max: context.limit().bytes(),
+        element_bytes_max: context.caller.element_bytes_max(),
     }
 }
 
 fn dump(entry: &Entry) -> Reply {
-    entry.raw().map_or(Reply::Null, |value| {
-        Reply::Bytes(rdb::dump(value, settings(entry)).into())
-    })
+    match entry.raw() {
+        None => Reply::Null,
+        Some(Value::Tree(tree)) if entry.size() > STREAMED_BYTES_MIN => {
+            let open = |value| rdb::Dump::new(&value, settings(entry));
+            Streamed::reply((tree, Shape::Encoded, entry.size()), open, |dump| {
+                let pieces = rdb::after_sum(dump.sizes(), |len| Box::new(bulk(len, dump.pieces())));
+                Box::new(pieces.map(|it| Reply::Encoded(it.into())))
+            })
+        }
+        Some(value) => Reply::Bytes(rdb::dump(value, settings(entry)).into()),
+    }
 }
 
 fn dump_with_expiry(entry: &Entry) -> Reply {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::{
     collections::{
-        Collection, ELEMENT_BYTES_MAX, Hash, Kind, List, Malformed, Set, SortedSet, Stream,
-        flatten, has_expiring_fields, kind_of,
+        Collection, ELEMENT_BYTES_MAX, Hash, Kind, LARGE_ELEMENT_BYTES_MAX, List, Malformed, Set,
+        SortedSet, Stream, flatten, has_expiring_fields, kind_of,
     },
     event::Event,
     store::{Form, Value},
@@ -30,6 +30,8 @@ pub struct Caller {
     pub has_collections: bool,
     /// Whether all members run a release that supports streams and expiring fields.
     pub has_streams: bool,
+    /// Whether all members run a release that can fetch elements above 8 MiB.
+    pub has_large_elements: bool,
     /// Whether commands note their keyspace events.
     pub has_events: bool,
     /// Seed for commands that choose random elements of a collection, such as HRANDFIELD.
@@ -40,6 +42,17 @@ pub struct Caller {
     pub value_bytes_max: u32,
 }
 
+impl Caller {
+    /// The limit for an element, besides that for its collection, in bytes.
+    pub const fn element_bytes_max(&self) -> usize {
+        if self.has_large_elements {
+            LARGE_ELEMENT_BYTES_MAX
+        } else {
+            ELEMENT_BYTES_MAX
+        }
+    }
+}
+
 #[cfg(test)]
 impl Caller {
     pub(crate) const FOR_TESTS: Self = Self {
@@ -47,6 +60,7 @@ impl Caller {
         system_offset: 0,
         has_collections: true,
         has_streams: true,
+        has_large_elements: true,
         has_events: false,
         seed: 1,
         script_timeout_millis: 100,
@@ -392,11 +406,9 @@ impl Entry {
     }
 
     fn put_elements(&mut self, collection: impl Collection) -> Result<(), Fault> {
-        if let Some(size) = collection
-            .largest_change()
-            .filter(|it| *it > ELEMENT_BYTES_MAX)
-        {
-            return Err(Fault::LargeElement { size });
+        let max = self.context.caller.element_bytes_max();
+        if let Some(size) = collection.largest_change().filter(|it| *it > max) {
+            return Err(Fault::LargeElement { size, max });
         }
         let (value, limit) = (collection.into_value(), self.context.limit());
         (self.check_size(value.size())).map_err(|_| Fault::LargeCollection(limit))?;

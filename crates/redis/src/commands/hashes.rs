@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{
     call::Call,
     entry::Entry,
+    listing::listed,
     members::{list_all, on_key},
     row::{Group, ParseResult, read, write},
     scanning::{bounded, random_places, scan_options, scan_reply, signed_count},
@@ -33,27 +34,34 @@ const HASHES: Group = Group {
         write("hmset", -4, |command| set(command, "hmset", Some(OK))),
         read("hmget", -3, |command| {
             let names = command.bytes_from(2);
-            on_hash(command, move |hash| {
-                let values = names.iter().map(|name| optional(hash.get(name)));
-                bounded(Reply::Array(values.collect()))
+            on_key(command, move |entry| {
+                let hash = entry.hash()?;
+                bounded(entry, names.iter().map(|name| optional(hash.get(name)))).map(Reply::Array)
             })
         }),
         read("hgetall", 2, |command| {
             list_all(command, |entry| {
                 let hash = entry.hash()?;
-                let pairs = hash.iter();
-                let pairs = pairs.map(|(name, value)| (Reply::Bytes(name), Reply::Bytes(value)));
-                Ok(Reply::Map(pairs.collect()))
+                let pair = |(name, value)| (Reply::Bytes(name), Reply::Bytes(value));
+                Ok(listed!(entry, Map, hash.len(), |hash| hash
+                    .fields()
+                    .map(pair)))
             })
         }),
         read("hkeys", 2, |command| {
             list_all(command, |entry| {
-                Ok(Reply::list(entry.hash()?.iter().map(|(name, _)| name)))
+                let (hash, name) = (entry.hash()?, |(name, _)| Reply::Bytes(name));
+                Ok(listed!(entry, Array, hash.len(), |hash| hash
+                    .fields()
+                    .map(name)))
             })
         }),
         read("hvals", 2, |command| {
             list_all(command, |entry| {
-                Ok(Reply::list(entry.hash()?.iter().map(|(_, value)| value)))
+                let (hash, value) = (entry.hash()?, |(_, value)| Reply::Bytes(value));
+                Ok(listed!(entry, Array, hash.len(), |hash| hash
+                    .fields()
+                    .map(value)))
             })
         }),
         read("hlen", 2, |command| {
@@ -100,7 +108,7 @@ const HASHES: Group = Group {
         })
         .options("MATCH COUNT NOVALUES"),
     ],
-    differences: "The pattern of `HSCAN` can have at most 256 bytes if it contains `*`. `HRANDFIELD` accepts negative counts down to -16,384. A reply of `HMGET` or `HRANDFIELD` with repeated fields can have at most 8 MiB. `HINCRBYFLOAT` has the precision of `INCRBYFLOAT`.",
+    differences: "The pattern of `HSCAN` can have at most 256 bytes if it contains `*`. `HRANDFIELD` accepts negative counts down to -16,384. A reply of `HMGET` or `HRANDFIELD` with repeated fields can have at most 8 MiB, or the size of the collection. `HINCRBYFLOAT` has the precision of `INCRBYFLOAT`.",
 };
 
 /// A command that only reads a hash.
@@ -206,12 +214,12 @@ fn random(command: &Arguments) -> ParseResult {
         let mut fields = places.into_iter().filter_map(|place| hash.nth(place));
         match count {
             None => Ok(optional(fields.next().map(|(name, _)| name))),
-            Some(_) if has_values => bounded(Reply::Pairs(
-                fields
-                    .map(|(name, value)| (Reply::Bytes(name), Reply::Bytes(value)))
-                    .collect(),
-            )),
-            Some(_) => bounded(Reply::list(fields.map(|(name, _)| name))),
+            Some(_) if has_values => bounded(
+                entry,
+                fields.map(|(name, value)| (Reply::Bytes(name), Reply::Bytes(value))),
+            )
+            .map(Reply::Pairs),
+            Some(_) => bounded(entry, fields.map(|(name, _)| Reply::Bytes(name))).map(Reply::Array),
         }
     })
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{
     call::Call,
     entry::Entry,
+    listing::listed,
     members::{at_least, key_count, on_key},
     row::{Group, ParseResult, read, write},
     scanning::signed_count,
@@ -178,7 +179,12 @@ fn range(command: &Arguments) -> ParseResult {
     let list = move |entry: &mut Entry| {
         let list = entry.list()?;
         let range = positions_of(start, stop, list.len());
-        Ok(Reply::list(list.iter().skip(range.start).take(range.len())))
+        let (first, count) = (range.start, range.len());
+        Ok(listed!(entry, Array, count, |list| list
+            .iter()
+            .skip(first)
+            .take(count)
+            .map(Reply::Bytes)))
     };
     Ok(Call::listing(command, count, list).into())
 }

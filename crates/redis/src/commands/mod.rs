@@ -25,6 +25,7 @@ mod hashes;
 mod hyperloglog;
 pub mod key_slot;
 mod keys;
+mod listing;
 mod lists;
 mod members;
 pub mod monitoring;

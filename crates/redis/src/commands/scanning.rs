@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 
 use super::entry::Entry;
+use super::listing::Item;
 use crate::{
     collections::Page,
     pattern::Pattern,
@@ -187,18 +188,30 @@ pub(crate) fn random_places(
     Ok((0..count).map(draw).collect())
 }
 
-/// Checks a reply that may contain the same value many times.
+/// Collects a reply that may contain the same element many times.
 ///
 /// # Errors
-/// If its values have more than 8 MiB.
-pub fn bounded(reply: Reply) -> Result<Reply, Fault> {
-    const VALUE_BYTES_MAX: usize = 8 << 20;
-    if reply.value_bytes() > VALUE_BYTES_MAX {
-        return Err(Fault::Other(
-            "ERR shard-cache: the reply would exceed 8 MiB",
-        ));
+/// If its values exceed both 8 MiB and the size of the collection.
+pub(super) fn bounded<T: Item>(
+    entry: &Entry,
+    items: impl Iterator<Item = T>,
+) -> Result<Vec<T>, Fault> {
+    let (max, mut bytes, mut all) = (
+        entry.size().max(8 << 20),
+        0,
+        Vec::with_capacity(items.size_hint().0),
+    );
+    for item in items {
+        bytes += item.value_bytes();
+        if bytes > max {
+            return Err(Fault::Described(format!(
+                "ERR shard-cache: the reply would exceed {} MiB",
+                max >> 20
+            )));
+        }
+        all.push(item);
     }
-    Ok(reply)
+    Ok(all)
 }
 
 #[cfg(test)]
@@ -208,8 +221,14 @@ mod tests {
     #[test]
     fn repeated_values_are_limited() {
         let value = Reply::Bytes(Bytes::from(vec![0; 1 << 20]));
-        assert!(bounded(Reply::Array(vec![value.clone(); 8])).is_ok());
-        assert!(bounded(Reply::Array(vec![value; 9])).is_err());
+        let repeated = |count| {
+            bounded(
+                &Entry::for_tests(None, None),
+                std::iter::repeat_n(value.clone(), count),
+            )
+        };
+        assert!(repeated(8).is_ok());
+        assert!(repeated(9).is_err());
     }
 
     #[test]

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::{
     call::Call,
     entry::Entry,
+    listing::listed,
     members::{at_least, key_count, list_all, on_key},
     row::{Group, ParseResult, read, write},
     scanning::{bounded, random_places, scan_options, scan_reply, signed_count},
@@ -31,7 +32,12 @@ pub(crate) const GROUPS: &[Group] = &[
                 })
             }),
             read("smembers", 2, |command| {
-                list_all(command, |entry| Ok(set_reply(entry.set()?.iter())))
+                list_all(command, |entry| {
+                    let set = entry.set()?;
+                    Ok(listed!(entry, Set, set.len(), |set| set
+                        .iter()
+                        .map(Reply::Bytes)))
+                })
             }),
             read("scard", 2, |command| {
                 on_set(command, |set| Ok(Reply::count(set.len())))
@@ -48,7 +54,7 @@ pub(crate) const GROUPS: &[Group] = &[
             })
             .options("MATCH COUNT"),
         ],
-        differences: "Sets of up to 512 members are returned in the order of their bytes, even if all are integers. The pattern of `SSCAN` can have at most 256 bytes if it contains `*`. `SRANDMEMBER` accepts negative counts down to -16,384, and its reply can have at most 8 MiB.",
+        differences: "Sets of up to 512 members are returned in the order of their bytes, even if all are integers. The pattern of `SSCAN` can have at most 256 bytes if it contains `*`. `SRANDMEMBER` accepts negative counts down to -16,384, and its reply can have at most 8 MiB, or the size of the collection.",
     },
     Group {
         commands: &[
@@ -153,7 +159,7 @@ fn random(command: &Arguments) -> ParseResult {
         let mut chosen = choose(entry, &set, count.unwrap_or(-1))?.into_iter();
         match count {
             None => Ok(chosen.next().map_or(Reply::Null, Reply::Bytes)),
-            Some(_) => bounded(Reply::list(chosen)),
+            Some(_) => bounded(entry, chosen.map(Reply::Bytes)).map(Reply::Array),
         }
     })
 }

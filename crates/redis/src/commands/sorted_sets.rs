@@ -62,7 +62,7 @@ pub(crate) const GROUPS: &[Group] = &[
             read("zrandmember", -2, random).options("WITHSCORES"),
             read("zscan", -3, scan).options("MATCH COUNT"),
         ],
-        differences: "The pattern of `ZSCAN` can have at most 256 bytes if it contains `*`. `ZRANDMEMBER` accepts negative counts down to -16,384, and its reply can have at most 8 MiB.",
+        differences: "The pattern of `ZSCAN` can have at most 256 bytes if it contains `*`. `ZRANDMEMBER` accepts negative counts down to -16,384, and its reply can have at most 8 MiB, or the size of the collection.",
     },
     Group {
         commands: &[
@@ -231,11 +231,12 @@ fn random(command: &Arguments) -> ParseResult {
         };
         let places = random_places(entry, set.len(), count)?;
         let members = places.into_iter().filter_map(|place| set.nth(place));
-        bounded(if has_scores {
-            Reply::Pairs(members.map(scored).collect())
-        } else {
-            Reply::list(members.map(|(member, _)| member))
-        })
+        match has_scores {
+            true => bounded(entry, members.map(scored)).map(Reply::Pairs),
+            false => {
+                bounded(entry, members.map(|(member, _)| Reply::Bytes(member))).map(Reply::Array)
+            }
+        }
     })
 }
 

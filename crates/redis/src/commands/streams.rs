@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::{
     call::Call,
     entry::Entry,
+    listing::listed,
     members::on_key,
     row::{Group, ParseResult, read, write},
 };
@@ -149,11 +150,18 @@ fn range(command: &Arguments, is_reversed: bool) -> ParseResult {
         let Some(stream) = entry.stream()? else {
             return Ok(Reply::Array(Vec::new()));
         };
-        let entries = stream.range(start..=end);
+        let len = stream.range(start..=end).len().min(count);
         Ok(match (count, is_reversed) {
             (0, _) => Reply::NullArray,
-            (_, false) => Reply::Array(entries.take(count).map(entry_reply).collect()),
-            (_, true) => Reply::Array(entries.rev().take(count).map(entry_reply).collect()),
+            (_, false) => listed!(entry, Array, len, |stream| stream
+                .range(start..=end)
+                .take(len)
+                .map(entry_reply)),
+            (_, true) => listed!(entry, Array, len, |stream| stream
+                .range(start..=end)
+                .rev()
+                .take(len)
+                .map(entry_reply)),
         })
     };
     Ok(Call::listing(command, listed, list).into())

@@ -10,7 +10,7 @@ use bytes::Bytes;
 pub(crate) use self::set::SetOptions;
 use self::set::{When, delete_if_equal, get_and_touch, set, set_for, set_many_for};
 use super::{
-    call::Call,
+    call::{Call, ReplyLimit},
     entry::{Entry, Life},
     expiry::Unit,
     row::{Group, ParseResult, read, write},
@@ -21,16 +21,15 @@ use crate::wire::{
     numbers::{added_float, float, integer, integer_text},
     parser::Arguments,
     reply::{OK, Reply},
+    streamed::substring,
 };
-
-/// Maximum size of all values that one MGET returns in a transaction or script. A key may appear many times in a
-/// command, so the reply can be much larger than the stored values.
-const MGET_BYTES_MAX: usize = 8 << 20;
 
 pub(crate) const GROUPS: &[Group] = &[
     Group {
         commands: &[
-            read("get", 2, |command| on_key(command, |entry| get(entry))),
+            read("get", 2, |command| {
+                super::members::list_all(command, |entry| get(entry))
+            }),
             write("set", -3, set).options("NX XX IFEQ GET EX PX EXAT PXAT KEEPTTL"),
             write("setnx", 3, |command| {
                 let value = command.bytes(2);
@@ -112,7 +111,7 @@ pub(crate) const GROUPS: &[Group] = &[
                 .keys(0, 0, 0)
                 .options("NX XX EX PX EXAT PXAT KEEPTTL"),
         ],
-        differences: "`MSETEX` is that of Redis 8. In transactions and scripts, an `MGET` can return at most 8 MiB.",
+        differences: "`MSETEX` is that of Redis 8. In scripts, an `MGET` can return as much as a [transaction](#transactions).",
     },
 ];
 
@@ -124,7 +123,9 @@ pub(crate) fn on_key(
 }
 
 fn get(entry: &Entry) -> Result<Reply, Fault> {
-    Ok(entry.bytes()?.map_or(Reply::Null, Reply::Bytes))
+    Ok(entry
+        .string()?
+        .map_or(Reply::Null, |it| substring(it, 0..it.size())))
 }
 
 /// Stores a string. If the value stays the same, the entry is unchanged and costs no write.
@@ -197,9 +198,14 @@ fn append(command: &Arguments) -> ParseResult {
 /// `GETRANGE key start end`
 fn get_range(command: &Arguments) -> ParseResult {
     let (start, end) = (integer(command.get(2))?, integer(command.get(3))?);
-    on_key(command, move |entry| {
-        slice(entry, ordered(start, end, entry.size())).map(Reply::Bytes)
-    })
+    let count = move |value: &Value| Some(ordered(start, end, value.size()).len());
+    let list = move |entry: &mut Entry| {
+        Ok(substring(
+            entry.string()?.unwrap_or(&Value::EMPTY),
+            ordered(start, end, entry.size()),
+        ))
+    };
+    Ok(Call::listing(command, count, list).into())
 }
 
 /// `SETRANGE key offset value`
@@ -237,14 +243,17 @@ fn increment_float(command: &Arguments) -> ParseResult {
 fn get_many(command: &Arguments) -> ParseResult {
     let names = command.bytes_from(1);
     Ok(Call::on_keys(command, names, |entries| {
+        // A key may appear many times, so the reply can be much larger than the stored values.
+        let mut limit = ReplyLimit::of_transaction(entries[0].context().caller);
         let values = entries
             .iter()
-            .map(|entry| get(entry).unwrap_or(Reply::Null));
+            .map(|entry| limit.execute(|| get(entry).unwrap_or(Reply::Null)));
         let values = Reply::Array(values.collect());
-        if values.value_bytes() > MGET_BYTES_MAX {
-            return Err(Fault::Other(
-                "ERR the values have more than 8 MiB together: ask for fewer keys at a time",
-            ));
+        if limit.is_exceeded() {
+            return Err(Fault::Described(format!(
+                "ERR the values have more than {} MiB together: ask for fewer keys at a time",
+                limit.bytes_max >> 20
+            )));
         }
         Ok(values)
     })

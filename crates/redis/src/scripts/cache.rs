@@ -2,7 +2,6 @@
 
 use std::{
     collections::HashMap,
-    num::NonZeroUsize,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -18,7 +17,7 @@ use crate::{
 
 /// Maximum number of scripts that a node caches. If there are more, it forgets the one that was least recently loaded
 /// or called by its digest.
-const SCRIPTS_MAX: NonZeroUsize = NonZeroUsize::new(1000).expect("it is above 0");
+const SCRIPTS_MAX: usize = 1000;
 /// Maximum total size of these scripts in bytes.
 const TOTAL_BYTES_MAX: usize = 32 << 20;
 /// Maximum size of a script in bytes.
@@ -28,6 +27,7 @@ const SCRIPT_BYTES_MAX: usize = 1024 * 1024;
 pub struct Scripts {
     loaded: Mutex<Loaded>,
     count: Gauge,
+    size_factor: usize,
 }
 
 struct Loaded {
@@ -40,7 +40,7 @@ struct Loaded {
 impl Default for Loaded {
     fn default() -> Self {
         Self {
-            by_digest: LruCache::new(SCRIPTS_MAX),
+            by_digest: LruCache::unbounded(),
             by_text: HashMap::default(),
             text_bytes: 0,
         }
@@ -48,7 +48,7 @@ impl Default for Loaded {
 }
 
 impl Loaded {
-    fn insert(&mut self, script: &Arc<Script>) {
+    fn insert(&mut self, script: &Arc<Script>, size_factor: usize) {
         let replaced = self
             .by_digest
             .push(script.digest.clone(), Arc::clone(script));
@@ -57,7 +57,8 @@ impl Loaded {
         }
         self.by_text.insert(script.text.clone(), Arc::clone(script));
         self.text_bytes += script.text.len();
-        while self.text_bytes > TOTAL_BYTES_MAX
+        while (self.by_digest.len() > size_factor * SCRIPTS_MAX
+            || self.text_bytes > size_factor * TOTAL_BYTES_MAX)
             && let Some((_, oldest)) = self.by_digest.pop_lru()
         {
             self.forget_text(&oldest);
@@ -71,11 +72,12 @@ impl Loaded {
 }
 
 impl Scripts {
-    /// `count` follows the number of scripts.
-    pub fn new(count: Gauge) -> Self {
+    /// `count` follows the number of scripts. `size_factor` multiplies the limits for all scripts.
+    pub fn new(count: Gauge, size_factor: usize) -> Self {
         Self {
             loaded: Mutex::default(),
             count,
+            size_factor,
         }
     }
 
@@ -95,7 +97,7 @@ impl Scripts {
             text: Bytes::copy_from_slice(text),
         });
         let mut loaded = self.lock();
-        loaded.insert(&script);
+        loaded.insert(&script, self.size_factor);
         self.count.set(loaded.by_digest.len() as i64);
         Ok(script)
     }
@@ -126,7 +128,7 @@ mod tests {
 
     #[test]
     fn large_scripts_displace_the_oldest_ones() {
-        let scripts = Scripts::new(Gauge::default());
+        let scripts = Scripts::new(Gauge::default(), 1);
         let load = |number: usize| {
             let text = format!("return {number:02} --{}", "x".repeat(SCRIPT_BYTES_MAX - 12));
             scripts

@@ -62,9 +62,8 @@ pub enum Fault {
     #[error("ERR collection exceeds maximum allowed size: {0}")]
     LargeCollection(ValueLimit),
     #[error(
-        "ERR element exceeds maximum allowed size: it has {size} bytes, and the limit is 8 MiB"
-    )]
-    LargeElement { size: usize },
+        "ERR element exceeds maximum allowed size: it has {size} bytes, and the limit is {} MiB", max >> 20)]
+    LargeElement { size: usize, max: usize },
     #[error(
         "ERR message exceeds maximum allowed size: it has {size} bytes, and the limit is 8 MiB"
     )]
@@ -315,8 +314,16 @@ pub fn size_error(reply: &Reply) -> Option<&str> {
         Reply::Array(replies) => return replies.iter().find_map(size_error),
         _ => return None,
     };
-    (text.contains("exceeds maximum allowed size") || text.starts_with("ERR an argument has"))
-        .then_some(text)
+    let signs = [
+        "exceeds maximum allowed size",
+        "ERR an argument has",
+        "its memory exceeded the limit",
+        "MiB together",
+        "bytes together",
+        "the replies of a transaction can have",
+        "the reply would exceed",
+    ];
+    signs.iter().any(|it| text.contains(it)).then_some(text)
 }
 
 impl From<Rejection> for Fault {

@@ -15,6 +15,8 @@ use super::{
 
 /// Maximum number of arguments of a command.
 const ARGUMENTS_MAX: i64 = 1 << 20;
+/// If the limit for one argument exceeds 64 MiB, a command may have one argument for each this many bytes of it.
+const BYTES_PER_ARGUMENT: usize = 64;
 /// Maximum size of an inline command in bytes.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size in bytes of an argument that the parser skips because it exceeds `Bounds`. A larger argument is a
@@ -246,7 +248,9 @@ impl Parser {
                         let Some((count, scanned)) = number(input, 1, ProtocolError::Count)? else {
                             return Ok(Parsed::Incomplete);
                         };
-                        if count > ARGUMENTS_MAX {
+                        if count > ARGUMENTS_MAX
+                            && count as usize > self.bounds.argument_bytes_max / BYTES_PER_ARGUMENT
+                        {
                             return Err(ProtocolError::Count);
                         }
                         if count <= 0 {

@@ -1,13 +1,11 @@
 //! Replies and their encoding in RESP2 and RESP3.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use crate::{
-    key::{Database, Key},
-    tree::Tree,
-};
+use super::streamed::{Encoder, Streamed};
+use crate::key::{Database, Key};
 
 /// The protocol version of a connection. Clients select it with HELLO.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -27,8 +25,8 @@ pub enum Reply {
     Integer(i64),
     /// A bulk string.
     Bytes(Bytes),
-    /// A bulk string that is a tree. The connection sends it in pieces, so it needs no memory of its own.
-    LongString(Tree),
+    /// A large part of a tree. The connection encodes it in pieces, so it needs no memory of its own.
+    Streamed(Arc<Streamed>),
     /// A null bulk string: there is no value.
     Null,
     /// A null array. EXEC returns it for an aborted transaction.
@@ -124,12 +122,48 @@ impl Reply {
         }
     }
 
-    /// Total size of the strings in the reply, in bytes. Large replies must reserve this much memory in
-    /// `frontend::transit`, the node's budget for large requests and responses.
+    /// The parts of the reply that are streamed.
+    pub fn streamed(&self) -> Vec<&Arc<Streamed>> {
+        match self {
+            Self::Streamed(streamed) => vec![streamed],
+            Self::Array(items) => items.iter().flat_map(Self::streamed).collect(),
+            Self::NestedMap(pairs) => pairs.iter().flat_map(|it| it.1.streamed()).collect(),
+            Self::Begun(begun) => begun.1.iter().flat_map(Self::streamed).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The [`Self::value_bytes`] that are not streamed. A large reply must reserve this much memory in `frontend::transit`.
+    pub fn held_bytes(&self) -> usize {
+        match self.value_bytes() {
+            bytes @ ..=super::streamed::STREAMED_BYTES_MIN => bytes,
+            bytes => bytes - self.streamed().iter().map(|it| it.bytes).sum::<usize>(),
+        }
+    }
+
+    /// The last string that is not empty or streamed. A reservation for the whole reply can be attached to it.
+    pub fn last_string(&mut self) -> Option<&mut Bytes> {
+        match self {
+            Self::Bytes(bytes) | Self::Encoded(bytes) | Self::Typed(_, bytes) => {
+                Some(bytes).filter(|it| !it.is_empty())
+            }
+            Self::Array(items) | Self::Set(items) => {
+                items.iter_mut().rev().find_map(Self::last_string)
+            }
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => pairs
+                .iter_mut()
+                .rev()
+                .find_map(|(name, value)| value.last_string().or(name.last_string())),
+            Self::Begun(begun) => begun.1.iter_mut().rev().find_map(Self::last_string),
+            _ => None,
+        }
+    }
+
+    /// Total size of the strings in the reply, in bytes.
     pub fn value_bytes(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
-            Self::LongString(tree) => tree.bytes(),
+            Self::Streamed(streamed) => streamed.bytes,
             Self::Encoded(bytes) | Self::Typed(_, bytes) => bytes.len(),
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::value_bytes).sum(),
             Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {
@@ -164,7 +198,7 @@ impl Reply {
                 pairs.iter().map(of_pair).sum()
             }
             Self::Status(text) => text.len(),
-            Self::LongString(tree) => tree.bytes(),
+            Self::Streamed(streamed) => streamed.bytes,
             Self::Pushes(pushes) => pushes.iter().map(Bytes::len).sum(),
             Self::Begun(begun) => begun.1.iter().map(Self::encoded_bytes).sum(),
             Self::Integer(_)
@@ -192,11 +226,9 @@ impl Reply {
             }
             (Self::Integer(number), _) => write_number(b':', *number, out),
             (Self::Bytes(bytes), _) => write_bytes(bytes, out),
-            (Self::LongString(tree), _) => {
-                write_length(b'$', tree.bytes(), out);
-                let pieces = tree.sequences()[0].pieces(0..tree.bytes());
-                pieces.for_each(|piece| out.put_slice(piece));
-                out.put_slice(b"\r\n");
+            (Self::Streamed(_), _) => {
+                let mut encoder = Encoder::new(std::slice::from_ref(self), protocol);
+                while encoder.write_piece(out) {}
             }
             // `Connection` writes this reply itself, in parts, while it reads the remaining values.
             (Self::Begun(_), _) => {}

@@ -21,6 +21,7 @@
 //! - `leases`: transactions that store their keys one by one, while a member runs an older release.
 //! - `large_values`: patches, references and fetches instead of whole values.
 //! - `out_of_memory`: writes that owners reject because they may not evict.
+//! - `restore`: copies a popular value to an owner that has evicted it.
 //! - `recorder`: receives the events of a request, for metrics, spans and explanations.
 //! - `explanation`: a report on how a request was executed, for clients that ask for one.
 //! - `hot_keys`: the most frequently requested keys.
@@ -43,6 +44,7 @@ mod read_batch;
 mod recorder;
 mod replica_requests;
 mod request;
+mod restore;
 mod rounds;
 mod single_owner;
 #[cfg(test)]
@@ -105,7 +107,7 @@ use crate::{
     store::{Body, Record, Store},
     telemetry::{Lookup, Metrics, Op, OperationOutcome, PeerRequests, traces::Tracer},
     transport::{LinkState, PeerTransport},
-    update::Function,
+    update::{Change, Condition, Function},
     version::{HybridClock, Version},
     wal::Wal,
     workers::Workers,
@@ -285,6 +287,8 @@ impl Coordinator {
         tuning: Tuning,
         updates: UpdateLimits,
     ) -> Arc<Self> {
+        let large_reads_max =
+            LARGE_READS_MAX * crate::scale::size_factor(context.store.memory_limit_bytes());
         // Fields that every request reads are moved out of the context, which saves an indirection.
         Arc::new_cyclic(|weak_self| Self {
             own: context.own,
@@ -304,7 +308,7 @@ impl Coordinator {
             tracer: context.tracer,
             hedges: HedgeBudget::new(tuning.hedge_ratio),
             hot_keys: HotKeys::default(),
-            large_reads: Semaphore::new(LARGE_READS_MAX),
+            large_reads: Semaphore::new(large_reads_max),
             draining: AtomicBool::new(false),
             system_offset: AtomicI64::new(0),
             queues: UpdateQueues::default(),
@@ -388,12 +392,17 @@ impl Coordinator {
         self.policy
     }
 
-    /// Returns whether a key has a value. Scans use this method. Its reads do not count as requests in metrics.
+    /// Returns whether a key has a value. Scans use this method. Its reads count neither as accesses nor as requests.
     ///
     /// # Errors
     /// [`RequestError`]
     pub async fn exists(&self, key: &Key, deadline: Monotonic) -> Result<bool, RequestError> {
-        Ok(self.read_version(key, deadline).await?.found)
+        let options = RequestOptions {
+            detail: Detail::WithoutAccess,
+            ..RequestOptions::quorum(self.clock.monotonic(), deadline)
+        };
+        let (plan, recorder) = (ReadPlan::of(Projection::Version), Recorder::off(self));
+        Ok(self.read(key, plan, options, &recorder).await?.found)
     }
 
     /// Reads whether a key has a value, and its newest version. The read does not count as a request in metrics.
@@ -426,6 +435,22 @@ impl Coordinator {
         let result = read.await;
         let explain = recorder.end_uncounted(&result);
         Outcome { result, explain }
+    }
+
+    /// Executes an update that this node needs itself. It does not count as a request in metrics.
+    ///
+    /// # Errors
+    /// [`RequestError`]
+    pub async fn apply(&self, key: &Key, function: Arc<dyn Function>) -> Result<(), RequestError> {
+        const TIMEOUT: Duration = Duration::from_secs(2);
+        let (now, recorder) = (self.clock.monotonic(), Recorder::off(self));
+        let (what, options) = (
+            (Condition::Always, Change::Function(function)),
+            RequestOptions::quorum(now, now + TIMEOUT),
+        );
+        self.update(key, what, Ttl::Keep(None), options, &recorder)
+            .await
+            .map(drop)
     }
 
     /// Applies new settings to requests that start from now on.
@@ -500,6 +525,24 @@ impl Coordinator {
     #[must_use]
     pub fn supports_streams(&self) -> bool {
         crate::protocol::Feature::Streams.is_supported_by_offline_members_too(&self.view.borrow())
+    }
+
+    /// Whether all members support protocol version 16, including those that are offline.
+    #[must_use]
+    pub fn supports_large_elements(&self) -> bool {
+        crate::protocol::Feature::FullCaches
+            .is_supported_by_offline_members_too(&self.view.borrow())
+    }
+
+    /// This node's place among the owners of a key, from 0. `None` if it is no owner.
+    #[must_use]
+    pub fn owner_rank(&self, key: &Key) -> Option<usize> {
+        let placement = self.placement(key).ok()?;
+        placement
+            .configuration
+            .owners()
+            .iter()
+            .position(|it| it.node_id == self.own)
     }
 
     /// How many owners have stored a write at `QUORUM` when it is acknowledged.

@@ -400,6 +400,20 @@ impl Coordinator {
                 ControlFlow::Continue(answer) => newest = answer,
             }
         }
+        if matches!(
+            newest,
+            Newest::Value {
+                record: None,
+                is_large: true,
+                ..
+            }
+        ) && attempt.function.is_some_and(|it| !it.may_fetch())
+        {
+            return Ok(Resolution::Answer(CommandResult {
+                found: true,
+                ..done
+            }));
+        }
         let is_ghost = matches!(newest, Newest::Ghost(_));
         let fetched = self.record_of(attempt, newest).await;
         let Some(record) = fetched.record else {
@@ -826,7 +840,7 @@ impl Coordinator {
                 key: key.clone(),
                 projection,
                 is_explained: options.detail.is_explained(),
-                is_peek: options.detail == Detail::Inspected
+                is_peek: options.detail.is_peek()
                     && Feature::Console.is_supported_by_all(&self.view.borrow()),
                 avoids_transactions: attempt.avoids_transactions,
                 ballot: attempt.ballot.copied(),

@@ -67,9 +67,17 @@ pub enum Detail {
     Explained,
     /// Like `Explained`, for a read by an operator. It does not count as an access for eviction.
     Inspected,
+    /// Like `ResultOnly`, for a read by a backup, a scan or the node itself. It does not count as an access for eviction.
+    WithoutAccess,
 }
 
 impl Detail {
+    /// Whether a read leaves the order of eviction unchanged.
+    #[must_use]
+    pub const fn is_peek(self) -> bool {
+        matches!(self, Self::Inspected | Self::WithoutAccess)
+    }
+
     /// Returns whether an explanation was requested.
     #[must_use]
     pub const fn is_explained(self) -> bool {

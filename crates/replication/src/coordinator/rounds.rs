@@ -497,7 +497,7 @@ impl Coordinator {
         let read = |options| self.read(&key, ReadPlan::of(Projection::Version), options, &recorder);
         if self.store.is_about_to_evict() {
             let without_access = RequestOptions {
-                detail: Detail::Inspected,
+                detail: Detail::WithoutAccess,
                 ..quorum
             };
             if read(without_access).await.is_ok_and(|it| it.found) {

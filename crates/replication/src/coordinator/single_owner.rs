@@ -400,7 +400,7 @@ impl Coordinator {
             key: key.clone(),
             projection: projection.for_local_copy(),
             is_explained: false,
-            is_peek: false,
+            is_peek: options.detail.is_peek(),
             avoids_transactions: false,
             ballot,
             function: None,

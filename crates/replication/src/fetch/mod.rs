@@ -281,10 +281,30 @@ impl Fetch {
             seed: chunker.seed,
             ..Default::default()
         };
-        if !self.pause().is_zero() {
-            self.context.clock.sleep(self.pause()).await;
+        let mut parts = Vec::new();
+        loop {
+            if !self.pause().is_zero() {
+                self.context.clock.sleep(self.pause()).await;
+            }
+            let offset = Some(parts.len() as u64);
+            let response = self
+                .call(peer::FetchRequest {
+                    offset,
+                    ..request.clone()
+                })
+                .await?;
+            if parts.is_empty() && !response.is_partial {
+                return Ok(response.page);
+            }
+            parts.extend_from_slice(&response.page);
+            if response.page.is_empty() || parts.len() > self.staging().fetch_size(&self.wanted.key)
+            {
+                return Err(malformed());
+            }
+            if !response.is_partial {
+                return Ok(parts.into());
+            }
         }
-        Ok(self.call(request).await?.page)
     }
 
     async fn call(&self, request: peer::FetchRequest) -> Result<peer::FetchResponse, NotFetched> {

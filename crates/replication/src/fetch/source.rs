@@ -14,6 +14,8 @@ use crate::{
 
 /// A page of chunks describes this many pages of entries.
 pub(super) const CHUNKED_PAGES: usize = 2;
+/// An entry that is larger than this many pages travels in parts of that size.
+const PART_PAGES: usize = 4;
 
 /// Answers a request. The response has no record if this node does not have the value.
 pub fn serve(staging: &Staging, request: &peer::FetchRequest) -> peer::FetchResponse {
@@ -66,7 +68,14 @@ fn respond(staging: &Staging, request: &peer::FetchRequest) -> Option<peer::Fetc
         .map(|[start, end]| *start as usize..*end as usize);
     let page = match request.part() {
         Part::Start => return Some(start(record, response, page_bytes)),
-        Part::Entries => entries(sequence()?, ranks, page_bytes),
+        Part::Entries => {
+            let (page, is_partial) = entries(sequence()?, ranks, request.offset, page_bytes)?;
+            return Some(peer::FetchResponse {
+                page: page.into(),
+                is_partial,
+                ..response
+            });
+        }
         Part::Chunks => {
             let chunker = Chunker {
                 chunk_bytes: (request.chunk_bytes as usize).min(page_bytes),
@@ -100,17 +109,31 @@ fn start(record: Record, response: peer::FetchResponse, page_bytes: usize) -> pe
     }
 }
 
+/// A page of packed entries, and whether it ends within an entry. With an `offset`, a large entry has pages of its own.
 fn entries(
     sequence: &Sequence,
     ranks: impl Iterator<Item = Range<usize>>,
+    offset: Option<u64>,
     page_bytes: usize,
-) -> Vec<u8> {
-    let mut page = Vec::with_capacity(page_bytes);
-    for ranks in ranks {
-        sequence.read(ranks, page_bytes, &mut page);
+) -> Option<(Vec<u8>, bool)> {
+    let (mut page, part_bytes) = (Vec::with_capacity(page_bytes), PART_PAGES * page_bytes);
+    for piece in ranks.flat_map(|it| sequence.pieces(it)) {
+        let (count, bytes) = sequence.format().fill(piece, page_bytes - page.len());
+        // A large entry has a leaf of its own.
+        match offset.filter(|_| count == 1 && bytes > part_bytes) {
+            Some(_) if !page.is_empty() => break,
+            Some(offset) => {
+                let rest = piece.get(offset as usize..bytes)?;
+                return Some((
+                    rest[..rest.len().min(part_bytes)].to_vec(),
+                    rest.len() > part_bytes,
+                ));
+            }
+            None => page.extend_from_slice(&piece[..bytes]),
+        }
         if page.len() >= page_bytes {
             break;
         }
     }
-    page
+    Some((page, false))
 }

@@ -190,6 +190,15 @@ impl PendingHints {
         lock(&self.store).refused(target, keys);
     }
 
+    /// See [`HintStore::set_budget`]. Returns the size of the remaining hints.
+    pub fn set_budget(&self, bytes: usize) -> usize {
+        let mut store = lock(&self.store);
+        let dropped = store.set_budget(bytes);
+        self.count_dropped(HintDropReason::Overflow, dropped.len());
+        self.mark(&dropped);
+        store.bytes()
+    }
+
     /// Drops hints that are older than `hints.window`.
     pub fn expire(&self) {
         let dropped = self.change(HintStore::expire);

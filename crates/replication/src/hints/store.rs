@@ -56,6 +56,8 @@ pub struct HintStore {
     /// Contains only targets with pending hints.
     targets: BTreeMap<NodeId, TargetQueues>,
     bytes: usize,
+    /// The limit for all hints that the node's free memory allows now. At most [`HintLimits::total_bytes_max`].
+    budget_bytes: usize,
     sequence: u64,
     /// Time of the last change, in milliseconds. No hint has a later timestamp.
     latest_millis: u64,
@@ -67,6 +69,7 @@ impl HintStore {
             limits,
             targets: BTreeMap::new(),
             bytes: 0,
+            budget_bytes: limits.total_bytes_max,
             sequence: 0,
             latest_millis: 0,
         }
@@ -103,12 +106,7 @@ impl HintStore {
                 dropped: Vec::new(),
             };
         }
-        if cost(&key, &record)
-            > self
-                .limits
-                .target_bytes_max
-                .min(self.limits.total_bytes_max)
-        {
+        if cost(&key, &record) > self.limits.target_bytes_max.min(self.budget_bytes) {
             let dropped = vec![DroppedHint { target, key }];
             return AddOutcome {
                 status: AddStatus::Overflowed,
@@ -288,7 +286,20 @@ impl HintStore {
         while self.target_bytes(target) > self.limits.target_bytes_max {
             dropped.extend(self.drop_oldest(target));
         }
-        while self.bytes > self.limits.total_bytes_max {
+        dropped.extend(self.set_budget(self.budget_bytes));
+        dropped
+    }
+
+    /// The size of all hints, as their limits count it.
+    pub const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Limits the size of all hints below the configured limit, and drops the oldest ones above it.
+    pub fn set_budget(&mut self, bytes: usize) -> Vec<DroppedHint> {
+        self.budget_bytes = bytes.min(self.limits.total_bytes_max);
+        let mut dropped = Vec::new();
+        while self.bytes > self.budget_bytes {
             let oldest = self
                 .targets
                 .iter()

@@ -14,11 +14,13 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::{Keyspace, Scope, query::Recipients, tally::Quorum};
 use crate::{
     clock::Monotonic,
     coordinator::{RequestError, Unavailable},
-    key::Slot,
+    key::{DATABASES, Slot},
     ring::RingMember,
     survey::SurveyKind,
     telemetry::Op,
@@ -37,6 +39,8 @@ struct Coverage {
     answered: BTreeSet<RingMember>,
     /// The highest ballot that one of these owners has promised to an atomic update.
     promised: Option<Version>,
+    /// For each database number, the last flush that one of these owners knows.
+    flushed: [Version; DATABASES as usize],
 }
 
 impl Keyspace {
@@ -52,6 +56,22 @@ impl Keyspace {
         let outcome = flushed.as_ref().map(|()| false);
         self.coordinator.count_ended(Op::Flush, outcome, began);
         flushed
+    }
+
+    /// A number that changes whenever the cluster loses keys in bulk: by a flush, by the loss of a slot, or by a restart
+    /// without data. It is a hash of the flush versions and the slots' roots, and is the same at all nodes.
+    ///
+    /// # Errors
+    /// [`RequestError::Unavailable`] if a slot has no quorum.
+    pub async fn data_id(&self, deadline: Monotonic) -> Result<u64, RequestError> {
+        self.check_members()?;
+        let coverage = self
+            .query_all_slots(&SurveyKind::Clock, Quorum::Read, deadline)
+            .await?;
+        let snapshot = self.context.map.snapshot.load();
+        let roots = snapshot.slots().filter_map(|slot| snapshot.root(slot));
+        let words = roots.chain(coverage.flushed.iter().map(|it| it.stamp.raw()));
+        Ok(xxh3_64(&Vec::from_iter(words.flat_map(u64::to_le_bytes))))
     }
 
     async fn remove_all(&self, scope: Scope, deadline: Monotonic) -> Result<(), RequestError> {
@@ -131,6 +151,10 @@ impl Keyspace {
             coverage.answered.append(&mut tally.answered);
             let promised = tally.replies.iter().map(|reply| reply.result.promised);
             coverage.promised = promised.max().flatten().max(coverage.promised);
+            for (database, version) in tally.replies.iter().flat_map(|it| &it.result.flushed) {
+                let last = &mut coverage.flushed[usize::from(database.number())];
+                *last = (*last).max(*version);
+            }
             let is_overtaken = match subject {
                 SurveyKind::Flush(flushed) => {
                     let mut versions = flushed.iter().map(|(_, version)| *version);
@@ -139,6 +163,7 @@ impl Keyspace {
                 SurveyKind::Clock
                 | SurveyKind::Keys(_)
                 | SurveyKind::Count(_)
+                | SurveyKind::Popular(_)
                 | SurveyKind::Seal(_) => false,
             };
             incomplete = tally

@@ -28,7 +28,15 @@ impl Replica {
         let now_millis = self.now_millis(now);
         let mut result = SurveyResult::default();
         match &survey.subject {
-            SurveyKind::Clock => {}
+            SurveyKind::Clock => result.flushed = self.store.flushed(),
+            SurveyKind::Popular(counts) => {
+                let snapshot = self.snapshot.load();
+                let lacking = (0..).zip(counts).filter_map(|(index, count)| {
+                    let lacking = self.store.adopt_count(*count)?;
+                    snapshot.is_full(count.slot()).then_some((index, lacking))
+                });
+                result.lacking = lacking.collect();
+            }
             SurveyKind::Keys(wanted) => result.keys = self.store.keys(voting, wanted, now_millis),
             SurveyKind::Count(database) => {
                 let slots: Vec<Slot> = voting.collect();

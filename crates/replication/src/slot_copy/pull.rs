@@ -146,7 +146,9 @@ impl Pull {
                 metrics,
                 ..
             } = &self.context;
-            let merge = |records, now| replica.take_over(|_slot| Some(root), records, now);
+            let merge = |records, popular: &[_], now| {
+                replica.take_over_page(|_slot| Some(root), (records, popular), now)
+            };
             let page = async {
                 let page = copy.request_page(&self.context).await?;
                 (copy.merge_page(page, (&self.context, &mut self.limiter), merge)).await

@@ -47,6 +47,10 @@ impl Backlog {
         self.patches
             .insert(id, (Patch { base, changes }, expires_at));
         self.order.push_back((id, tick));
+        self.shrink_to(bytes_max);
+    }
+
+    pub(super) fn shrink_to(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max {
             self.drop_oldest();
         }

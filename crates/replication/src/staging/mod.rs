@@ -9,6 +9,7 @@
 //! Ages are counted in *ticks* of about one second, so this module reads no clock.
 
 mod backlog;
+mod memory;
 #[cfg(test)]
 mod tests;
 
@@ -26,7 +27,7 @@ use shard_cache_membership::identity::NodeId;
 use tokio::sync::{Notify, watch};
 
 use self::backlog::Backlog;
-pub use self::backlog::Chain;
+pub use self::{backlog::Chain, memory::StagedBytes};
 use crate::{
     key::Key,
     patch::{self, Patch},
@@ -107,6 +108,7 @@ type FetchResult = Result<Record, NotFetched>;
 
 struct Fetch {
     version: Version,
+    purpose: Purpose,
     /// The size of the value. 0 until it is known.
     bytes: usize,
     result: watch::Sender<Option<FetchResult>>,
@@ -120,6 +122,8 @@ struct Staged {
     use_number: u64,
     /// Whether it is only an offer that no node has asked for.
     is_offer: bool,
+    /// Whether a read has fetched it, and no other node may ask for it.
+    is_for_read: bool,
     /// Keeps the parts of the tree usable that the fetch has written to the log.
     logged: Option<Arc<LoggedTree>>,
 }
@@ -213,6 +217,7 @@ impl Staging {
                 let staged = &mut versions[index];
                 (staged.used, staged.use_number) = (used, use_number);
                 staged.is_offer &= is_offer;
+                staged.is_for_read = false;
                 staged.logged = logged.or(staged.logged.take());
             }
             Err(index) => {
@@ -222,6 +227,7 @@ impl Staging {
                     used,
                     use_number,
                     is_offer,
+                    is_for_read: false,
                     logged,
                 };
                 versions.insert(index, staged);
@@ -321,6 +327,7 @@ impl Staging {
             key.clone(),
             Fetch {
                 version,
+                purpose: wanted.purpose,
                 bytes: 0,
                 result,
             },
@@ -381,7 +388,12 @@ impl Staging {
         if let Ok(record) = &result {
             self.stage(key, record, (false, logged));
         }
-        if let Some(fetch) = lock(&self.state).fetches.remove(&key.bytes()[..]) {
+        let state = &mut *lock(&self.state);
+        if let Some(fetch) = state.fetches.remove(&key.bytes()[..]) {
+            let versions = state.staged.get_mut(&key.bytes()[..]).into_iter().flatten();
+            for staged in versions.filter(|it| it.record.version == fetch.version) {
+                staged.is_for_read = fetch.purpose == Purpose::Read;
+            }
             fetch.result.send_replace(Some(result));
         }
     }

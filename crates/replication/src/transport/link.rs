@@ -298,6 +298,10 @@ impl Link {
         shortest.map_or(Duration::ZERO, |it| state.round_trip.saturating_sub(it * 2))
     }
 
+    pub(super) fn queued_bytes(&self) -> usize {
+        lock(&self.state).queued_bytes
+    }
+
     fn queue(
         &self,
         state: &mut State,

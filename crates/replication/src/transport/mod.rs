@@ -67,6 +67,11 @@ use crate::{
 
 /// Sends operations and calls to peers, and executes operations for the node itself.
 pub trait PeerTransport: Send + Sync + 'static {
+    /// The size of the operations in the send queues of all links.
+    fn queued_bytes(&self) -> usize {
+        0
+    }
+
     /// Replaces the set of links. Connects to each peer in `targets` that is new, or whose address or boot id has
     /// changed. Closes the links to peers that are not in `targets`. Operations on a closed link fail.
     fn retarget(&self, targets: &BTreeMap<NodeId, PeerTarget>);

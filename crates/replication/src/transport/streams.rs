@@ -201,6 +201,10 @@ impl StreamTransport {
 }
 
 impl PeerTransport for StreamTransport {
+    fn queued_bytes(&self) -> usize {
+        self.peers.iter().map(|it| it.link.queued_bytes()).sum()
+    }
+
     fn retarget(&self, targets: &BTreeMap<NodeId, PeerTarget>) {
         (self.deferral).set_peers(targets.len(), self.shared.config.stall_timeout);
         self.peers.retain(|node_id, peer| {

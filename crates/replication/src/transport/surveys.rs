@@ -12,14 +12,15 @@ use shard_cache_proto::peer::{
 use super::{
     slots::{Distinct, value_at},
     wire::{
-        Malformed, decode_ballot, decode_carry, decode_configuration, decode_database,
-        decode_flushed, encode_ballot, encode_carry, encode_configuration, encode_flushed,
+        Malformed, decode_ballot, decode_carry, decode_configuration, decode_counts,
+        decode_database, decode_flushed, encode_ballot, encode_carry, encode_configuration,
+        encode_counts, encode_flushed,
     },
 };
 use crate::{
     ring::slot::Vote,
     slot_set::SlotSet,
-    store::{KeyPage, KeysWanted},
+    store::{KeyPage, KeysWanted, Lacking},
     survey::{Survey, SurveyKind, SurveyResult},
     version::Stamp,
 };
@@ -42,6 +43,7 @@ pub fn encode(survey: &Survey) -> peer::SurveyRequest {
     let slots: SlotSet = survey.slots.iter().map(|(slot, _)| *slot).collect();
     let subject = match &survey.subject {
         SurveyKind::Clock => None,
+        SurveyKind::Popular(counts) => Some(WireSubject::Popular(encode_counts(counts))),
         SurveyKind::Keys(wanted) => Some(WireSubject::Keys(Keys {
             database: wanted.database.number().into(),
             prefix: wanted.prefix.clone(),
@@ -83,6 +85,7 @@ pub fn decode(request: peer::SurveyRequest) -> Result<Survey, Malformed> {
         slots: slots.collect::<Result<_, _>>()?,
         subject: match request.subject {
             None => SurveyKind::Clock,
+            Some(WireSubject::Popular(counts)) => SurveyKind::Popular(decode_counts(&counts)),
             Some(WireSubject::Keys(keys)) => SurveyKind::Keys(KeysWanted {
                 database: database(keys.database)?,
                 prefix: keys.prefix,
@@ -103,6 +106,14 @@ pub fn encode_result(result: SurveyResult) -> peer::SurveyResponse {
     let places = places.map(|vote| votes.position(vote.as_ref()));
     let places = places.collect();
     let votes = votes.values.into_iter();
+    let indexes = |kind| {
+        result
+            .lacking
+            .iter()
+            .filter(|it| it.1 == kind)
+            .map(|it| it.0)
+            .collect()
+    };
     peer::SurveyResponse {
         clock: result.clock.raw(),
         votes: votes
@@ -119,6 +130,9 @@ pub fn encode_result(result: SurveyResult) -> peer::SurveyResponse {
         digests: result.digests,
         cutoffs: result.cutoffs.into_iter().map(Stamp::raw).collect(),
         promised: result.promised.map(encode_ballot),
+        flushed: encode_flushed(&result.flushed),
+        lacks_value: indexes(Lacking::Value),
+        lacks_ghost: indexes(Lacking::ValueAndGhost),
         ..Default::default()
     }
 }
@@ -142,6 +156,11 @@ pub fn decode_result(
         })
     };
     let places = response.places.iter().copied();
+    let values = response.lacks_value.iter().map(|it| (*it, Lacking::Value));
+    let ghosts = response
+        .lacks_ghost
+        .iter()
+        .map(|it| (*it, Lacking::ValueAndGhost));
     Ok(SurveyResult {
         votes: places.map(vote_at).collect::<Result<_, _>>()?,
         clock: Stamp::from_raw(response.clock),
@@ -154,6 +173,8 @@ pub fn decode_result(
         digests: response.digests,
         cutoffs: response.cutoffs.into_iter().map(Stamp::from_raw).collect(),
         promised: response.promised.map(decode_ballot),
+        flushed: decode_flushed(&response.flushed),
+        lacking: values.chain(ghosts).collect(),
     })
 }
 
@@ -237,7 +258,9 @@ mod tests {
             let with_intents = keys.iter().skip(2).cloned().collect();
             let keys = KeyPage { keys, with_intents, next_cursor };
             let (digests, cutoffs) = (vec![7; slots], vec![clock; slots]);
-            let result = SurveyResult { votes, clock, keys, count, digests, cutoffs, promised };
+        let flushed = Vec::from_iter(promised.map(|it| (Database::DEFAULT, it)));
+        let lacking = vec![(3, Lacking::Value), (1, Lacking::ValueAndGhost)];
+        let result = SurveyResult { votes, clock, keys, count, digests, cutoffs, promised, flushed, lacking };
             let bytes = encode_result(result.clone()).encode_to_vec();
             let received = peer::SurveyResponse::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(decode_result(received, slots), Ok(result));

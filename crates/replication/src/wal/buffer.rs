@@ -4,7 +4,10 @@
 
 use std::sync::{
     Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicU64, Ordering::SeqCst},
+    atomic::{
+        AtomicU64, AtomicUsize,
+        Ordering::{Relaxed, SeqCst},
+    },
 };
 
 use super::segment::FRAME_HEADER_BYTES;
@@ -16,6 +19,7 @@ pub(super) struct Buffer {
     /// The next frame: room for its header, and the items.
     frame: Mutex<Vec<u8>>,
     appended: AtomicU64,
+    taken_bytes: AtomicUsize,
 }
 
 /// The WAL's locks are those of `std` in all builds, because they are held during system calls.
@@ -28,6 +32,7 @@ impl Buffer {
         Self {
             frame: Mutex::new(vec![0; FRAME_HEADER_BYTES]),
             appended: AtomicU64::new(0),
+            taken_bytes: AtomicUsize::new(0),
         }
     }
 
@@ -47,6 +52,11 @@ impl Buffer {
         self.appended.load(SeqCst)
     }
 
+    /// The memory of the next frame and of the one that was taken last.
+    pub(super) fn memory_bytes(&self) -> usize {
+        lock(&self.frame).capacity() + self.taken_bytes.load(Relaxed)
+    }
+
     pub(super) fn len(&self) -> usize {
         lock(&self.frame).len()
     }
@@ -58,6 +68,7 @@ impl Buffer {
         spare.resize(FRAME_HEADER_BYTES, 0);
         let mut frame = lock(&self.frame);
         std::mem::swap(&mut *frame, spare);
+        self.taken_bytes.store(spare.capacity(), Relaxed);
         self.appended()
     }
 }

@@ -142,6 +142,11 @@ impl Wal {
         (self.0.as_ref()).map_or(0, |it| it.writer.buffer.appended())
     }
 
+    /// The memory of the log's buffers.
+    pub fn buffer_bytes(&self) -> usize {
+        (self.0.as_ref()).map_or(0, |it| it.writer.buffer.memory_bytes())
+    }
+
     /// Whether the items up to an earlier result of [`appended`](Self::appended) are written.
     #[inline]
     pub fn is_written(&self, appended: u64) -> bool {

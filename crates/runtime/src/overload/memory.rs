@@ -1,19 +1,18 @@
 //! Adjusts the *allowance*, which is the memory that entries may use, so that the resident memory of the process stays
-//! near the *limit*, `server.cache.max_memory`. This module has no I/O and no clock.
+//! below its *bound*. The *limit* is `server.cache.max_memory`. This module has no I/O and no clock.
 //!
-//! The store only estimates the memory of an entry, as the size of its key and value plus a fixed overhead. Resident
-//! memory also includes hints, buffers and the fragmentation of the allocator. When resident memory exceeds a watermark
-//! above the limit, the allowance falls, and entries are evicted.
+//! Resident memory consists of entries, counted *buffers* such as replies and hints, and an unexplained rest such as
+//! fragmentation. Two rules lower the allowance:
 //!
-//! An allocator can return a page only when all values on it are gone. In the worst case, it returns nothing until all
-//! old entries are evicted, while new entries still need memory. Eviction must then finish before resident memory grows
-//! too far. The allowance therefore falls in proportion to the *excess*, which is the resident memory above the
-//! watermark. The node guarantees an upper bound for resident memory ([`BOUND_BYTES`]). The allowance reaches its
-//! minimum when the excess is two thirds of the distance between the watermark and this bound.
+//! - Growth above the *ceiling*, which is just below the bound, displaces as many bytes of entries, whatever its cause.
+//! - If the memory without the buffers stays above the lower *watermark*, the allowance falls by this excess. While the
+//!   excess remains, each further step doubles the factor, because other entries keep the freed pages in use.
 //!
-//! The allowance rises slowly: each step adds a fraction of the memory that is left below the watermark.
+//! The allowance rises slowly: each step adds a fraction of the memory that is left below both marks.
 
 use std::time::Duration;
+
+use crate::clock::Monotonic;
 
 /// Time between readings of resident memory.
 pub const INTERVAL: Duration = Duration::from_millis(20);
@@ -21,45 +20,52 @@ pub const INTERVAL: Duration = Duration::from_millis(20);
 const AMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const AMPLE_BYTES: u64 = 512 << 20;
 
-/// The node guarantees that resident memory stays below this bound: `limit + limit / BOUND_SHARE + BOUND_BYTES`.
+/// The bound is `limit + limit / BOUND_SHARE + BOUND_BYTES`.
 const BOUND_BYTES: u64 = 64 << 20;
 const BOUND_SHARE: u64 = 20;
-/// The watermark is `limit + limit / WATERMARK_SHARE` plus a margin of at least `WATERMARK_BYTES`. The gap between the
-/// watermark and the bound leaves room for memory that is allocated during evictions. A node with a small limit needs
-/// less room, so its margin is larger, up to `WATERMARK_BYTES_SMALL`.
-const WATERMARK_BYTES: u64 = 16 << 20;
-const WATERMARK_BYTES_SMALL: u64 = 48 << 20;
-/// Determines how fast the margin of the watermark shrinks as the limit grows. The margin is
-/// `WATERMARK_BYTES_SMALL - limit / WATERMARK_DECREASE`, but at least `WATERMARK_BYTES`.
-const WATERMARK_DECREASE: u64 = 8;
-const WATERMARK_SHARE: u64 = 2 * BOUND_SHARE;
-/// One step lowers the allowance by at most `limit / FALL_MAX` and at least `limit / FALL_MIN`.
+/// The ceiling is `MARGIN_BYTES + limit / MARGIN_SHARE` below the bound, because memory grows between two readings.
+const MARGIN_BYTES: u64 = 12 << 20;
+const MARGIN_SHARE: u64 = 128;
+/// How long an unexplained excess must last before each step, below and above the ceiling.
+const LASTING: Duration = Duration::from_secs(2);
+const LASTING_ABOVE_CEILING: Duration = Duration::from_millis(60);
+/// A step for an unexplained excess lowers the allowance by at most `limit / FALL_MAX` and at least `limit / FALL_MIN`.
 const FALL_MAX: u64 = 4;
 const FALL_MIN: u64 = 256;
-/// The allowance falls by at least this multiple of the excess. Evicting only the excess is not enough, because the
-/// allocator cannot return pages that still hold other entries.
-const FALL_FACTOR: u64 = 2;
-/// Increase of the allowance in one step: the memory that is left below `watermark - limit / RISE_GAP`, divided by
-/// `RISE`, but at most `limit / RISE_MAX`.
+const FACTOR_MAX: u64 = 32;
+/// Increase of the allowance in one step: the memory that is left, less `limit / RISE_GAP`, divided by `RISE`, but at most
+/// `limit / RISE_MAX`.
 const RISE: u64 = 128;
 const RISE_MAX: u64 = 1024;
-/// The allowance rises only if resident memory is more than `limit / RISE_GAP` below the watermark.
-const RISE_GAP: u64 = 32;
-/// After the allowance has fallen, the allocator needs about a second, or this many steps, to return the freed memory.
-/// During these steps, the allowance falls again only if resident memory exceeds `MemoryGuard::expected`.
-const SETTLE_STEPS: u32 = 50;
+const RISE_GAP: u64 = 128;
 /// Smallest allowance: the limit divided by this number. If resident memory is still too high then, entries are not the
 /// cause.
 const ALLOWED_MIN: u64 = 8;
+
+/// The distance between the watermark and the ceiling, in bytes. Buffers of this size displace no entries of a full node.
+pub fn headroom_bytes(limit: u64) -> u64 {
+    (4 << 20) + (limit / 8).min(16 << 20) + limit / 128
+}
+
+/// The memory of the process at one time, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Reading {
+    pub resident: u64,
+    /// The store's estimate for all entries.
+    pub used: u64,
+    pub buffers: u64,
+    pub now: Monotonic,
+}
 
 #[derive(Clone, Debug)]
 pub struct MemoryGuard {
     limit: u64,
     allowed: u64,
-    /// While `settling` is above 0, resident memory up to this many bytes does not lower the allowance again.
-    /// `settling` counts the steps that are left for the last decrease of the allowance to take effect.
-    expected: u64,
-    settling: u32,
+    /// Resident memory at the last reading.
+    resident: u64,
+    /// For the watermark and the ceiling: since when an unexplained excess has waited for its next step, and the factor of
+    /// that step.
+    excess: [Option<(Monotonic, u64)>; 2],
 }
 
 impl MemoryGuard {
@@ -68,48 +74,71 @@ impl MemoryGuard {
         Self {
             limit,
             allowed: limit,
-            expected: 0,
-            settling: 0,
+            resident: 0,
+            excess: [None; 2],
         }
     }
 
-    /// Updates the allowance after a reading, and returns it. `resident` is the resident memory of the process, and
-    /// `used` the store's estimate for all entries.
-    pub fn step(&mut self, resident: u64, used: u64) -> u64 {
-        let watermark = self.watermark();
-        self.settling = self.settling.saturating_sub(1);
-        if resident > watermark {
-            let tolerated = if self.settling > 0 {
-                self.expected.max(watermark)
-            } else {
-                watermark
-            };
-            if resident > tolerated {
-                self.expected = tolerated + self.fall(resident - tolerated, used);
-                self.settling = SETTLE_STEPS;
-            }
+    /// Updates the allowance after a reading, and returns it.
+    pub fn step(&mut self, reading: Reading) -> u64 {
+        let Reading {
+            resident,
+            used,
+            buffers,
+            ..
+        } = reading;
+        let before = std::mem::replace(&mut self.resident, resident);
+        let displaced = resident.saturating_sub(before.max(self.ceiling()));
+        let fall = displaced.max(self.fall_for_excess(reading));
+        if fall > 0 {
+            // Lowering an unused allowance would free nothing.
+            let next = self.allowed.min(used).saturating_sub(fall);
+            self.allowed = next.max(self.limit / ALLOWED_MIN);
         } else {
-            let room = watermark
-                .saturating_sub(self.limit / RISE_GAP)
-                .saturating_sub(resident);
+            let highest = self.watermark().saturating_add(buffers).min(self.ceiling());
+            let room = highest
+                .saturating_sub(resident)
+                .saturating_sub(self.limit / RISE_GAP);
             let rise = (room / RISE).min((self.limit / RISE_MAX).max(1));
             self.allowed = self.allowed.saturating_add(rise).min(self.limit);
         }
         self.allowed
     }
 
-    /// Lowers the allowance. Returns how many bytes of `excess` the resulting evictions are expected to free.
-    fn fall(&mut self, excess: u64, used: u64) -> u64 {
-        let factor = (self.limit / (self.above_watermark() * 2 / 3).max(1)).max(FALL_FACTOR);
+    fn fall_for_excess(
+        &mut self,
+        Reading {
+            resident,
+            used,
+            buffers,
+            now,
+        }: Reading,
+    ) -> u64 {
+        let unexplained = resident.saturating_sub(buffers);
         let min = (self.limit / FALL_MIN).max(1);
-        let fall = excess
-            .saturating_mul(factor)
-            .clamp(min, (self.limit / FALL_MAX).max(min));
-        // Subtracts from the memory in use if that is below the allowance, because lowering an unused allowance frees
-        // nothing.
-        let next = self.allowed.min(used).saturating_sub(fall);
-        self.allowed = next.max(self.limit / ALLOWED_MIN).min(self.allowed);
-        excess.min(fall.div_ceil(factor))
+        let is_evicting = used.min(self.limit) > self.allowed.saturating_add(min);
+        let marks = [
+            (self.watermark(), LASTING),
+            (self.ceiling(), LASTING_ABOVE_CEILING),
+        ];
+        let mut fall = 0;
+        for ((mark, lasting), excess) in marks.into_iter().zip(&mut self.excess) {
+            let (since, factor) = excess.unwrap_or((now, 1));
+            *excess = (unexplained > mark).then_some((since, factor));
+            if excess.is_some() && !is_evicting && now.saturating_sub(since) >= lasting {
+                *excess = Some((now, (2 * factor).min(FACTOR_MAX)));
+                fall = (unexplained - mark)
+                    .saturating_mul(factor)
+                    .max(min)
+                    .max(fall);
+            }
+        }
+        fall.min((self.limit / FALL_MAX).max(min))
+    }
+
+    /// Whether this reading would lower the allowance.
+    pub fn would_fall(&self, reading: Reading) -> bool {
+        self.clone().step(reading) < self.allowed
     }
 
     /// Raises the allowance to `used`, the memory of the entries that are left after all possible evictions. A lower
@@ -132,21 +161,15 @@ impl MemoryGuard {
         self.allowed < self.limit
     }
 
-    /// Distance between the watermark and the guaranteed bound.
-    fn above_watermark(&self) -> u64 {
-        let bound = self
-            .limit
-            .saturating_add(self.limit / BOUND_SHARE)
-            .saturating_add(BOUND_BYTES);
-        bound.saturating_sub(self.watermark())
+    /// Resident memory above which buffers displace entries.
+    pub const fn ceiling(&self) -> u64 {
+        let shares = self.limit / BOUND_SHARE - self.limit / MARGIN_SHARE;
+        self.limit
+            .saturating_add(shares + BOUND_BYTES - MARGIN_BYTES)
     }
 
-    /// Resident memory above which the allowance falls.
     fn watermark(&self) -> u64 {
-        let share = self.limit / WATERMARK_SHARE;
-        let small = WATERMARK_BYTES_SMALL.saturating_sub(self.limit / WATERMARK_DECREASE);
-        let margin = small.max(WATERMARK_BYTES);
-        self.limit.saturating_add(share).saturating_add(margin)
+        self.ceiling() - headroom_bytes(self.limit)
     }
 }
 
@@ -157,82 +180,97 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const LIMIT: u64 = 256 * MIB;
 
-    #[test]
-    fn resident_memory_within_the_mark_leaves_the_limit_alone() {
-        let mut guard = MemoryGuard::new(LIMIT);
-        for resident in [0, LIMIT, LIMIT + 22 * MIB] {
-            assert_eq!(guard.step(resident, LIMIT), LIMIT);
+    /// A full store that always follows its allowance.
+    struct Node {
+        guard: MemoryGuard,
+        now: Monotonic,
+    }
+
+    impl Node {
+        fn new(limit: u64) -> Self {
+            Self {
+                guard: MemoryGuard::new(limit),
+                now: Monotonic::ZERO,
+            }
         }
-        assert!(!guard.is_lowered());
+
+        /// Returns the allowance after some readings. `resident` gets the size of the entries, and omits the buffers.
+        fn run(&mut self, readings: u32, buffers: u64, resident: impl Fn(u64) -> u64) -> u64 {
+            for _ in 0..readings {
+                self.now += INTERVAL;
+                let (used, now) = (self.guard.allowed, self.now);
+                self.guard.step(Reading {
+                    resident: resident(used) + buffers,
+                    used,
+                    buffers,
+                    now,
+                });
+            }
+            self.guard.allowed
+        }
     }
 
     #[test]
-    fn the_memory_of_an_idle_process_does_not_lower_a_small_limit() {
-        let mut guard = MemoryGuard::new(MIB);
-        assert_eq!(guard.step(45 * MIB, MIB), MIB);
-        assert!(guard.step(64 * MIB, MIB) < MIB);
+    fn an_idle_process_and_buffers_within_the_headroom_evict_nothing() {
+        for (limit, process) in [(MIB, 44 * MIB), (LIMIT, 36 * MIB), (64 * LIMIT, 500 * MIB)] {
+            assert_eq!(
+                Node::new(limit).run(1000, headroom_bytes(limit), |used| used + process),
+                limit
+            );
+        }
+    }
+
+    #[test]
+    fn buffers_displace_at_most_their_size_even_if_no_memory_is_returned() {
+        for limit in [LIMIT, 16 * LIMIT] {
+            let mut node = Node::new(limit);
+            let watermark = node.guard.watermark();
+            let allowed = node.run(1000, 100 * MIB, |_| watermark);
+            assert_eq!(limit - allowed, 100 * MIB - headroom_bytes(limit));
+            assert_eq!(node.run(2000, 0, |used| used), limit);
+        }
+    }
+
+    #[test]
+    fn an_uncounted_allocation_evicts_nothing_at_first_and_then_its_size() {
+        let mut node = Node::new(LIMIT);
+        let overhead = node.guard.watermark() - LIMIT + 10 * MIB;
+        assert_eq!(node.run(90, 0, |used| used + overhead), LIMIT);
+        assert_eq!(node.run(1000, 0, |used| used + overhead), LIMIT - 10 * MIB);
     }
 
     #[test]
     fn the_allowance_falls_with_fragmentation_and_recovers() {
-        let mut guard = MemoryGuard::new(LIMIT);
-        // Resident memory is a third larger than the store's estimate for the entries, and so exceeds the watermark.
-        let resident = |allowed: u64| allowed + allowed / 3;
-        let mut allowed = LIMIT;
-        for _ in 0..200 {
-            allowed = guard.step(resident(allowed), allowed);
-        }
-        assert!(resident(allowed) <= guard.watermark(), "{}", allowed / MIB);
-        assert!(guard.is_lowered() && allowed > LIMIT * 3 / 4);
-        let mut steps = 0;
-        while guard.step(allowed, allowed) < LIMIT {
-            steps += 1;
-        }
-        assert!((100..2000).contains(&steps), "{steps}");
-        assert!(!guard.is_lowered());
-    }
-
-    #[test]
-    fn a_step_is_limited_and_waits_for_its_effect() {
-        let mut guard = MemoryGuard::new(LIMIT);
-        let watermark = guard.watermark();
-        let first = guard.step(watermark + 40 * MIB, LIMIT);
-        assert_eq!(first, LIMIT - LIMIT / FALL_MAX);
-        let expected = guard.expected;
-        assert!(expected > watermark && expected < watermark + 40 * MIB);
-        for _ in 1..SETTLE_STEPS {
-            assert_eq!(guard.step(expected, first), first, "not given back yet");
-        }
-        let second = guard.step(watermark + MIB, first);
-        assert!(second < first, "it was not given back");
-        let third = guard.step(watermark + 2 * MIB, second);
-        assert_eq!(first - second, second - third, "still growing");
+        let (mut node, resident) = (Node::new(LIMIT), |used| used + used / 3);
+        let allowed = node.run(200, 0, resident);
+        assert!(
+            resident(allowed) <= node.guard.watermark() && allowed > LIMIT * 3 / 4,
+            "{}",
+            allowed / MIB
+        );
+        assert!(node.run(100, 0, |used| used) < LIMIT);
+        assert_eq!(node.run(1900, 0, |used| used), LIMIT);
     }
 
     #[test]
     fn all_entries_are_evicted_before_the_bound_even_if_no_memory_is_returned() {
         for limit in [LIMIT, 32 * LIMIT] {
-            let mut guard = MemoryGuard::new(limit);
-            let (mut resident, mut used) = (guard.watermark(), limit);
-            while used > limit / ALLOWED_MIN {
+            let mut node = Node::new(limit);
+            let mut resident = node.guard.watermark();
+            while node.run(1, 0, |_| resident) > limit / ALLOWED_MIN {
                 resident += MIB / 2;
-                used = guard.step(resident, used);
             }
-            let bound = limit + limit / BOUND_SHARE + BOUND_BYTES;
-            assert!(resident < bound - guard.above_watermark() / 4, "{limit}");
+            assert!(
+                resident < limit + limit / BOUND_SHARE + BOUND_BYTES,
+                "{limit}"
+            );
         }
     }
 
     #[test]
     fn the_allowance_never_falls_below_an_eighth_of_the_limit() {
         for limit in [0, 1, 100, LIMIT, u64::MAX] {
-            let mut guard = MemoryGuard::new(limit);
-            let mut before = limit;
-            for _ in 0..100 {
-                let allowed = guard.step(u64::MAX, 0);
-                assert!(allowed <= before && allowed >= limit / ALLOWED_MIN);
-                before = allowed;
-            }
+            assert!(Node::new(limit).run(1000, 0, |_| u64::MAX) >= limit / ALLOWED_MIN);
         }
     }
 }

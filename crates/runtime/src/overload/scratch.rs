@@ -6,8 +6,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Maximum size that is subtracted, in bytes. It covers the values and the interpreter of one script at their limits.
-/// If concurrent scripts use more, the node evicts entries.
+/// Maximum size that is subtracted, in bytes. If scripts use more, the rest displaces entries like any buffer.
 const EXCUSED_BYTES_MAX: u64 = 144 << 20;
 /// Number of readings without a reservation after which the allocator is purged, and after which the readings count in
 /// full again.
@@ -42,6 +41,11 @@ impl Drop for Reservation {
             RESERVED.fetch_sub(self.bytes, Ordering::Relaxed);
         }
     }
+}
+
+/// The total of all present reservations, in bytes.
+pub fn reserved_bytes() -> u64 {
+    RESERVED.load(Ordering::Relaxed)
 }
 
 /// The highest total of all reservations since the last call, in bytes.

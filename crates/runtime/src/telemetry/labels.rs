@@ -222,6 +222,26 @@ labels! {
         Transit = "transit",
     }
 
+    /// A use of memory besides entries.
+    BufferPart = "part" {
+        /// Large requests, and the commands of open transactions.
+        Requests = "requests",
+        /// Large or unread replies and pushes, and the versions of values that only replies still need.
+        Replies = "replies",
+        /// The usual buffers of client connections.
+        Connections = "connections",
+        /// Writes that wait for an owner.
+        Hints = "hints",
+        /// Running scripts and transactions.
+        Scripts = "scripts",
+        /// Large values outside the store, and recent patches.
+        Staged = "staged",
+        /// The buffers of the write-ahead log.
+        Log = "log",
+        /// Messages that wait to be sent to other nodes.
+        Links = "links",
+    }
+
     /// Why the node closed a client connection.
     ConnectionEnd = "reason" {
         /// The idle timeout passed.

@@ -21,9 +21,9 @@ use super::{
     constant::{ConstHistogram, Constants, by, help_text, single},
     exposition::{self, Format},
     labels::{
-        AccessDenial, Api, BreakerState, Code, ConnectionEnd, Direction, Handles, HedgeOutcome,
-        HintDropReason, LabelSet, Lookup, Op, OperationOutcome, PeerRefusal, RepairMode,
-        RetryReason, ShedReason, WalSource,
+        AccessDenial, Api, BreakerState, BufferPart, Code, ConnectionEnd, Direction, Handles,
+        HedgeOutcome, HintDropReason, LabelSet, Lookup, Op, OperationOutcome, PeerRefusal,
+        RepairMode, RetryReason, ShedReason, WalSource,
     },
     latencies::{Exemplar, Exemplars, Latencies},
     logs,
@@ -238,6 +238,16 @@ metrics! {
     backlog_bytes: Gauge,
     /// Size of the large values that this node has yet to free.
     garbage_bytes: Gauge,
+    /// Memory that this node uses besides its entries, updated every 100 ms. Some parts are estimates.
+    buffer_bytes: Handles<BufferPart, Gauge>,
+    /// Access counts of popular values that this node has reported to other owners.
+    popular_reported: Counter,
+    /// Popular values that this node has restored on an owner that had evicted them.
+    popular_restored: Counter,
+    /// Popular values whose restoration waits for their next report, because too many were queued.
+    popular_postponed: Counter,
+    /// Updates with which this node has removed expired fields of hashes.
+    expired_field_updates: Counter,
     /// Requests and commands that this node rejected because a value exceeded its size limit.
     values_too_large: Counter,
     /// Keys that anti-entropy settled, or in a full cache found intact, after another owner had sent a value below this

@@ -147,6 +147,14 @@ impl Host for SingleKey {
     fn seed(&self) -> u64 {
         self.seed
     }
+
+    fn memory_bytes_max(&self) -> usize {
+        self.work.memory_bytes_max()
+    }
+
+    fn note_out_of_memory(&self) {
+        self.work.note_out_of_memory();
+    }
 }
 
 /// Executes the commands of a script that may use any key.
@@ -279,6 +287,14 @@ impl Host for Keyspace {
 
     fn seed(&self) -> u64 {
         self.seed
+    }
+
+    fn memory_bytes_max(&self) -> usize {
+        self.work.memory_bytes_max()
+    }
+
+    fn note_out_of_memory(&self) {
+        self.work.note_out_of_memory();
     }
 }
 

@@ -1,10 +1,13 @@
-//! Limits the run time of scripts.
+//! Limits the run time and the memory of scripts.
 
 use std::{cell::Cell, time::Duration};
 
 use crate::{
     clock::{coarse_time, thread_cpu_time},
-    resp::commands::{call::Call, entry::Caller},
+    resp::{
+        commands::{call::Call, entry::Caller},
+        scripts::lua::MEMORY_BYTES_MIN,
+    },
 };
 
 /// An estimate of the run time of scripts. Its unit is the time that copying one byte takes.
@@ -20,6 +23,10 @@ pub(in crate::resp) struct ScriptWork {
     credit: Cell<(u64, u64)>,
     /// On a thread that serves connections, how much work is left until the run counts as *long*. `None` elsewhere.
     short_max: Option<u64>,
+    /// The memory limit of a script on a separate thread, in bytes.
+    memory_bytes_max: usize,
+    /// Whether the script must be repeated on a separate thread, because it may use more memory there.
+    needs_memory: Cell<bool>,
     /// The CPU time of the thread when it was first measured.
     started: Cell<Option<Duration>>,
     /// The [`coarse_time`] at the last call of `is_overdue`.
@@ -55,6 +62,8 @@ impl ScriptWork {
             script_max: u64::from(caller.script_timeout_millis) * Self::PER_MILLISECOND,
             credit: Cell::new((0, 0)),
             short_max: Some(Self::SHORT_MAX),
+            memory_bytes_max: MEMORY_BYTES_MIN.max(caller.value_bytes_max as usize),
+            needs_memory: Cell::new(false),
             started: Cell::new(None),
             checked: Cell::new(None),
         }
@@ -67,6 +76,8 @@ impl ScriptWork {
             script_max: self.script_max,
             credit: Cell::new((0, 0)),
             short_max: self.short_max,
+            memory_bytes_max: self.memory_bytes_max,
+            needs_memory: Cell::new(false),
             started: Cell::new(None),
             checked: Cell::new(None),
         }
@@ -99,7 +110,19 @@ impl ScriptWork {
 
     /// Whether the script has stopped within its limit, because it would hold up the other connections of this thread.
     pub(super) fn is_long(&self) -> bool {
-        (self.short_max).is_some_and(|max| max < self.done.get() && max < self.script_max)
+        self.needs_memory.get()
+            || (self.short_max).is_some_and(|max| max < self.done.get() && max < self.script_max)
+    }
+
+    /// The memory limit on the present thread, in bytes.
+    pub(super) fn memory_bytes_max(&self) -> usize {
+        self.short_max
+            .map_or(self.memory_bytes_max, |_| MEMORY_BYTES_MIN)
+    }
+
+    pub(super) fn note_out_of_memory(&self) {
+        self.needs_memory
+            .set(self.memory_bytes_max() < self.memory_bytes_max);
     }
 
     /// Whether the scripts of a transaction's present run have used up the time that they may take on this thread.
@@ -153,7 +176,12 @@ impl ScriptWork {
     pub(super) fn add(&mut self, script: &Self) {
         self.spend(script.done.get());
         self.credit.set(self.credit.get().max(script.credit.get()));
-        self.short_max = (self.short_max).map(|left| left.saturating_sub(script.done.get()));
+        let spent = if script.needs_memory.get() {
+            u64::MAX
+        } else {
+            script.done.get()
+        };
+        self.short_max = self.short_max.map(|left| left.saturating_sub(spent));
     }
 
     /// Whether the scripts of a transaction have exceeded their limit.

@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use super::{Item, Transaction};
 use crate::{
-    collections::{flatten, kind_of},
+    collections::kind_of,
     coordinator::{Command, Ttl, transaction::Need},
     key::Key,
     resp::{
@@ -21,6 +21,7 @@ use crate::{
         wire::{
             fault::Fault,
             reply::{OK, Reply},
+            streamed::substring,
         },
     },
 };
@@ -158,7 +159,7 @@ fn apply_plain(workspace: &mut Workspace, key: &Key, command: &Command, form: Fo
         (Form::Found, value) => Reply::flag(value.is_some()),
         (Form::Value, None) => Reply::Null,
         (Form::Value, Some(value)) if kind_of(value).is_some() => Fault::WrongType.into(),
-        (Form::Value, Some(value)) => Reply::Bytes(flatten(value.clone())),
+        (Form::Value, Some(value)) => substring(value, 0..value.size()),
     };
     let existed = entry.exists();
     match command {

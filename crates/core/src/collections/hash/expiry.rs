@@ -71,7 +71,7 @@ impl Hash {
 
     /// Number of expired fields that are still stored.
     #[inline]
-    pub(super) fn expired(&self) -> usize {
+    pub fn expired(&self) -> usize {
         self.expiring_tree()
             .map_or(0, |tree| ranks_until(tree, self.now_millis).len())
     }
@@ -133,6 +133,13 @@ impl Hash {
         {
             self.remove_expiry(&take_name(&mut key));
         }
+    }
+
+    /// The earliest expiry that has not passed.
+    pub fn next_expiry(&self) -> Option<u64> {
+        let tree = self.expiring_tree()?;
+        let ranks = ranks_until(tree, self.now_millis).end..ranks_until(tree, u64::MAX).end;
+        number(index::iter(tree, ranks, 1).next())
     }
 
     /// The expiry of the last field. `None` if a field never expires.

@@ -36,6 +36,11 @@ pub(super) const INTENT: u16 = 1 << 7;
 pub(super) const WAS_MAIN: u16 = 1 << 8;
 /// The value is a decision record.
 pub(super) const DECISION: u16 = 1 << 9;
+/// The value is a hash with fields that expire.
+pub(super) const EXPIRING_FIELDS: u16 = 1 << 10;
+/// Two bits have the period in which the access count was last reported to the other owners. 0 if a report is due.
+const PERIOD_SHIFT: u32 = 11;
+pub(super) const PERIOD_MAX: u16 = 3;
 /// The upper three bits of the flags are the access count of a value, or the cause of a ghost.
 const COUNT_SHIFT: u32 = 13;
 pub(super) const COUNT_MAX: u16 = 7;
@@ -112,6 +117,15 @@ impl Head {
 
     pub(super) fn with_count(self, count: u16) -> Self {
         let flags = self.flags & !(COUNT_MAX << COUNT_SHIFT) | count.min(COUNT_MAX) << COUNT_SHIFT;
+        Self { flags, ..self }
+    }
+
+    pub(super) const fn report_period(&self) -> u16 {
+        self.flags >> PERIOD_SHIFT & PERIOD_MAX
+    }
+
+    pub(super) const fn with_report_period(self, period: u16) -> Self {
+        let flags = self.flags & !(PERIOD_MAX << PERIOD_SHIFT) | period << PERIOD_SHIFT;
         Self { flags, ..self }
     }
 

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::{
     Amount, Position, Probe, Separate, Shard, digest,
-    head::{DECISION, GHOST, Head, INTENT, NEVER, SEPARATE, TOMBSTONE},
+    head::{DECISION, EXPIRING_FIELDS, GHOST, Head, INTENT, NEVER, SEPARATE, TOMBSTONE},
     pages::{Location, Pages, Queue},
 };
 use crate::{
@@ -193,12 +193,14 @@ impl Shard {
         if head.has(TOMBSTONE) {
             self.tombstone_digests[span] ^= digest::term(position, head.version);
         }
-        if head.has(INTENT | DECISION) {
-            match head.has(INTENT) {
-                true => self
-                    .intents
-                    .account((head.version, position), span, is_added),
-                false => return,
+        if head.has(INTENT | DECISION | EXPIRING_FIELDS) {
+            if head.has(INTENT) {
+                self.intents
+                    .account((head.version, position), span, is_added);
+            } else if head.has(DECISION) {
+                return;
+            } else {
+                self.account_fields(stored, is_added);
             }
         }
         let queued = &mut self.queued[self.pages.queue(stored.location) as usize];

@@ -93,3 +93,60 @@ fn s3_fifo_misses_less_than_lru_on_a_skewed_workload() {
     });
     assert!(misses[0] * 100 < misses[1] * 93, "{misses:?}");
 }
+
+#[test]
+fn a_long_run_of_popular_values_stays_whole() {
+    for policy in [Policy::S3Fifo, Policy::Lru] {
+        let store = store_with(policy);
+        write_all(&store, 0..700, 1);
+        for first in (700..5000).step_by(50) {
+            assert!(
+                (0..3).all(|_| (0..700).all(|id| is_hit(&store, id))),
+                "{policy:?} at {first}"
+            );
+            write_all(&store, first..first + 50, 2);
+        }
+        store.audit();
+    }
+}
+
+#[test]
+fn an_owner_that_serves_no_reads_keeps_the_values_that_another_one_reports() {
+    let [reader, idle] = [Policy::S3Fifo; 2].map(store_with);
+    write_all(&reader, 0..CAPACITY, 1);
+    write_all(&idle, 0..CAPACITY, 1);
+    let read_and_report = |period| {
+        reader.take_reports(100, period);
+        assert!((0..20).all(|_| is_hit(&reader, 500)));
+        reader.take_reports(100, period)
+    };
+    let counts = read_and_report(0);
+    assert_eq!(Vec::from_iter(counts.iter().map(|it| it.count)), [1, 3, 7]);
+    assert_eq!((read_and_report(0).len(), read_and_report(1).len()), (0, 1));
+    assert_eq!(idle.adopt_count(counts[2]), None);
+    write_all(&idle, CAPACITY..3 * CAPACITY, 1);
+    assert!(is_hit(&idle, 500) && is_hit(&reader, 501));
+    let late = reader.take_reports(0, 1)[0];
+    assert_eq!(
+        (idle.adopt_count(late), reader.key_of(late)),
+        (Some(Lacking::Value), Some(padded(501)))
+    );
+}
+
+#[test]
+fn a_full_store_takes_over_only_popular_values_and_no_outdated_one() {
+    let store = store_with(Policy::S3Fifo);
+    write_all(&store, 0..2 * CAPACITY, 5);
+    assert_eq!(store.take_over(&key("cold"), value(1), NOW), Applied::Full);
+    assert_eq!(
+        store.take_over_popular(&key("hot"), &value(1), NOW),
+        Applied::Stored { replaced: false }
+    );
+    assert_eq!(
+        store.take_over_popular(&padded(500), &value(4), NOW),
+        Applied::Newer {
+            version: version(5)
+        }
+    );
+    store.audit();
+}

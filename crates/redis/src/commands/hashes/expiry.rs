@@ -210,7 +210,7 @@ fn for_each(
             .get(name)
             .map_or(missing.clone(), |value| change(&mut fields, name, value))
     });
-    let reply = bounded(Reply::Array(replies.collect()))?;
+    let reply = Reply::Array(bounded(entry, replies)?);
     fields.store(entry).map(|()| reply)
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{on_key, on_sorted_set, replace, scored};
 use crate::{
     collections::{Collection as _, SortedSet},
-    commands::{call::Call, entry::Entry, row::ParseResult},
+    commands::{call::Call, entry::Entry, listing::listed, row::ParseResult},
     store::Value,
     wire::{
         fault::Fault,
@@ -166,14 +166,24 @@ pub(super) fn select<T>(
     is_reversed: bool,
     item: impl FnMut((Bytes, f64)) -> T,
 ) -> Vec<T> {
-    let count = positions.len();
-    if is_reversed {
-        let members = set.iter().rev().skip(set.len() - positions.end);
-        members.take(count).map(item).collect()
+    members(set, positions, is_reversed).map(item).collect()
+}
+
+fn members(
+    set: &SortedSet,
+    positions: Range<usize>,
+    is_reversed: bool,
+) -> impl Iterator<Item = (Bytes, f64)> {
+    let mut members = set.iter();
+    let mut skipped = if is_reversed {
+        set.len() - positions.end
     } else {
-        let members = set.iter().skip(positions.start);
-        members.take(count).map(item).collect()
-    }
+        positions.start
+    };
+    positions.map_while(move |_| match (std::mem::take(&mut skipped), is_reversed) {
+        (skipped, true) => members.nth_back(skipped),
+        (skipped, false) => members.nth(skipped),
+    })
 }
 
 /// The options of ZRANGE and similar commands.
@@ -261,13 +271,23 @@ pub(super) fn range(command: &Arguments, form: Form) -> ParseResult {
     let counted = selection.clone();
     let count = move |value: &Value| Some(counted.positions(&SortedSet::read(value).ok()?).len());
     let list = move |entry: &mut Entry| {
-        let set = &entry.sorted_set()?;
-        let (positions, is_reversed) = (selection.positions(set), selection.is_reversed);
-        Ok(if has_scores {
-            Reply::Pairs(select(set, positions, is_reversed, scored))
-        } else {
-            let member = |(member, _)| Reply::Bytes(member);
-            Reply::Array(select(set, positions, is_reversed, member))
+        let set = entry.sorted_set()?;
+        let (Range { start, end }, is_reversed) =
+            (selection.positions(&set), selection.is_reversed);
+        let member = |(member, _)| Reply::Bytes(member);
+        Ok(match has_scores {
+            true => listed!(entry, Pairs, end - start, |set| members(
+                set,
+                start..end,
+                is_reversed
+            )
+            .map(scored)),
+            false => listed!(entry, Array, end - start, |set| members(
+                set,
+                start..end,
+                is_reversed
+            )
+            .map(member)),
         })
     };
     Ok(Call::listing(command, count, list).into())

@@ -18,6 +18,7 @@ use crate::{
         call::Call,
         command::{BlockingCall, ParsedCommand, Queueing, Source, StreamStarts},
         entry::{Entries, Entry},
+        listing::listed,
         row::ParseResult,
     },
     wire::{
@@ -295,19 +296,21 @@ impl StreamRead {
         for (place, (key, start)) in self.streams.iter().enumerate() {
             let entry = &mut entries[place];
             let listed = match &self.reader {
-                Some(reader) => reader.read(entry, (key, *start), self.count)?,
-                None => entry.stream()?.map_or(Vec::new(), |stream| {
-                    stream
+                Some(reader) => Reply::Array(reader.read(entry, (key, *start), self.count)?),
+                None => {
+                    let stream = entry.stream()?.unwrap_or_default();
+                    let first = start.rank(&stream);
+                    let count = self.count.min(stream.len() - first);
+                    listed!(entry, Array, count, |stream| stream
                         .iter()
-                        .skip(start.rank(&stream))
-                        .take(self.count)
-                        .map(entry_reply)
-                        .collect()
-                }),
+                        .skip(first)
+                        .take(count)
+                        .map(entry_reply))
+                }
             };
             let is_history = self.reader.is_some() && *start != Start::Undelivered;
-            if is_history || !listed.is_empty() {
-                found.push((Reply::Bytes(key.clone()), Reply::Array(listed)));
+            if is_history || !matches!(&listed, Reply::Array(it) if it.is_empty()) {
+                found.push((Reply::Bytes(key.clone()), listed));
             }
         }
         Ok(if found.is_empty() {

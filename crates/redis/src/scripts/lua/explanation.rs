@@ -3,9 +3,9 @@
 use mlua::{Error, Lua, Value};
 
 use super::{
-    MEMORY_BYTES_MAX, ScriptError,
+    ScriptError,
     failure::{LuaError, SANDBOX, describe, error_field},
-    state::OUT_OF_MEMORY,
+    state::{OUT_OF_MEMORY, State},
 };
 
 pub(super) struct Explanation {
@@ -50,16 +50,19 @@ pub(super) fn explain_error(lua: &Lua, error: Error) -> Explanation {
 }
 
 fn text(message: &str) -> String {
-    if message == OUT_OF_MEMORY {
-        let limit = MEMORY_BYTES_MAX >> 20;
-        return format!("ERR Error running script: its memory exceeded the limit of {limit} MiB");
-    }
     format!("ERR {message}")
 }
 
 impl Explanation {
-    pub(super) fn error(self, digest: &str) -> ScriptError {
-        let Self { message, place } = self;
+    pub(super) fn error(self, digest: &str, state: &State) -> ScriptError {
+        let Self { mut message, place } = self;
+        if message == text(OUT_OF_MEMORY) {
+            state.note_out_of_memory();
+            let limit = state.bytes_max.get() >> 20;
+            message = format!(
+                "ERR Error running script: its memory exceeded the limit of {limit} MiB (server.resp.max_value_size)"
+            );
+        }
         ScriptError(match place {
             Some(place) => format!("{message} script: {digest}, on {place}."),
             None => format!("{message} script: {digest}"),

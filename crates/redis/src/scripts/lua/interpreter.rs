@@ -17,7 +17,7 @@ use mlua::{
 };
 
 use super::{
-    Host, MEMORY_BYTES_MAX, Script, ScriptError, bits,
+    Host, MEMORY_BYTES_MIN, Script, ScriptError, bits,
     call::{Call, function},
     explanation::{Explanation, explain, explain_error},
     failure::{Failure, LuaError, SANDBOX, caught, describe},
@@ -25,7 +25,7 @@ use super::{
     msgpack, random, redis,
     replies::ReplyBuilder,
     shebang,
-    state::{COMMAND, ELEMENT, State},
+    state::{COMMAND, ELEMENT, OUT_OF_MEMORY, State},
     strings, structs, tables,
 };
 use crate::wire::reply::Reply;
@@ -46,7 +46,7 @@ const COMPILED_BYTES_MAX: usize = 1 << 20;
 const GROWTH: i32 = 200;
 /// Replaces `GROWTH` for scripts that use more than [`FRUGAL_BYTES`], because garbage counts towards the memory limit.
 const FRUGAL_GROWTH: i32 = 120;
-const FRUGAL_BYTES: usize = MEMORY_BYTES_MAX / 8;
+const FRUGAL_BYTES: usize = MEMORY_BYTES_MIN / 8;
 
 pub(super) struct Interpreter {
     lua: Lua,
@@ -123,7 +123,8 @@ impl Interpreter {
                     return Ok(VmState::Continue);
                 }
                 state.count_interval()?;
-                if !is_frugal.get() && state.free_bytes(lua) < MEMORY_BYTES_MAX - FRUGAL_BYTES {
+                if !is_frugal.get() && state.free_bytes(lua) < state.bytes_max.get() - FRUGAL_BYTES
+                {
                     is_frugal.set(true);
                     set_growth(lua, FRUGAL_GROWTH);
                     lua.gc_collect()?;
@@ -154,8 +155,9 @@ impl Interpreter {
                 .unwrap_or_else(|| explain(&self.lua, &error))),
             Err(error) => Err(explain_error(&self.lua, error)),
         };
+        let result = result.map_err(|explanation| explanation.error(&script.digest, &self.state));
         self.end()?;
-        result.map_err(|explanation| explanation.error(&script.digest))
+        result
     }
 
     fn execute(
@@ -265,7 +267,14 @@ fn helpers(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let helpers = lua.create_table()?;
     let convert = |call: &Call<'_>| -> Result<Value, Failure> {
         let as_table = call.value(2).as_boolean() == Some(true);
-        Ok(caught(call.lua, (call.value(1).clone(), as_table))?)
+        let error = caught(call.lua, (call.value(1).clone(), as_table))?;
+        if error
+            .as_string()
+            .is_some_and(|it| it.as_bytes().ends_with(OUT_OF_MEMORY.as_bytes()))
+        {
+            call.state.note_out_of_memory();
+        }
+        Ok(error)
     };
     helpers.raw_set("caught", function(lua, state, convert)?)?;
     // Each function that `function` creates checks the time limit.

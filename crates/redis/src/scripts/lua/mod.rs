@@ -74,8 +74,9 @@ use sha1::{Digest as _, Sha1};
 use self::interpreter::Interpreter;
 use crate::wire::{parser::Arguments, reply::Reply};
 
-/// Maximum memory of a running script, in bytes. Its compiled code is not included.
-const MEMORY_BYTES_MAX: usize = 16 << 20;
+/// The memory that every script may use, in bytes. Its compiled code is not included. The limit also bounds the time of a
+/// single instruction, so only a script on a separate thread gets more.
+pub const MEMORY_BYTES_MIN: usize = 16 << 20;
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
@@ -103,6 +104,14 @@ pub trait Host: 'static {
 
     /// The seed of `math.random`. It differs between the calls of a script, and is the same if one call is retried.
     fn seed(&self) -> u64;
+
+    /// The memory that the script may use beyond `KEYS` and `ARGV`, in bytes.
+    fn memory_bytes_max(&self) -> usize {
+        MEMORY_BYTES_MIN
+    }
+
+    /// Called if the script reaches that limit, even if it catches the error.
+    fn note_out_of_memory(&self) {}
 }
 
 /// The SHA-1 of a text in lower-case hexadecimal digits.

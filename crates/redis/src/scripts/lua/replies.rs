@@ -12,13 +12,16 @@ use super::{
     numbers::to_i64,
     state::{State, VALUE},
 };
-use crate::wire::reply::{Protocol, Reply, double};
+use crate::wire::{
+    reply::{Protocol, Reply, double},
+    streamed::{Shape, Streamed},
+};
 
 /// Maximum depth of nested tables in a result.
 const DEPTH_MAX: usize = 128;
-/// Maximum size of a result, in bytes. A result can be larger than the memory of the script, because the reply
-/// repeats a table or string for each reference to it.
-const RESULT_BYTES_MAX: usize = 4 * super::MEMORY_BYTES_MAX;
+/// Maximum size of a result, in bytes, unless the script's memory limit is higher. A result can be larger than the memory of
+/// the script, because the reply repeats a table or string for each reference to it.
+const RESULT_BYTES_MAX: usize = 4 * super::MEMORY_BYTES_MIN;
 /// A string of at least this many bytes is copied only once for a result.
 const SHARED_BYTES_MIN: usize = 256;
 
@@ -37,9 +40,7 @@ impl ValueBuilder<'_> {
             Reply::Error(text) => self.field(&self.state.fields.err, self.text(&*text)?)?,
             Reply::Integer(number) => Value::Integer(number),
             Reply::Bytes(bytes) => self.text(&bytes)?,
-            Reply::LongString(tree) => {
-                self.text(Vec::from_iter(tree.sequences()[0].pieces(0..tree.bytes())).concat())?
-            }
+            Reply::Streamed(streamed) => self.streamed(&streamed)?,
             Reply::Array(items) => self.array(items.into_iter().map(|item| self.reply(item)))?,
             Reply::Set(items) => self.set(items.into_iter().map(|item| self.reply(item)))?,
             Reply::NestedMap(pairs) if self.protocol == Protocol::Resp2 => self.nested(pairs)?,
@@ -65,6 +66,27 @@ impl ValueBuilder<'_> {
             | Reply::Pushes(_)
             | Reply::Begun(_) => self.null(),
         })
+    }
+
+    fn streamed(self, streamed: &Streamed) -> Result<Value, Failure> {
+        let mut elements = streamed.elements();
+        match (streamed.shape, self.protocol) {
+            (Shape::Encoded, _) => {
+                let mut out = BytesMut::new();
+                for part in elements {
+                    part.write(self.protocol, &mut out);
+                    self.state.check_output(out.len())?;
+                }
+                encoded::read(self, &out.freeze())
+            }
+            (Shape::Pairs(_), Protocol::Resp3) | (Shape::NestedMap(_), Protocol::Resp2) => {
+                let pairs = std::iter::from_fn(|| Some(vec![elements.next()?, elements.next()?]));
+                self.array(pairs.map(|it| self.reply(Reply::Array(it))))
+            }
+            (Shape::Array(_) | Shape::Pairs(_), _) => self.array(elements.map(|it| self.reply(it))),
+            (Shape::Set(_), _) => self.set(elements.map(|it| self.reply(it))),
+            (Shape::Map(_) | Shape::NestedMap(_), _) => self.map(elements.map(|it| self.reply(it))),
+        }
     }
 
     /// An array in which each pair is an array.
@@ -198,7 +220,7 @@ impl<'a> ReplyBuilder<'a> {
     fn count(&mut self, bytes: usize) -> Result<(), Failure> {
         self.bytes += bytes;
         self.state.note_memory(self.bytes);
-        if self.bytes > RESULT_BYTES_MAX {
+        if self.bytes > RESULT_BYTES_MAX.max(self.state.bytes_max.get()) {
             return Err(super::state::out_of_memory());
         }
         Ok(())
@@ -218,7 +240,7 @@ impl<'a> ReplyBuilder<'a> {
     /// Counts a string that is copied for each reference to it, such as a status. These copies count four times, so
     /// that they total at most the memory of a script.
     fn count_copy(&mut self, bytes: usize) -> Result<(), Failure> {
-        self.count(bytes * (RESULT_BYTES_MAX / super::MEMORY_BYTES_MAX))
+        self.count(bytes * (RESULT_BYTES_MAX / super::MEMORY_BYTES_MIN))
     }
 
     /// RESP2 has no boolean. Unless the script has chosen RESP3, true is 1 and false is null.

@@ -13,7 +13,7 @@ use mlua::{Function, Lua};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Host,
+    Host, MEMORY_BYTES_MIN,
     failure::{Failure, SANDBOX},
     fields::Fields,
 };
@@ -31,16 +31,15 @@ pub(super) const VALUE: u32 = 25;
 pub(super) const COMMAND: u32 = 250;
 /// Bytes that are copied or hashed for one unit of work.
 const COPIED_BYTES: usize = 64;
-/// Maximum total size of the strings that Rust functions are building, in bytes.
-const OUTPUT_BYTES_MAX: usize = super::MEMORY_BYTES_MAX;
+
 /// Garbage is collected after Rust functions have raised errors with this many bytes of messages. The messages are
 /// outside the memory of the interpreter, so they would not trigger a collection.
 const ERROR_BYTES_MAX: usize = 2 << 20;
 
-/// If the interpreter or a string of a Rust function exceeds `LARGE_BYTES`, the script reserves `RESERVED_BYTES`: its
-/// memory, the strings of Rust functions, and one command or result.
+/// If the interpreter or a string of a Rust function exceeds `LARGE_BYTES`, the script reserves `RESERVED_FACTOR` times
+/// that size, or its base limit: for its memory, the strings of Rust functions, and one command or result.
 const LARGE_BYTES: usize = 2 << 20;
-const RESERVED_BYTES: usize = 3 * super::MEMORY_BYTES_MAX;
+const RESERVED_FACTOR: usize = 3;
 
 const PCALL: &str = "local pcall = pcall
     local function first(f, ...) return ((f or nil)(...)) end
@@ -57,6 +56,8 @@ pub(super) struct State {
     pub(super) panic: Cell<Option<Box<dyn Any + Send>>>,
     /// Units of work since the time and memory limits were last checked.
     units: Cell<u32>,
+    /// The script's limit for its memory, and for the strings that Rust functions are building, in bytes.
+    pub(super) bytes_max: Cell<usize>,
     /// Bytes that the interpreter may use.
     memory_limit: Cell<usize>,
     /// Set when the time limit is exceeded. All further checks then fail.
@@ -83,6 +84,7 @@ impl State {
             random: Cell::default(),
             panic: Cell::default(),
             units: Cell::default(),
+            bytes_max: Cell::new(MEMORY_BYTES_MIN),
             memory_limit: Cell::default(),
             is_stopped: Cell::default(),
             compile_deadline: Cell::default(),
@@ -100,6 +102,8 @@ impl State {
         // Adjacent seeds give unrelated states.
         let seed = host.borrow().seed().to_le_bytes();
         self.random.set(xxh3_64(&seed) & RANDOM_MASK);
+        self.bytes_max
+            .set(host.borrow().memory_bytes_max().max(MEMORY_BYTES_MIN));
         self.host.replace(Some(host));
         self.protocol.set(Protocol::Resp2);
         self.memory_limit.set(usize::MAX);
@@ -112,7 +116,7 @@ impl State {
 
     /// Limits the interpreter to the memory that it uses now, plus the memory of one script.
     pub(super) fn limit_memory(&self, lua: &Lua) -> mlua::Result<()> {
-        let limit = lua.used_memory() + super::MEMORY_BYTES_MAX;
+        let limit = lua.used_memory() + self.bytes_max.get();
         self.memory_limit.set(limit);
         lua.set_memory_limit(limit).map(|_| ())
     }
@@ -120,6 +124,7 @@ impl State {
     /// Ends a run or a compilation.
     pub(super) fn end(&self) {
         self.host.replace(None);
+        self.bytes_max.set(MEMORY_BYTES_MIN);
         self.is_stopped.set(false);
         self.compile_deadline.set(None);
         self.reservation.take();
@@ -128,7 +133,15 @@ impl State {
     /// Notes that the script holds this many bytes in one place. If that is much, the node evicts no entries for it.
     pub(super) fn note_memory(&self, bytes: usize) {
         if bytes > LARGE_BYTES {
-            self.reservation.borrow_mut().raise_to(RESERVED_BYTES);
+            self.reservation
+                .borrow_mut()
+                .raise_to(RESERVED_FACTOR * bytes.clamp(MEMORY_BYTES_MIN, self.bytes_max.get()));
+        }
+    }
+
+    pub(super) fn note_out_of_memory(&self) {
+        if let Some(host) = self.host() {
+            host.borrow().note_out_of_memory();
         }
     }
 
@@ -184,7 +197,7 @@ impl State {
     /// Fails if a Rust function may not build a string of this size.
     pub(super) fn check_output(&self, bytes: usize) -> Result<(), Failure> {
         self.note_memory(bytes);
-        if bytes.saturating_add(self.suspended_bytes.get()) > OUTPUT_BYTES_MAX {
+        if bytes.saturating_add(self.suspended_bytes.get()) > self.bytes_max.get() {
             return Err(out_of_memory());
         }
         Ok(())

@@ -8,7 +8,7 @@ use shard_cache_proto::peer::{
 
 use crate::{
     key::{Database, Key, Slot},
-    store::Remnants,
+    store::{AccessCount, Remnants},
     version::{Stamp, Version},
 };
 
@@ -37,8 +37,23 @@ pub fn encode_remnants(remnants: &Remnants) -> peer::PullSlotsResponse {
         promises: promises.collect(),
         promised: of_slots(&remnants.promised),
         flushed: encode_flushed(&remnants.flushed),
+        popular: (!remnants.counts.is_empty()).then(|| encode_counts(&remnants.counts)),
         ..Default::default()
     }
+}
+
+pub(in crate::transport) fn encode_counts(counts: &[AccessCount]) -> peer::AccessCounts {
+    peer::AccessCounts {
+        places: counts.iter().map(|it| it.position).collect(),
+        counts: counts.iter().map(|it| it.count).collect(),
+    }
+}
+
+pub(in crate::transport) fn decode_counts(counts: &peer::AccessCounts) -> Vec<AccessCount> {
+    let pairs = counts.places.iter().zip(&counts.counts);
+    pairs
+        .map(|(&position, &count)| AccessCount { position, count })
+        .collect()
 }
 
 fn encode_trace(place: u64, version: Version) -> Trace {
@@ -99,5 +114,10 @@ pub fn decode_remnants(response: &peer::PullSlotsResponse) -> Remnants {
         promises: promises.collect(),
         promised: of_slots(&response.promised),
         flushed: decode_flushed(&response.flushed),
+        counts: response
+            .popular
+            .as_ref()
+            .map(decode_counts)
+            .unwrap_or_default(),
     }
 }
