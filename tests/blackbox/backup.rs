@@ -1,12 +1,17 @@
 //! `shard-cache backup` and `import`. `tests/redis/moving.py` tests them with Redis and Valkey.
 
-use std::fs;
+use std::{fs, net::SocketAddr};
 
 use serde_json::json;
 use shard_cache_client::{CallOptions, Ttl, Value};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{TcpListener, TcpStream},
+    sync::oneshot,
+};
 
 use crate::{
-    harness::{Cluster, Options, node::scratch_file},
+    harness::{Cluster, Options, command::run, node::scratch_file},
     resp::Connection,
 };
 
@@ -85,4 +90,136 @@ async fn a_backup_without_one_node_restores_all_types_into_a_cluster_of_another_
         .exits(1)
         .complains(&["truncated", "nothing was imported"]);
     fs::remove_file(&file).expect("it is removed");
+}
+
+/// Forwards one connection to a node. Before the first DUMPEX, sends `reached` and waits for `resume`.
+async fn relay(
+    listener: TcpListener,
+    node: SocketAddr,
+    reached: oneshot::Sender<()>,
+    resume: oneshot::Receiver<()>,
+) -> std::io::Result<()> {
+    let (mut client, mut server) = (listener.accept().await?.0, TcpStream::connect(node).await?);
+    drop(listener);
+    let ((mut commands, mut to_client), (mut replies, mut to_server)) =
+        (client.split(), server.split());
+    let forward = async {
+        let mut part = Vec::with_capacity(1 << 16);
+        while commands.read_buf(&mut part).await? > 0 && !part.windows(6).any(|it| it == b"DUMPEX")
+        {
+            to_server.write_all(&part).await?;
+            part.clear();
+        }
+        let _ = (reached.send(()), resume.await);
+        to_server.write_all(&part).await?;
+        tokio::io::copy(&mut commands, &mut to_server).await
+    };
+    tokio::select! {
+        biased;
+        result = forward => result.map(drop),
+        result = tokio::io::copy(&mut replies, &mut to_client) => result.map(drop),
+    }
+}
+
+/// Checks that a backup at the first node keeps the previous file if `event` happens after its first scan.
+async fn assert_backup_fails(name: &str, nodes: usize, event: impl AsyncFnOnce(&mut Cluster)) {
+    let (mut cluster, file) = (
+        Cluster::start(nodes, Options::default()).await,
+        scratch_file(name),
+    );
+    Connection::to(&cluster[0])
+        .await
+        .expect("SET a 1\r\n", "+OK\r\n")
+        .await;
+    fs::write(&file, "previous").expect("it is written");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let endpoint = format!("--endpoint={}", listener.local_addr().expect("an address"));
+    let ((reached, has_reached), (resume, resumed)) = (oneshot::channel(), oneshot::channel());
+    tokio::spawn(relay(
+        listener,
+        cluster[0].addresses().grpc,
+        reached,
+        resumed,
+    ));
+    let arguments = [
+        "backup",
+        file.to_str().expect("text"),
+        &endpoint,
+        "--timeout=60s",
+    ];
+    let (ended, ()) = tokio::join!(run(&arguments), async {
+        has_reached.await.expect("the backup reads a key");
+        event(&mut cluster).await;
+        drop(resume);
+    });
+    ended.exits(1).complains(&[
+        "was flushed, has lost slots or has restarted",
+        "is unchanged",
+    ]);
+    assert_eq!(
+        fs::read_to_string(&file).expect("the file exists"),
+        "previous"
+    );
+    fs::remove_file(&file).expect("it is removed");
+}
+
+#[tokio::test]
+async fn a_backup_fails_if_another_node_flushes_the_cluster() {
+    assert_backup_fails("flushed.rdb", 3, async |cluster| {
+        Connection::to(&cluster[1])
+            .await
+            .expect("FLUSHDB\r\n", "+OK\r\n")
+            .await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_backup_fails_if_the_cluster_restarts_empty() {
+    assert_backup_fails("restarted.rdb", 1, async |cluster| {
+        cluster[0].kill9();
+        cluster[0].restart().await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_backup_fails_if_slots_are_lost() {
+    assert_backup_fails("lost.rdb", 3, async |cluster| {
+        cluster[1].kill9();
+        cluster[2].kill9();
+        cluster[1].restart().await;
+        cluster[2].restart().await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_backup_does_not_change_the_order_of_eviction() {
+    let sets = |numbers: std::ops::Range<usize>| {
+        String::from_iter(numbers.map(|it| format!("SET key{it} v\r\n")))
+    };
+    for nodes in [1, 2] {
+        let cluster = Cluster::start(
+            nodes,
+            Options::default().setting("server.cache.capacity", 40),
+        )
+        .await;
+        let (mut connection, file) = (Connection::to(&cluster[0]).await, scratch_file("order.rdb"));
+        for numbers in [0..20, 20..40] {
+            connection.expect(sets(numbers), "+OK\r\n".repeat(20)).await;
+        }
+        cluster[0]
+            .run(&format!("backup {}", file.display()))
+            .await
+            .exits(0);
+        connection.expect(sets(40..60), "+OK\r\n".repeat(20)).await;
+        let oldest = String::from_iter((0..20).map(|it| format!(" key{it}")));
+        assert_eq!(
+            connection.line(&format!("EXISTS{oldest}")).await,
+            ":0",
+            "{nodes} nodes"
+        );
+        fs::remove_file(&file).expect("it is removed");
+    }
 }

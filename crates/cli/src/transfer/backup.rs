@@ -30,7 +30,7 @@ use crate::{
 /// Write all keys of the cluster to an RDB file, which `shard-cache import` and Redis can load.
 ///
 /// The backup is consistent for each key, and not a snapshot of one moment. If a node fails, the command continues at another
-/// one. It replaces the file only when the backup is complete.
+/// one. It replaces the file only when the backup is complete. It fails if the cluster is flushed or loses slots meanwhile.
 #[derive(Debug, Args)]
 pub struct BackupArguments {
     /// The file to write.
@@ -103,10 +103,15 @@ pub fn backup(arguments: &BackupArguments) -> Result<Exit, Failure> {
         let mut writer = Writer::new(file).map_err(unwritable)?;
         let save = async {
             let cluster = Cluster::connect(&arguments.query).await?;
+            if !cluster.pin_data().await? {
+                eprintln!(
+                    "warning: the node runs an older release, so the backup cannot detect a flush or a lost slot"
+                );
+            }
             for database in 0..DATABASES {
                 save_database(&cluster, database, &mut writer, &tally).await?;
             }
-            Ok(())
+            cluster.pin_data().await.map(drop)
         };
         let saved: Result<(), Failure> = tokio::select! {
             biased;

@@ -1,7 +1,7 @@
 //! Sends commands to the cluster. If a node fails, it repeats them at another one, so they must be safe to repeat.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use crate::{
 /// A command fails if no attempt has made progress for this long.
 const RETRY_TIME: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const DATA_LOST: &str = "the cluster was flushed, has lost slots or has restarted without its data";
 
 pub(super) struct Cluster {
     access: Access,
@@ -25,6 +26,8 @@ pub(super) struct Cluster {
     /// The index of the node to connect to.
     preferred: Cell<usize>,
     idle: RefCell<Vec<Link>>,
+    /// After [`Cluster::pin_data`], the reply to DATAID that each node must give.
+    data_id: OnceCell<Reply>,
     clock: SystemClock,
 }
 
@@ -97,6 +100,7 @@ impl Cluster {
             addresses: RefCell::new(query.endpoints.clone()),
             preferred: Cell::new(0),
             idle: RefCell::default(),
+            data_id: OnceCell::new(),
             clock: SystemClock::new(),
         };
         let mut errors = Vec::new();
@@ -144,6 +148,38 @@ impl Cluster {
         Ok(Err(format!("{address}: {error}")))
     }
 
+    /// The first call notes which data the cluster has. Later calls and new connections fail if it has been flushed, has lost
+    /// slots or has restarted empty since. Returns `false` if the node runs an older release, which cannot tell.
+    pub(super) async fn pin_data(&self) -> Result<bool, Failure> {
+        let pin = |_, reply| match reply {
+            Reply::Error(error) if !error.starts_with("ERR unknown command") => {
+                Err(refusal(&error))
+            }
+            reply if *self.data_id.get_or_init(|| reply.clone()) == reply => Ok(()),
+            _ => Err(Failure::failed(DATA_LOST)),
+        };
+        self.execute(0, &[command(&["DATAID"])], pin).await?;
+        Ok(matches!(self.data_id.get(), Some(Reply::Text(_))))
+    }
+
+    /// Checks that a new connection leads to the pinned data. After the inner error, another node may.
+    async fn check_node(&self, link: &mut Link) -> Result<Result<(), String>, Failure> {
+        let Some(pinned) = self.data_id.get() else {
+            return Ok(Ok(()));
+        };
+        if pinned.text().is_none() {
+            let failure = Failure::failed(
+                "a node has failed, and its release cannot tell whether keys were lost",
+            );
+            return Err(failure.with_hint("repeat the command"));
+        }
+        match link.call(&["DATAID"]).await {
+            Err(error) | Ok(Reply::Error(error)) => Ok(Err(error)),
+            Ok(id) if id == *pinned => Ok(Ok(())),
+            Ok(_) => Err(Failure::failed(DATA_LOST)),
+        }
+    }
+
     fn prefer_after(&self, failed: usize) {
         self.preferred
             .set((failed + 1) % self.addresses.borrow().len());
@@ -168,7 +204,13 @@ impl Cluster {
         let mut link = match idle {
             Some(link) => link,
             None => match self.open().await? {
-                Ok(link) => link,
+                Ok(mut link) => match self.check_node(&mut link).await? {
+                    Ok(()) => link,
+                    Err(error) => {
+                        self.prefer_after(node);
+                        return Ok(Err(error));
+                    }
+                },
                 Err(error) => return Ok(Err(error)),
             },
         };
