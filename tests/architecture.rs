@@ -31,7 +31,7 @@ const OPEN_LAYERS: [&str; 2] = [LAYERS[0], LAYERS[1]];
 /// The modules of the node, each with the modules that it may import, apart from those of lower `OPEN_LAYERS`.
 const ARROWS: &str = "
 # core
-tree:
+tree: time
 value: tree
 collections: tree value
 event:
@@ -40,6 +40,7 @@ named:
 pattern:
 planted:
 protocol:
+scale:
 sync:
 time:
 trace:
@@ -47,7 +48,7 @@ subscription: pattern
 version: sync
 slot_set: key
 intent: key patch tree value version
-store: intent key planted slot_set sync tree value version
+store: collections intent key planted slot_set sync tree value version
 ring: key protocol slot_set time
 update: collections store tree value version
 patch: tree value version
@@ -81,6 +82,8 @@ repair: context hints replica slot_copy transport
 coordinator: cluster_map context hints staging transport wal
 keyspace: context coordinator transport
 notifications: context transport
+expired_fields: context coordinator
+popularity: context coordinator slot_copy transport
 
 # redis
 wire:
@@ -93,9 +96,9 @@ frontend: coordinator keyspace notifications transport wal
 peer: coordinator fetch frontend notifications replica slot_copy transport wal
 grpc: coordinator frontend keyspace
 http: coordinator frontend keyspace
-resp: coordinator frontend keyspace notifications rdb wal
-node: cluster_map context coordinator fetch frontend grpc hints history http keyspace notifications peer repair replica
-    resp slot_copy staging transport wal
+resp: coordinator expired_fields frontend keyspace notifications rdb wal
+node: cluster_map context coordinator expired_fields fetch frontend grpc hints history http keyspace notifications peer
+    popularity repair replica resp slot_copy staging transport wal
 fuzzing: coordinator frontend grpc rdb resp transport wal
 ";
 

@@ -45,7 +45,7 @@ const OTHER_FILES_SHARE: usize = 8;
 /// connections.
 const ROOM_SHARE: usize = 64;
 /// An estimate of the memory of a connection with its usual buffers, in bytes.
-pub(crate) const CONNECTION_BYTES: u64 = 24 << 10;
+pub(crate) const CONNECTION_BYTES: u64 = 40 << 10;
 /// Memory never limits the connections to fewer than this, which is the default of Redis.
 const AFFORDABLE_MIN: usize = 10_000;
 

@@ -74,7 +74,7 @@ impl MemoryWatch {
                 if purge_policy.should_purge(resident, used, now) || scratch_meter.should_purge() {
                     self.purge().await;
                 }
-                interval = guard.interval(resident);
+                interval = guard.interval(reading.resident);
             }
             pause = STEP_PAUSE;
             if self.shrink().await {

@@ -19,7 +19,7 @@ use crate::{
             entry::{Caller, Entry},
         },
         execute::{
-            reply_room::ReplyPlace,
+            reply_order::ReplyPlace,
             requests::{Requests, Route},
             step::Step,
             transactions::Transaction,

@@ -7,8 +7,8 @@ use super::{Connection, Event, ReplyPlace};
 use crate::{
     frontend::transit::SMALL_BYTES,
     resp::wire::{
+        reply::streamed::Encoder,
         reply::{Protocol, Reply, RestOfValues},
-        streamed::Encoder,
     },
     telemetry::ConnectionEnd,
     tree::Snapshot,

@@ -51,7 +51,7 @@ use super::{
     execute::{
         access_set::Order,
         blocking::Blocked,
-        reply_room::ReplyPlace,
+        reply_order::ReplyPlace,
         requests::{Requests, Route, is_unavailable},
         step::Step,
         traced::begin_span,

@@ -17,8 +17,8 @@ use super::unread::ConnectionBudget;
 use crate::{
     frontend::transit::SMALL_BYTES,
     resp::wire::{
+        reply::streamed::STREAMED_BYTES_MIN,
         reply::{Protocol, Reply},
-        streamed::STREAMED_BYTES_MIN,
     },
     security::Stream,
     wal::Logged,

@@ -2,14 +2,12 @@
 //!
 //! A read that finds no room drops its reply, and is repeated when its reply is the next one of its connection.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+use std::sync::Arc;
+
+use super::{
+    reply_order::ReplyPlace,
+    requests::{Form, Requests, Route, encoded_reply, refused},
 };
-
-use tokio::sync::Notify;
-
-use super::requests::{Form, Requests, Route, encoded_reply, refused};
 use crate::{
     coordinator::{Command, Detail},
     frontend::{
@@ -19,41 +17,9 @@ use crate::{
     key::Key,
     resp::{
         commands::call::{Call, KeyFunction, Replies},
-        wire::{reply::Reply, streamed::STREAMED_BYTES_MIN},
+        wire::{reply::Reply, reply::streamed::STREAMED_BYTES_MIN},
     },
 };
-
-/// The place of a command's reply among those of its connection.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::resp) enum ReplyPlace {
-    Next,
-    /// It follows the replies of this many commands, of which some are not sent yet.
-    After(usize),
-    /// It is sent together with other replies, whose room it must not wait for.
-    Combined,
-}
-
-/// How far a connection has sent its replies. Only the task of the connection uses it.
-#[derive(Default)]
-pub(in crate::resp) struct SentReplies {
-    count: AtomicUsize,
-    has_waiters: AtomicBool,
-    changed: Notify,
-}
-
-impl SentReplies {
-    /// Notes that the connection is ready for the reply after this many.
-    #[inline]
-    pub(in crate::resp) fn advance_to(&self, count: usize) {
-        if self.count.load(Relaxed) != count {
-            self.count.store(count, Relaxed);
-            if self.has_waiters.load(Relaxed) {
-                self.has_waiters.store(false, Relaxed);
-                self.changed.notify_waiters();
-            }
-        }
-    }
-}
 
 fn attach(mut reply: Reply, room: ReplyRoom) -> Reply {
     if let Some(last) = reply.last_string() {
@@ -95,16 +61,7 @@ impl Route {
 impl Requests {
     /// Whether the connection must send other replies before that of this command.
     pub(super) fn is_ahead(&self) -> bool {
-        let sent = self.route.sent_replies.count.load(Relaxed);
-        matches!(self.place, ReplyPlace::After(count) if count.wrapping_sub(sent).cast_signed() > 0)
-    }
-
-    async fn await_earlier_replies(&self) {
-        let sent = &self.route.sent_replies;
-        while self.is_ahead() {
-            sent.has_waiters.store(true, Relaxed);
-            sent.changed.notified().await;
-        }
+        self.route.sent_replies.is_ahead(self.place)
     }
 
     /// Waits for room. If there is little, first waits until the earlier replies are sent.
@@ -117,7 +74,7 @@ impl Requests {
         if self.place == ReplyPlace::Combined {
             return Ok(meanwhile);
         }
-        self.await_earlier_replies().await;
+        self.route.sent_replies.await_earlier(self.place).await;
         drop(meanwhile);
         Ok(transit.reserve_next(bytes).await?)
     }
@@ -151,7 +108,7 @@ impl Requests {
                 may_fetch: true,
                 ..Arc::unwrap_or_clone(ahead)
             };
-            self.await_earlier_replies().await;
+            self.route.sent_replies.await_earlier(self.place).await;
             return Box::pin(self.next_turn().read_next(key, function)).await;
         }
         self.read_next(key, function).await

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{
     absent_watches::AbsentWatches,
-    reply_room::{ReplyPlace, SentReplies},
+    reply_order::{ReplyPlace, SentReplies},
 };
 use crate::{
     clock::{BoxFuture, Monotonic},
@@ -35,8 +35,8 @@ use crate::{
         push::tracking::Tracked,
         wire::{
             fault::Fault,
+            reply::streamed::substring,
             reply::{OK, Reply},
-            streamed::substring,
         },
     },
     store::Value,

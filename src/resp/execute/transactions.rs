@@ -23,7 +23,7 @@ use futures_util::future::join_all;
 
 pub(in crate::resp) use self::deletes::ATOMIC_KEYS_MAX;
 use super::{
-    reply_room::ReplyPlace,
+    reply_order::ReplyPlace,
     requests::{Form, Requests, refused},
     scripts::ScriptStep,
 };

@@ -65,6 +65,8 @@ impl LaunchOptions {
                 // Turns off load shedding by CPU usage, because other processes use this machine as well. Load shedding
                 // has its own tests.
                 ("server.limits.cpu_threshold".to_owned(), "1".to_owned()),
+                // Limits follow this size, which by default depends on the machine.
+                ("server.cache.max_memory".to_owned(), "2GiB".to_owned()),
                 // On a busy machine, a node can get no CPU time for a while, so connecting to it can take long.
                 ("server.peer.connect_timeout".to_owned(), "5s".to_owned()),
                 // Applies to HTTP requests that specify no timeout of their own.

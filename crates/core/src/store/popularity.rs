@@ -3,35 +3,10 @@
 //! A read asks only a quorum, and a copy has no history. Without these counts, the remaining owners and new owners would
 //! evict the values that clients read most. Counts only change the order of eviction, so they may be lost or late.
 
-use super::{Applied, Eviction, Record, Store, entry::Position, source::Source};
-use crate::{
-    key::{Key, Slot},
-    sync::lock,
+use super::{
+    AccessCount, Applied, Eviction, Lacking, Record, Store, entry::Position, source::Source,
 };
-
-/// The access count of a *popular* value, which is one that clients have used since its first write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AccessCount {
-    /// See [`Store::place_of`].
-    pub position: u64,
-    /// From 1 to 7.
-    pub count: u8,
-}
-
-impl AccessCount {
-    pub const fn slot(self) -> Slot {
-        Position(self.position).slot()
-    }
-}
-
-/// What an owner lacks of a popular value.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Lacking {
-    /// It has a ghost, and accepts a write-back.
-    Value,
-    /// Its mark may cover the value. It then accepts only a new version.
-    ValueAndGhost,
-}
+use crate::{key::Key, sync::lock};
 
 impl Store {
     /// Takes the counts that accesses have made due for a report. Until the next call, the store collects about

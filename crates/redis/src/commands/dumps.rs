@@ -15,8 +15,8 @@ use crate::{
         fault::Fault,
         numbers::integer,
         parser::Arguments,
+        reply::streamed::{STREAMED_BYTES_MIN, Shape, Streamed, bulk},
         reply::{OK, Reply},
-        streamed::{STREAMED_BYTES_MIN, Shape, Streamed, bulk},
         subcommand::lower,
     },
 };

@@ -6,7 +6,7 @@ use crate::{
     tree::Tree,
     wire::{
         reply::Reply,
-        streamed::{Elements, STREAMED_BYTES_MIN, Shape, Streamed},
+        reply::streamed::{Elements, STREAMED_BYTES_MIN, Shape, Streamed},
     },
 };
 
@@ -23,7 +23,11 @@ macro_rules! listed {
                 Reply::$variant(items)
             }
             Some((tree, bytes)) => {
-                let part = (tree, $crate::wire::streamed::Shape::$variant(count), bytes);
+                let part = (
+                    tree,
+                    $crate::wire::reply::streamed::Shape::$variant(count),
+                    bytes,
+                );
                 streamed($entry, part, &$collection, move |$collection| {
                     Box::new($items.flat_map(Item::elements))
                 })

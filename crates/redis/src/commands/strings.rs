@@ -20,8 +20,8 @@ use crate::wire::{
     fault::Fault,
     numbers::{added_float, float, integer, integer_text},
     parser::Arguments,
+    reply::streamed::substring,
     reply::{OK, Reply},
-    streamed::substring,
 };
 
 pub(crate) const GROUPS: &[Group] = &[

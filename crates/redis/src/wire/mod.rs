@@ -10,6 +10,6 @@ pub mod numbers;
 pub mod parser;
 pub mod reply;
 pub(crate) mod short_bytes;
-pub mod streamed;
+
 pub mod subcommand;
 mod words;

@@ -1,10 +1,12 @@
 //! Replies and their encoding in RESP2 and RESP3.
 
+pub mod streamed;
+
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use super::streamed::{Encoder, Streamed};
+use self::streamed::{Encoder, Streamed};
 use crate::key::{Database, Key};
 
 /// The protocol version of a connection. Clients select it with HELLO.
@@ -136,7 +138,7 @@ impl Reply {
     /// The [`Self::value_bytes`] that are not streamed. A large reply must reserve this much memory in `frontend::transit`.
     pub fn held_bytes(&self) -> usize {
         match self.value_bytes() {
-            bytes @ ..=super::streamed::STREAMED_BYTES_MIN => bytes,
+            bytes @ ..=streamed::STREAMED_BYTES_MIN => bytes,
             bytes => bytes - self.streamed().iter().map(|it| it.bytes).sum::<usize>(),
         }
     }

@@ -19,6 +19,8 @@ pub const INTERVAL: Duration = Duration::from_millis(20);
 /// Time between readings while resident memory is more than `AMPLE_BYTES` below the limit.
 const AMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const AMPLE_BYTES: u64 = 512 << 20;
+/// Time between readings above the watermark.
+const TIGHT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The bound is `limit + limit / BOUND_SHARE + BOUND_BYTES`.
 const BOUND_BYTES: u64 = 64 << 20;
@@ -63,6 +65,8 @@ pub struct MemoryGuard {
     allowed: u64,
     /// Resident memory at the last reading.
     resident: u64,
+    /// The bytes of entries that the present buffers have displaced.
+    displaced: u64,
     /// For the watermark and the ceiling: since when an unexplained excess has waited for its next step, and the factor of
     /// that step.
     excess: [Option<(Monotonic, u64)>; 2],
@@ -75,6 +79,7 @@ impl MemoryGuard {
             limit,
             allowed: limit,
             resident: 0,
+            displaced: 0,
             excess: [None; 2],
         }
     }
@@ -88,7 +93,16 @@ impl MemoryGuard {
             ..
         } = reading;
         let before = std::mem::replace(&mut self.resident, resident);
-        let displaced = resident.saturating_sub(before.max(self.ceiling()));
+        let growth = resident.saturating_sub(before.max(self.ceiling()));
+        // Concurrent evictions hide some growth from the readings, but not from the count of the buffers.
+        let after_evictions = resident.saturating_sub(used.saturating_sub(self.allowed));
+        let excess = after_evictions.saturating_sub(self.ceiling());
+        let displaced = growth.max(excess.min(buffers.saturating_sub(self.displaced)));
+        self.displaced = self
+            .displaced
+            .min(self.limit - self.allowed)
+            .saturating_add(displaced)
+            .min(buffers);
         let fall = displaced.max(self.fall_for_excess(reading));
         if fall > 0 {
             // Lowering an unused allowance would free nothing.
@@ -148,9 +162,11 @@ impl MemoryGuard {
     }
 
     /// The time between the reading `resident` and the next one.
-    pub const fn interval(&self, resident: u64) -> Duration {
+    pub fn interval(&self, resident: u64) -> Duration {
         if self.limit.saturating_sub(resident) > AMPLE_BYTES && !self.is_lowered() {
             AMPLE_INTERVAL
+        } else if resident > self.watermark() {
+            TIGHT_INTERVAL
         } else {
             INTERVAL
         }
@@ -226,7 +242,9 @@ mod tests {
             let mut node = Node::new(limit);
             let watermark = node.guard.watermark();
             let allowed = node.run(1000, 100 * MIB, |_| watermark);
-            assert_eq!(limit - allowed, 100 * MIB - headroom_bytes(limit));
+            assert_eq!(limit - allowed, 100 * MIB);
+            let returned = Node::new(limit).run(1000, 100 * MIB, |used| watermark - (limit - used));
+            assert_eq!(limit - returned, 100 * MIB - headroom_bytes(limit));
             assert_eq!(node.run(2000, 0, |used| used), limit);
         }
     }

@@ -20,8 +20,8 @@ use crate::{
         },
         wire::{
             fault::Fault,
+            reply::streamed::substring,
             reply::{OK, Reply},
-            streamed::substring,
         },
     },
 };

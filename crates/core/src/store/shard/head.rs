@@ -34,6 +34,8 @@ pub(super) const OWN: u16 = 1 << 6;
 pub(super) const INTENT: u16 = 1 << 7;
 /// The value that an intent has replaced was in the main queue.
 pub(super) const WAS_MAIN: u16 = 1 << 8;
+/// For a value that is no intent: eviction has kept it, and so has lowered its access count.
+pub(super) const WAS_KEPT: u16 = WAS_MAIN;
 /// The value is a decision record.
 pub(super) const DECISION: u16 = 1 << 9;
 /// The value is a hash with fields that expire.

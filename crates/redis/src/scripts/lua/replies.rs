@@ -13,8 +13,8 @@ use super::{
     state::{State, VALUE},
 };
 use crate::wire::{
+    reply::streamed::{Shape, Streamed},
     reply::{Protocol, Reply, double},
-    streamed::{Shape, Streamed},
 };
 
 /// Maximum depth of nested tables in a result.

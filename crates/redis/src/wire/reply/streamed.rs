@@ -4,7 +4,7 @@ use std::{borrow::Cow, fmt, iter, ops::Range, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 
-use super::reply::{Protocol, Reply, write_length};
+use super::{Protocol, Reply, write_length};
 use crate::{
     store::Value,
     tree::{Snapshot, Tree},
