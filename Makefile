@@ -138,7 +138,8 @@ SEED ?=
 SOAK ?=
 ifeq ($(MINUTES)$(SEED),)
 soak: build ## Run local nodes through 180 million operations, past their default bounds, and check every reply (SOAK="room full")
-	chaos/soak $(SOAK)
+	$(if $(filter-out nearly-full,$(or $(SOAK),all)),chaos/soak $(filter-out nearly-full,$(SOAK)))
+	$(if $(filter nearly-full,$(or $(SOAK),nearly-full)),$(PYTHON) tests/nearly_full.py)
 else
 soak: chaos-soak
 endif
@@ -279,8 +280,9 @@ bench-memory: build ## Check memory per entry, the store's CPU time, and residen
 	exit $$failed
 
 TRACES ?=
+HITS ?=
 bench-hits: build ## Check misses at equal memory relative to Redis, Valkey and memcached, on seeded workloads or TRACES=DIR
-	@$(PYTHON) bench/hits $(if $(TRACES),--traces "$(TRACES)") $(OR_SKIPPED)
+	@$(PYTHON) bench/hits $(if $(TRACES),--traces "$(TRACES)") $(HITS) $(OR_SKIPPED)
 
 bench-restart: build ## Check the time of a restart from a data directory, and what the directory costs in CPU time and latency
 	$(PYTHON) bench/restart

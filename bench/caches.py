@@ -173,11 +173,14 @@ def connect(port: int) -> socket.socket:
 
 
 @contextlib.contextmanager
-def node(binary: str, limit_bytes: int) -> Iterator[Server]:
-    settings = ("server.threads=1", f"server.cache.max_memory={limit_bytes}", "server.limits.request_timeout=30s",
-                "cluster.bootstrap_wait=100ms", "cluster.replication_factor=1", "client.quorum.read_quorum=1",
-                "client.quorum.write_quorum=1")
-    with (tempfile.TemporaryDirectory() as directory, local_nodes(binary, directory, *settings, count=1) as (status,),
+def node(binary: str, limit_bytes: int, count: int = 1) -> Iterator[Server]:
+    """The first of `count` nodes. Together, they have `limit_bytes` for each copy of the keys."""
+    settings = ["server.threads=1", f"server.cache.max_memory={limit_bytes * min(count, 3) // count}",
+                "server.limits.request_timeout=30s"]
+    if count == 1:
+        settings += ["cluster.bootstrap_wait=100ms", "cluster.replication_factor=1", "client.quorum.read_quorum=1",
+                     "client.quorum.write_quorum=1"]
+    with (tempfile.TemporaryDirectory() as directory, local_nodes(binary, directory, *settings, count=count) as (status, *_),
           connect(status["grpc_port"]) as connection):
         yield Server(NODE, status["pid"], connection, status["http_port"])
 

@@ -72,6 +72,17 @@ class Connection:
         self.send(command(words))
         return self.reply()
 
+    def skip_reply(self, *words: bytes) -> bytes:
+        """Like `call`, for a large reply. Returns its first line, and reads the rest without parsing it."""
+        end = b"+PONG\r\n"
+        self.send(command(words) + command([b"PING"]))
+        first = self.line()
+        while not self.buffer.endswith(end):
+            del self.buffer[:-len(end)]
+            self.more()
+        self.buffer.clear()
+        return first
+
     def reply(self) -> Reply:
         """Reads the next reply."""
         line = self.line()
