@@ -62,7 +62,7 @@ class Scenario:
 
     def run(self, node: launcher.Node, *words: str) -> str:
         command = [node.command[0], *words, f"--endpoint={node.addresses['grpc']}"]
-        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=launcher.COMMAND_SECONDS).stdout
+        return subprocess.check_output(command, text=True, timeout=launcher.COMMAND_SECONDS)
 
     def await_settled(self, node: launcher.Node) -> None:
         if len(self.nodes) > 2:
@@ -85,7 +85,8 @@ class Scenario:
         self.await_settled(self.nodes[0])
         execute(self.nodes[0], ((b"SET", b"hot:%d" % number, b"%200d" % number) for number in range(HOT_KEYS)))
         fields = (range(first, first + 5000) for first in range(0, 1_000_000, 5000))
-        execute(self.nodes[0], ((b"HSET", b"catalogue", *(b"%016d" % it for it in some for _ in "nv")) for some in fields), 1)
+        writes = ((b"HSET", b"catalogue", *(b"%016d" % it for it in some for _ in "nv")) for some in fields)
+        execute(self.nodes[0], writes, 1)
         execute(self.nodes[0], [(b"RPUSH", b"backlog", *[PAGE] * 250)] * 100, 1)
         while (room := FILL_SHARE * self.limit - max(metric(node, "memory_used_bytes") for node in self.nodes)) > 0:
             self.add_pages(max(int(room) // len(PAGE) // 2, 100))
@@ -141,8 +142,10 @@ class Scenario:
 
     def play(self) -> bool:
         steps: dict[str, Callable[[], None]] = {
-            "the fill": self.fill, "a backup": lambda: self.back_up(self.nodes[0]),
-            "reads of whole collections": self.read_whole_collections, "another backup": lambda: self.back_up(self.nodes[-1]),
+            "the fill": self.fill,
+            "a backup": lambda: self.back_up(self.nodes[0]),
+            "reads of whole collections": self.read_whole_collections,
+            "another backup": lambda: self.back_up(self.nodes[-1]),
             f"{CONNECTIONS} new connections": self.connect,
         }
         if len(self.nodes) > 2:
