@@ -119,15 +119,7 @@ async fn a_stalled_reader_is_closed_if_entries_need_the_memory_of_its_version() 
     )
     .await;
     let (mut writer, mut readers) = (Connection::to(&cluster[0]).await, Vec::new());
-    for number in 0..90 {
-        writer
-            .expect(
-                format!("SETRANGE other{number} 999999 x\r\n"),
-                ":1000000\r\n",
-            )
-            .await;
-    }
-    for _ in 0..4 {
+    for _ in 0..3 {
         writer
             .expect("SETRANGE page 29999999 x\r\n", ":30000000\r\n")
             .await;
@@ -135,6 +127,15 @@ async fn a_stalled_reader_is_closed_if_entries_need_the_memory_of_its_version() 
         reader.expect("GET page\r\n", "$30000000\r\n").await;
         readers.push(reader);
         writer.expect("DEL page\r\n", ":1\r\n").await;
+    }
+    // The entries come last, because a full node may evict the page before a reader gets it.
+    for number in 0..130 {
+        writer
+            .expect(
+                format!("SETRANGE other{number} 999999 x\r\n"),
+                ":1000000\r\n",
+            )
+            .await;
     }
     until("the oldest reader is closed", PATIENCE, async || {
         let closed = cluster[0]
@@ -146,7 +147,7 @@ async fn a_stalled_reader_is_closed_if_entries_need_the_memory_of_its_version() 
         met(closed > 0, closed)
     })
     .await;
-    readers[3]
+    readers[2]
         .expect("", "\0".repeat(29_999_999) + "x\r\n")
         .await;
 }
