@@ -69,7 +69,7 @@ impl MemoryWatch {
                         reading = self.reading(resident.saturating_sub(temporary), buffers);
                     }
                 }
-                has_fallen |= guard.would_fall(reading);
+                has_fallen |= self.store.eviction() != Eviction::None && guard.would_fall(reading);
                 self.adjust_limit(&mut guard, reading);
                 if purge_policy.should_purge(resident, used, now) || scratch_meter.should_purge() {
                     self.purge().await;
@@ -118,7 +118,11 @@ impl MemoryWatch {
                 resident, buffers, ..
             },
         ) = (guard.is_lowered(), reading);
-        let allowed = guard.step(reading);
+        let mut allowed = guard.step(reading);
+        if self.store.eviction() == Eviction::None {
+            // A lower allowance would free nothing.
+            allowed = allowed.max(reading.used.min(self.limit_bytes));
+        }
         self.store
             .allow_bytes(usize::try_from(allowed).unwrap_or(usize::MAX));
         match (before, guard.is_lowered()) {
