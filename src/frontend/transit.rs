@@ -221,7 +221,7 @@ impl Transit {
         Some(Reservation(Some(grant)))
     }
 
-    /// The same budget, without the limit of a connection. A response uses it if its own request may hold that share.
+    /// The node's budget, without the connection's limit. A response uses it to avoid waiting for its own request.
     #[must_use]
     pub fn for_node(&self) -> Self {
         Self {
