@@ -69,7 +69,8 @@ pub(crate) async fn accept<F>(
         let end = closing.child_token();
         let entry = open.register(from, end.clone());
         let connection = Arc::clone(&entry.connection);
-        let served = serve(AcceptedConnection { stream, entry }, end);
+        // Each enclosing future would hold two copies of an unboxed one.
+        let served = Box::pin(serve(AcceptedConnection { stream, entry }, end));
         let served = async move {
             tokio::select! {
                 biased;
