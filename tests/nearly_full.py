@@ -172,9 +172,7 @@ def main() -> int:
     results = []
     for count in given.nodes:
         print(f"== nearly-full: {count} nodes of {given.mib} MiB ==", flush=True)
-        # The nodes and their clients share one machine.
-        settings = [f"--set=server.cache.max_memory={given.mib}MiB", "--set=server.limits.request_timeout=10s"]
-        each = ([*settings, f"--set=node.name=n{number}"] for number in range(count))
+        each = ([f"--set=server.cache.max_memory={given.mib}MiB", f"--set=node.name=n{number}"] for number in range(count))
         with launcher.nodes(given.binary, *each) as nodes, contextlib.ExitStack() as stack:
             results.append(Scenario(nodes, given.mib, stack).play())
     return 0 if all(results) else 1
