@@ -6,7 +6,7 @@ use super::buffers::Shortage;
 use crate::{
     clock::{Clock, Monotonic, until_tick},
     overload::{
-        memory::{INTERVAL, MemoryGuard, Reading, headroom_bytes},
+        memory::{INTERVAL, MemoryGuard, Reading, counted_file_bytes},
         purge::PurgePolicy,
         scratch::{self, ScratchMeter},
         system::MemorySource,
@@ -40,11 +40,14 @@ pub(super) struct MemoryWatch {
 impl MemoryWatch {
     /// Runs the task. If resident memory cannot be read, the limit does not change.
     pub(super) async fn run(mut self) {
-        let mut guard = MemoryGuard::new(self.limit_bytes);
+        let mut guard = match self.store.eviction() {
+            Eviction::None => MemoryGuard::without_eviction(self.limit_bytes),
+            Eviction::All | Eviction::Expiring => MemoryGuard::new(self.limit_bytes),
+        };
         let mut purge_policy = PurgePolicy::default();
         let mut scratch_meter = ScratchMeter::default();
         let (mut pause, mut buffers, mut trim_due) = (INTERVAL, 0, Monotonic::ZERO);
-        let mut has_fallen = false;
+        let (mut has_fallen, mut file_bytes) = (false, 0);
         loop {
             self.clock.sleep(pause).await;
             let (now, mut interval) = (self.clock.monotonic(), INTERVAL);
@@ -53,11 +56,12 @@ impl MemoryWatch {
                     (self.trim_buffers)(Shortage::No),
                     now + TRIM_INTERVAL - INTERVAL / 2,
                 );
+                file_bytes = counted_file_bytes(self.limit_bytes, self.source.file_bytes());
             }
             if let Some(resident) = self.source.resident_bytes() {
                 let used = self.store.stats().memory_bytes as u64;
                 let temporary = scratch_meter.step(resident, used, scratch::take_peak());
-                let mut reading = self.reading(resident - temporary, buffers);
+                let mut reading = self.reading(resident - temporary + file_bytes, buffers);
                 // Entries go last: after the allocator's free pages, and after the buffers that can be dropped.
                 for shortage in [Shortage::No, Shortage::Yes] {
                     if guard.would_fall(reading)
@@ -66,10 +70,11 @@ impl MemoryWatch {
                         buffers = (self.trim_buffers)(shortage);
                         self.purge().await;
                         let resident = self.source.resident_bytes().unwrap_or(resident);
-                        reading = self.reading(resident.saturating_sub(temporary), buffers);
+                        reading =
+                            self.reading(resident.saturating_sub(temporary) + file_bytes, buffers);
                     }
                 }
-                has_fallen |= self.store.eviction() != Eviction::None && guard.would_fall(reading);
+                has_fallen |= guard.would_fall(reading);
                 self.adjust_limit(&mut guard, reading);
                 if purge_policy.should_purge(resident, used, now) || scratch_meter.should_purge() {
                     self.purge().await;
@@ -91,38 +96,20 @@ impl MemoryWatch {
     }
 
     fn reading(&self, resident: u64, buffers: u64) -> Reading {
-        // Without evictions, a lower allowance only rejects writes. Buffers never cause that, so they need no headroom.
-        let (resident, buffers) = match self.store.eviction() {
-            Eviction::None => (
-                resident.saturating_sub(buffers),
-                headroom_bytes(self.limit_bytes),
-            ),
-            Eviction::All | Eviction::Expiring => (resident, buffers),
-        };
-        let (used, now) = (
-            self.store.stats().memory_bytes as u64,
-            self.clock.monotonic(),
-        );
         Reading {
             resident,
-            used,
+            used: self.store.stats().memory_bytes as u64,
             buffers,
-            now,
+            now: self.clock.monotonic(),
         }
     }
 
     fn adjust_limit(&self, guard: &mut MemoryGuard, reading: Reading) {
-        let (
-            before,
-            Reading {
-                resident, buffers, ..
-            },
-        ) = (guard.is_lowered(), reading);
-        let mut allowed = guard.step(reading);
-        if self.store.eviction() == Eviction::None {
-            // A lower allowance would free nothing.
-            allowed = allowed.max(reading.used.min(self.limit_bytes));
-        }
+        let Reading {
+            resident, buffers, ..
+        } = reading;
+        let before = guard.is_lowered();
+        let allowed = guard.step(reading);
         self.store
             .allow_bytes(usize::try_from(allowed).unwrap_or(usize::MAX));
         match (before, guard.is_lowered()) {
@@ -223,6 +210,19 @@ mod tests {
         }
     }
 
+    /// A process with 40 MiB besides its entries, and with this many bytes of its executable.
+    struct WithExecutable(Arc<Store>, u64);
+
+    impl MemorySource for WithExecutable {
+        fn resident_bytes(&mut self) -> Option<u64> {
+            Some(self.0.stats().memory_bytes as u64 + (40 << 20))
+        }
+
+        fn file_bytes(&mut self) -> u64 {
+            self.1
+        }
+    }
+
     /// Whether the allocator was asked to return memory.
     static ASKED: AtomicBool = AtomicBool::new(false);
 
@@ -281,7 +281,7 @@ mod tests {
         }
     }
 
-    fn watch(store: &Arc<Store>, source: DoubledMemory, sleeps: u32) {
+    fn watch(store: &Arc<Store>, source: impl MemorySource, sleeps: u32) {
         let run = pin!(watch_of(store, source, sleeps).run());
         assert!(
             run.poll(&mut Context::from_waker(Waker::noop()))
@@ -301,6 +301,17 @@ mod tests {
         store.clear();
         watch(&store, DoubledMemory(Some(Arc::clone(&store))), 2000);
         assert_eq!(store.allowed_bytes(), LIMIT);
+    }
+
+    #[test]
+    fn the_executable_counts_with_at_most_an_eighth_of_the_limit() {
+        let [none, usual, huge] = [0, 8 << 20, 200 << 20].map(|file_bytes| {
+            let store = full_store();
+            watch(&store, WithExecutable(Arc::clone(&store), file_bytes), 500);
+            store.allowed_bytes()
+        });
+        assert_eq!((none, huge), (LIMIT, usual));
+        assert!((LIMIT * 7 / 8..LIMIT).contains(&usual), "{usual}");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! below its *bound*. The *limit* is `server.cache.max_memory`. This module has no I/O and no clock.
 //!
 //! Resident memory consists of entries, counted *buffers* such as replies and hints, and an unexplained rest such as
-//! fragmentation. Two rules lower the allowance:
+//! fragmentation and the executable. Two rules lower the allowance:
 //!
 //! - Growth above the *ceiling*, which is just below the bound, displaces as many bytes of entries, whatever its cause.
 //! - If the memory without the buffers stays above the lower *watermark*, the allowance falls by this excess. While the
@@ -49,6 +49,12 @@ pub fn headroom_bytes(limit: u64) -> u64 {
     (4 << 20) + (limit / 8).min(16 << 20) + limit / 128
 }
 
+/// How many of the executable's resident bytes count as resident memory. The caps spare small nodes and unoptimised builds,
+/// which would otherwise evict most entries for pages that the kernel can drop.
+pub fn counted_file_bytes(limit: u64, file_bytes: u64) -> u64 {
+    file_bytes.min(limit / 8).min(32 << 20)
+}
+
 /// The memory of the process at one time, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading {
@@ -62,6 +68,8 @@ pub struct Reading {
 #[derive(Clone, Debug)]
 pub struct MemoryGuard {
     limit: u64,
+    /// Whether the store may evict entries. If not, a lower allowance only rejects writes.
+    evicts: bool,
     allowed: u64,
     /// Resident memory at the last reading.
     resident: u64,
@@ -77,6 +85,7 @@ impl MemoryGuard {
     pub const fn new(limit: u64) -> Self {
         Self {
             limit,
+            evicts: true,
             allowed: limit,
             resident: 0,
             displaced: 0,
@@ -84,16 +93,37 @@ impl MemoryGuard {
         }
     }
 
+    /// A guard for a store that evicts nothing. Buffers never lower its allowance. If other memory grows above the ceiling,
+    /// the entries may keep their size.
+    pub const fn without_eviction(limit: u64) -> Self {
+        Self {
+            evicts: false,
+            ..Self::new(limit)
+        }
+    }
+
     /// Updates the allowance after a reading, and returns it.
     pub fn step(&mut self, reading: Reading) -> u64 {
+        if self.evicts {
+            self.step_with_eviction(reading);
+        } else {
+            let resident = reading.resident.saturating_sub(reading.buffers);
+            match self.growth_above_ceiling(resident) {
+                0 => self.rise(self.ceiling().saturating_sub(resident)),
+                _ => self.lower(reading.used, 0),
+            }
+        }
+        self.allowed
+    }
+
+    fn step_with_eviction(&mut self, reading: Reading) {
         let Reading {
             resident,
             used,
             buffers,
             ..
         } = reading;
-        let before = std::mem::replace(&mut self.resident, resident);
-        let growth = resident.saturating_sub(before.max(self.ceiling()));
+        let growth = self.growth_above_ceiling(resident);
         // Concurrent evictions hide some growth from the readings, but not from the count of the buffers.
         let after_evictions = resident.saturating_sub(used.saturating_sub(self.allowed));
         let excess = after_evictions.saturating_sub(self.ceiling());
@@ -105,18 +135,29 @@ impl MemoryGuard {
             .min(buffers);
         let fall = displaced.max(self.fall_for_excess(reading));
         if fall > 0 {
-            // Lowering an unused allowance would free nothing.
-            let next = self.allowed.min(used).saturating_sub(fall);
-            self.allowed = next.max(self.limit / ALLOWED_MIN);
+            self.lower(used, fall);
         } else {
             let highest = self.watermark().saturating_add(buffers).min(self.ceiling());
-            let room = highest
-                .saturating_sub(resident)
-                .saturating_sub(self.limit / RISE_GAP);
-            let rise = (room / RISE).min((self.limit / RISE_MAX).max(1));
-            self.allowed = self.allowed.saturating_add(rise).min(self.limit);
+            self.rise(highest.saturating_sub(resident));
         }
-        self.allowed
+    }
+
+    /// Records a reading, and returns its growth since the last one.
+    fn growth_above_ceiling(&mut self, resident: u64) -> u64 {
+        let before = std::mem::replace(&mut self.resident, resident);
+        resident.saturating_sub(before.max(self.ceiling()))
+    }
+
+    fn lower(&mut self, used: u64, fall: u64) {
+        // Lowering an unused allowance would free nothing.
+        let next = self.allowed.min(used).saturating_sub(fall);
+        self.allowed = next.max(self.limit / ALLOWED_MIN);
+    }
+
+    fn rise(&mut self, room: u64) {
+        let room = room.saturating_sub(self.limit / RISE_GAP);
+        let rise = (room / RISE).min((self.limit / RISE_MAX).max(1));
+        self.allowed = self.allowed.saturating_add(rise).min(self.limit);
     }
 
     fn fall_for_excess(
@@ -282,6 +323,23 @@ mod tests {
                 resident < limit + limit / BOUND_SHARE + BOUND_BYTES,
                 "{limit}"
             );
+        }
+    }
+
+    #[test]
+    fn without_eviction_deleted_entries_make_room_above_the_ceiling() {
+        let mut guard = MemoryGuard::without_eviction(LIMIT);
+        let resident = guard.ceiling() + MIB;
+        let reading = |used, buffers, second: u64| Reading {
+            resident,
+            used,
+            buffers,
+            now: Monotonic::from_secs(second),
+        };
+        assert_eq!(guard.step(reading(200 * MIB, MIB, 0)), LIMIT);
+        assert_eq!(guard.step(reading(200 * MIB, 0, 1)), 200 * MIB);
+        for second in 2..60 {
+            assert_eq!(guard.step(reading(150 * MIB, 0, second)), 200 * MIB);
         }
     }
 

@@ -20,9 +20,14 @@ pub trait CpuSource: Send + 'static {
 }
 
 pub trait MemorySource: Send + 'static {
-    /// Resident memory in bytes, or `None` if it cannot be read. Excludes file-backed pages, such as those of the
-    /// executable, because the kernel can drop them at any time. The call takes a few microseconds.
+    /// Resident memory in bytes, or `None` if it cannot be read. Excludes file-backed pages. The call takes a few
+    /// microseconds.
     fn resident_bytes(&mut self) -> Option<u64>;
+
+    /// The resident file-backed pages, which are those of the executable, in bytes.
+    fn file_bytes(&mut self) -> u64 {
+        0
+    }
 }
 
 /// Measures the busy time of the node's threads. The main thread sends requests to other nodes, and runs the HTTP port
@@ -104,14 +109,24 @@ fn busy(runtime: &Handle) -> Duration {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemMemory;
 
-impl MemorySource for SystemMemory {
-    fn resident_bytes(&mut self) -> Option<u64> {
+impl SystemMemory {
+    /// All resident memory, and its file-backed part, in bytes.
+    fn read() -> Option<(u64, u64)> {
         let pages = fs::read_to_string("/proc/self/statm").ok()?;
         let mut pages = pages.split_whitespace().skip(1);
-        let mut next = || pages.next()?.parse::<u64>().ok();
-        let (resident, of_files) = (next()?, next()?);
         let page_bytes = rustix::param::page_size() as u64;
-        resident.saturating_sub(of_files).checked_mul(page_bytes)
+        let mut next = || pages.next()?.parse::<u64>().ok()?.checked_mul(page_bytes);
+        Some((next()?, next()?))
+    }
+}
+
+impl MemorySource for SystemMemory {
+    fn resident_bytes(&mut self) -> Option<u64> {
+        Self::read().map(|(resident, of_files)| resident.saturating_sub(of_files))
+    }
+
+    fn file_bytes(&mut self) -> u64 {
+        Self::read().map_or(0, |(_, of_files)| of_files)
     }
 }
 
