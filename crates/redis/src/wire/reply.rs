@@ -303,26 +303,26 @@ pub fn push(protocol: Protocol, kind: &str, parts: &[Reply]) -> Bytes {
     out.freeze()
 }
 
-/// Formats a number as the shortest text that parses to the same value. Very large and very small numbers have an
-/// exponent, as in Redis.
+/// Formats a number with the fewest digits that parse to the same value. It has an exponent if Redis 7.4 writes one.
 pub fn double(number: f64) -> String {
-    const PLAIN_MAX: f64 = 1e17;
-    const PLAIN_MIN: f64 = 1e-4;
-    let size = number.abs();
-    if number.is_infinite() {
-        return if number > 0.0 { "inf" } else { "-inf" }.to_owned();
-    }
-    if size == 0.0 || (PLAIN_MIN..PLAIN_MAX).contains(&size) {
+    /// Integers up to this size, which is 2^62, have all their digits.
+    const EXACT_MAX: f64 = 4_611_686_018_427_387_904.0;
+    if number == 0.0 || !number.is_finite() {
         return format!("{number}");
     }
-    // Rust writes 1e20, Redis 1e+20.
-    let text = format!("{number:e}");
-    match text.split_once('e') {
-        Some((digits, exponent)) if exponent.starts_with('-') => {
-            format!("{digits}e-{:0>2}", &exponent[1..])
-        }
-        Some((digits, exponent)) => format!("{digits}e+{exponent:0>2}"),
-        None => text,
+    if number.abs() <= EXACT_MAX && number.fract() == 0.0 {
+        #[expect(clippy::cast_possible_truncation, reason = "the integer fits")]
+        return (number as i64).to_string();
+    }
+    let plain = format!("{number}");
+    let is_plain = match plain.split_once('.') {
+        Some((_, decimals)) => decimals.len() < 7 || (1e-3..1e4).contains(&number.abs()),
+        None => !plain.ends_with("00000000"),
+    };
+    match is_plain {
+        true => plain,
+        false if number.abs() < 1.0 => format!("{number:e}"),
+        false => format!("{number:e}").replace('e', "e+"),
     }
 }
 
@@ -359,6 +359,15 @@ fn write_number(kind: u8, number: i64, out: &mut BytesMut) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn doubles_have_the_notation_of_redis() {
+        let texts = "-0 -inf 1.5 0.000001 1e-7 0.0012345678 1.2345678e-4 1234.12345678 1.234512345678e+4 \
+            4611686018427387904 5e+18 -9223372036854776000 123456789012340000000 1.2345678901234e+21 1e+100";
+        for text in texts.split(' ') {
+            assert_eq!(double(text.parse().unwrap()), text);
+        }
+    }
 
     #[test]
     fn lengths_are_decimal() {
