@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use shard_cache_checker::{
     check::{UpdateCounts, check_describing},
-    history::{Event, Invariant, Promises},
+    history::{Event, Invariant},
 };
 
 use crate::{
@@ -113,7 +113,8 @@ impl Verdict {
 /// of these writes that started during a fault is below `during_min`.
 pub(crate) fn judge(history: &History, acked_min: usize, during_min: f64) -> Verdict {
     let recorded = &history.recorded;
-    let found = check_describing(recorded, &Promises::default(), u64::MAX);
+    let promises = recorded.header.promises.clone().unwrap_or_default();
+    let found = check_describing(recorded, &promises, u64::MAX);
     let operations: Vec<&Operation> = recorded.operations.iter().collect();
     let written = Counts::of(&operations);
     let mut verdict = Verdict {

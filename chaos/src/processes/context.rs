@@ -3,6 +3,7 @@
 use std::{fmt, path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use shard_cache_checker::history::Promises;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
@@ -115,7 +116,11 @@ impl<'a> ScenarioContext<'a> {
         let name = format!("{}-{:x}", scenario.name(), std::process::id());
         let addresses = nodes.addresses();
         let file = arguments.history_file(scenario)?;
-        let header = header(&name, addresses.clone());
+        let mut header = header(&name, addresses.clone());
+        header.promises = scenario.needs_release().then(|| Promises {
+            writes_apply_once: false,
+            ..Promises::default()
+        });
         let recorder = Arc::new(Recorder::begin(header, file.as_deref())?);
         let session = Session::new(&addresses, arguments.timeout, &recorder, Purpose::Load);
         Ok(Self {

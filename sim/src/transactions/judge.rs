@@ -1,7 +1,7 @@
 //! Searches for a serial order of the requests on a group of keys that agrees with real time and with all replies.
 //!
 //! Each value is the id of the request that wrote it. A request without a reply may take effect at any later time, or
-//! never. A plain SET or DEL may take effect more than once while it runs, which is the exception of G9.
+//! never. No request takes effect twice.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -28,7 +28,6 @@ pub(super) struct Operation {
     pub(super) began: Nanos,
     pub(super) ended: Nanos,
     pub(super) effect: Effect,
-    pub(super) is_plain_write: bool,
     /// What it read before its writes.
     pub(super) reads: Vec<Access>,
     pub(super) writes: Vec<Access>,
@@ -77,18 +76,10 @@ pub(super) fn is_serializable(operations: &[Operation], may_vanish: bool) -> boo
         let Some(latest) = pending.map(|(_, it)| it.ended).min() else {
             return true;
         };
-        let earliest = indexed()
-            .filter(|(index, _)| is_done(*index))
-            .map(|(_, it)| it.began)
-            .max();
         for (index, operation) in indexed().filter(|(_, it)| it.began <= latest) {
-            let is_running =
-                operation.effect == Effect::Possible || Some(operation.ended) >= earliest;
             let agrees =
                 |(key, value): &Access| values[*key] == *value || may_vanish && value.is_none();
-            if (!is_done(index) || operation.is_plain_write && is_running)
-                && operation.reads.iter().all(agrees)
-            {
+            if !is_done(index) && operation.reads.iter().all(agrees) {
                 let mut next = (done | 1 << index, values);
                 operation
                     .writes
@@ -132,7 +123,6 @@ mod tests {
             began,
             ended,
             effect: Effect::Certain,
-            is_plain_write: false,
             reads: reads.to_vec(),
             writes: writes.to_vec(),
         }
@@ -179,17 +169,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_plain_write_that_still_runs_takes_effect_again() {
-        for (is_plain_write, ended, is_legal) in
-            [(true, 9, true), (true, 1, false), (false, 9, false)]
-        {
+    fn a_write_does_not_take_effect_twice() {
+        for effect in [Effect::Certain, Effect::Possible] {
             let write = Operation {
-                is_plain_write,
-                ..operation((0, ended), &[], &[(0, Some(1))])
+                effect,
+                ..operation((0, 9), &[], &[(0, Some(1))])
             };
             let update = operation((2, 3), &[(0, Some(1))], &[(0, Some(2))]);
             let read = operation((10, 11), &[(0, Some(1))], &[]);
-            assert_eq!(is_serializable(&[write, update, read], false), is_legal);
+            assert!(!is_serializable(&[write, update, read], false));
         }
     }
 }

@@ -143,7 +143,6 @@ impl Request {
             began,
             ended: cluster.world().now(),
             effect: result.as_ref().err().copied().unwrap_or(Effect::Certain),
-            is_plain_write: self.form == Form::Command && writes.len() == 1,
             reads: result.unwrap_or_default(),
             writes,
         };

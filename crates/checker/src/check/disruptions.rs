@@ -64,6 +64,7 @@ impl Disruptions {
         let factor = usize::from(cluster.replication_factor);
         let mut down = BTreeSet::new();
         let mut booted = BTreeSet::new();
+        let mut drained = BTreeSet::new();
         let mut periods = Vec::new();
         let mut period = Period::new(members);
         let mut is_disturbed = false;
@@ -75,6 +76,7 @@ impl Disruptions {
                     period.lose(mark.at_ns, node, members > factor);
                 }
                 Event::Boot { node, .. } => {
+                    drained.remove(&node);
                     let is_first = booted.insert(node);
                     if !down.remove(&node) && !is_first {
                         period.lose(mark.at_ns, node, members > factor);
@@ -99,7 +101,15 @@ impl Disruptions {
                     members = members.saturating_sub(1);
                     period.members_min = period.members_min.min(fewest);
                 }
+                Event::Drained {
+                    node,
+                    is_clean: true,
+                } => {
+                    drained.insert(node);
+                }
                 Event::Settled => {
+                    // These nodes own nothing any more, so their next start is no loss.
+                    booted.retain(|node| !drained.contains(node));
                     period.until_ns = mark.at_ns;
                     periods.push(std::mem::replace(&mut period, Period::new(members)));
                 }

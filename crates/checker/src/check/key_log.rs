@@ -147,6 +147,25 @@ impl<'a, 'c> KeyLog<'a, 'c> {
             .map(|(_, set)| *set)
     }
 
+    /// The set of this value, if there is exactly one.
+    pub(super) fn only_writer(&self, value: ValueId) -> Option<&'a Operation> {
+        let mut sets = self.writers(value);
+        sets.next().filter(|_| sets.next().is_none())
+    }
+
+    /// Whether this is a plain write that its coordinator may repeat with a higher version.
+    pub(super) fn may_repeat(&self, write: &Operation) -> bool {
+        write.request.is_plain_write()
+            && !(self.case.promises.writes_apply_once && write.requires_quorum())
+    }
+
+    /// Whether the owners may have lost or discarded data between the start of an operation and `by_ns`.
+    pub(super) fn may_be_lost(&self, since: &Operation, by_ns: u64) -> bool {
+        let disruptions = &self.case.cluster_events.disruptions;
+        self.disruption(since, by_ns).is_some()
+            || disruptions.may_have_given_way(since.invoked_ns, by_ns)
+    }
+
     /// The highest version with which a set of this value was acknowledged. `None` if one of its sets has an unknown
     /// outcome.
     pub(super) fn written_version(&self, value: ValueId) -> Option<Version> {

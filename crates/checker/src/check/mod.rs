@@ -12,7 +12,8 @@
 //! Three rules apply to every invariant:
 //! - **A write with an unknown outcome may have been applied.** It may have any version and may take effect at any time
 //!   after its start, or never. Any result that such a write can explain is legal. Once a covered read (see the next
-//!   rule) has returned its value, later covered reads must return this value or a newer one.
+//!   rule) has returned its value, later covered reads must return this value or a newer one. A fence
+//!   limits this time (see [`fences`]).
 //! - **Only covered operations restrict the results of later ones.** An operation is *covered* if it succeeded at
 //!   QUORUM or ALL and was not *degraded* (answered by fewer owners than its level requires). If a write is not
 //!   covered, later reads may or may not return its value. If a read is not covered, later reads may return an older
@@ -28,6 +29,7 @@
 //! run inconclusive. It is the minimum number of covered reads that follow a covered operation on their key and need no
 //! excuse.
 
+mod applied_once;
 mod bounded_resources;
 mod cluster_events;
 mod convergence;
@@ -35,6 +37,7 @@ mod disruptions;
 mod durability;
 mod expiry;
 mod failed_means_failed;
+mod fences;
 mod floors;
 mod key_log;
 mod linearizable;
@@ -56,6 +59,7 @@ mod write_order;
 pub use self::verdict::{Counts, DeviationReason, Shortfall, UpdateCounts, Verdict, Violation};
 use self::{
     cluster_events::ClusterEvents,
+    fences::Fences,
     key_log::{KeyLog, keys},
     read_verdict::Verdicts,
     verdict_builder::VerdictBuilder,
@@ -70,6 +74,7 @@ struct Case<'a> {
     /// Sorted by time.
     marks: Vec<&'a Mark>,
     cluster_events: ClusterEvents,
+    fences: Fences,
 }
 
 /// Maximum number of violations of one invariant that [`check`] describes. Further ones are only counted.
@@ -88,6 +93,7 @@ pub fn check_describing(history: &History, promises: &Promises, described_max: u
         history,
         promises,
         cluster_events: ClusterEvents::of(&history.header, promises, &marks),
+        fences: Fences::of(&marks),
         marks,
     };
     let mut verdict_builder = VerdictBuilder::new(promises, described_max);
@@ -107,6 +113,8 @@ pub fn check_describing(history: &History, promises: &Promises, described_max: u
         no_resurrection::check(&log, &verdicts, &mut verdict_builder);
         read_your_writes::check(&log, &verdicts, &mut verdict_builder);
         write_order::check(&log, &mut verdict_builder);
+        applied_once::check(&log, &mut verdict_builder);
+        fences::check(&log, &mut verdict_builder);
         expiry::check(&log, &mut verdict_builder);
         failed_means_failed::check(&log, &verdicts, &mut verdict_builder);
     }

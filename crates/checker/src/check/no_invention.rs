@@ -8,7 +8,8 @@
 //!
 //! **Allowed**: a value may be visible with several versions up to the acknowledged one, because the coordinator
 //! retries a set with a higher version if an owner holds a newer record. A set with an unknown outcome may have any
-//! version. [`super::failed_means_failed`] reports reads that return the value of a failed set.
+//! version. [`super::applied_once`] restricts both for quorum writes.
+//! [`super::failed_means_failed`] reports reads that return the value of a failed set.
 
 use super::{
     key_log::{KeyLog, Origin},

@@ -35,6 +35,11 @@ pub enum Event {
     /// A node started, with empty memory and a new boot id. If there is no [`Event::Crash`] since its previous start,
     /// this start also counts as a loss of memory.
     Boot { node: u32, boot_id: u64 },
+    /// A process of the node started, with or without its data. Required in histories with [`Event::ReportedUnknown`].
+    ProcessStart { node: u32 },
+    /// The node itself replied that the outcome of this write of a single key is unknown. A client's timeout and a broken
+    /// connection do not count.
+    ReportedUnknown { operation: u64 },
     /// A node was added to a ring that was formed without it, or that it had left.
     Join { node: u32 },
     /// A node left the ring: gracefully, or because it was down for longer than `cluster.ring_down_grace`.

@@ -111,6 +111,10 @@ impl Request {
         }
     }
 
+    pub const fn is_plain_write(self) -> bool {
+        matches!(self, Self::Set { .. } | Self::Delete)
+    }
+
     pub const fn is_write(self) -> bool {
         match self {
             Self::Set { .. } | Self::Delete | Self::Update { .. } => true,
@@ -261,6 +265,11 @@ impl Operation {
             Consistency::Quorum | Consistency::All => true,
         };
         by_quorum && self.answered().is_some_and(|answered| !answered.degraded)
+    }
+
+    /// Whether the request has the level `Quorum` or `All`, and does not accept degradation.
+    pub fn requires_quorum(&self) -> bool {
+        self.consistency != Consistency::One && self.degrade == Degrade::Refuse
     }
 
     /// The version of an acknowledged write.

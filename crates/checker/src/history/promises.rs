@@ -23,7 +23,7 @@ pub enum Guarantee {
     G7,
     /// If fewer owners take part than the consistency level requires, the reply says so.
     G8,
-    /// Atomic updates are linearizable.
+    /// Atomic updates are linearizable, and a write takes effect at most once.
     G9,
     /// After an acknowledged flush, reads return no data from before the flush.
     G10,
@@ -31,6 +31,8 @@ pub enum Guarantee {
     G11,
     /// Transactions are strictly serializable, and take effect completely or not at all.
     G12,
+    /// While one node is faulty, every command at the other nodes succeeds.
+    G13,
     /// Requirements without a number: reads return only written values, resources are bounded, members agree, and
     /// owners change by the rules of `docs/internals/slots.md`.
     Basic,
@@ -39,9 +41,10 @@ pub enum Guarantee {
 /// An invariant.
 ///
 /// `crates/checker/src/check` checks most invariants in a history, with one module for each. The first comment of a
-/// module says exactly what violates the invariant, and which exceptions apply. Six invariants need data that
+/// module says exactly what violates the invariant, and which exceptions apply. Seven invariants need data that
 /// histories lack, so the simulator checks them while it runs. `sim/src/invariants` checks the three about slot
-/// configurations, `sim/src/keyspace.rs` the two about flushes and scans, and `sim/src/transactions` the last one.
+/// configurations, `sim/src/keyspace.rs` the two about flushes and scans, `sim/src/transactions` the one about
+/// transactions, and `sim/src/one_fault` the last one.
 ///
 /// An *owner* of a key is a node that stores it. A *configuration* is a numbered list of the owners of a slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -77,7 +80,8 @@ pub enum Invariant {
     FullCovers,
     /// At any time, at most one configuration of a slot can acknowledge writes.
     OneConfiguration,
-    /// The operations on a key with atomic updates are linearizable, including Redis commands and transactions.
+    /// The operations on a key with atomic updates are linearizable, including Redis commands and transactions. On
+    /// all keys, a quorum write takes effect at most once, and not after its fence.
     Linearizable,
     /// Reads and scans return nothing that was acknowledged before an acknowledged flush began.
     FlushFinal,
@@ -85,11 +89,13 @@ pub enum Invariant {
     ScanComplete,
     /// The transactions and other requests on a group of keys have a serial order that agrees with real time.
     Serializable,
+    /// While one node is faulty, every command at the other nodes succeeds.
+    FaultMasked,
 }
 
 impl Invariant {
     /// All invariants, in the order of reports.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::NoInvention,
         Self::Durability,
         Self::Convergence,
@@ -108,6 +114,7 @@ impl Invariant {
         Self::FlushFinal,
         Self::ScanComplete,
         Self::Serializable,
+        Self::FaultMasked,
     ];
 
     pub const fn guarantee(self) -> Guarantee {
@@ -124,6 +131,7 @@ impl Invariant {
             Self::FlushFinal => Guarantee::G10,
             Self::ScanComplete => Guarantee::G11,
             Self::Serializable => Guarantee::G12,
+            Self::FaultMasked => Guarantee::G13,
             Self::NoInvention
             | Self::BoundedResources
             | Self::MembershipAgreement
@@ -195,6 +203,9 @@ pub struct Promises {
     /// Whether a value keeps the version that the reply to its write reported. If false, the cluster may store the
     /// value again with a higher version, for example when a coordinator completes an unfinished update of the key.
     pub versions_are_final: bool,
+    /// Whether a plain write that requires a quorum takes effect at most once. If false, its coordinator may repeat it
+    /// with a higher version. False only if a member runs a release without receipts.
+    pub writes_apply_once: bool,
     /// Minimum counts for a verdict.
     pub floors: Floors,
 }
@@ -212,6 +223,7 @@ impl Promises {
             lost_slot_starts_afresh: true,
             owners_change_safely: true,
             versions_are_final: true,
+            writes_apply_once: true,
             floors: Floors::default(),
         }
     }

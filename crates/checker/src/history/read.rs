@@ -133,6 +133,7 @@ fn nodes_of(event: &Event) -> Vec<u32> {
         } => [&[*node], ring_members.as_slice()].concat(),
         Event::Crash { node }
         | Event::Boot { node, .. }
+        | Event::ProcessStart { node }
         | Event::Join { node }
         | Event::Leave { node }
         | Event::Drained { node, .. }
@@ -142,6 +143,7 @@ fn nodes_of(event: &Event) -> Vec<u32> {
         Event::FaultEnd { .. }
         | Event::Settled
         | Event::Unsettled { .. }
+        | Event::ReportedUnknown { .. }
         | Event::Broken { .. } => Vec::new(),
     }
 }

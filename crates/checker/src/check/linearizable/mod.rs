@@ -5,9 +5,9 @@
 //! version than the previous one. It is also a violation if a Redis transaction succeeded although a watched key had
 //! changed (see `watch`).
 //!
-//! A write with an unknown outcome may take effect at any time after its start, or never. A plain set or delete may
-//! take effect several times before its reply, because the coordinator may retry it with a higher version. An atomic
-//! update takes effect at most once.
+//! A write with an unknown outcome may take effect at any time between its start and its fence (see [`fences`]), or never.
+//! A write takes effect at most once, with the version in its reply. Only a plain set or delete that does not require a
+//! quorum may take effect several times before its reply. So may all plain writes without `Promises::writes_apply_once`.
 //!
 //! **Excused**: the value may be missing at any time after a possible eviction or expiry. If too many owners lose their
 //! memory (such as two of three), the check skips the time until all slots are settled again. If two independently
@@ -30,6 +30,7 @@ use self::{
     register::Register,
 };
 use super::{
+    fences,
     key_log::KeyLog,
     verdict::{Counts, DeviationReason},
     verdict_builder::VerdictBuilder,
@@ -171,12 +172,16 @@ fn spans<'a>(
         }
         let is_within = operation.invoked_ns >= interval.from_ns && over_ns < interval.to_ns;
         let is_binding = is_within && operation.is_covered();
-        let gone_ns = seen_until(operation);
+        let fenced_ns = fences::witness(log, operation)
+            .map(|witness| log.case.cluster_events.over_ns(witness))
+            .filter(|at_ns| is_within && *at_ns < interval.to_ns);
+        let gone_ns = seen_until(operation).min(fenced_ns.unwrap_or(u64::MAX));
         let may_matter = operation.request.is_write() && gone_ns > operation.invoked_ns;
         (is_binding || may_matter).then_some(Span {
             operation,
             over_ns: is_binding.then_some(over_ns),
             gone_ns,
+            may_repeat: log.may_repeat(operation),
         })
     };
     log.events.operations.iter().filter_map(span).collect()
@@ -230,10 +235,15 @@ fn report(
     let (at_ns, shown) = (answer.completed_ns, &shown[first..]);
     verdict_builder.add(log.key(), Linearizable, at_ns, shown, || {
         let before: Vec<String> = before.iter().take(4).map(Register::words).collect();
+        let fenced = shown.iter().filter_map(|write| {
+            let witness = fences::witness(log, write)?;
+            Some(format!("; {} is fenced before {}", write.id, witness.id))
+        });
         format!(
-            "no order of the operations explains {}; before it there was {}",
+            "no order of the operations explains {}; before it there was {}{}",
             log.case.words(answer),
-            before.join(", or ")
+            before.join(", or "),
+            String::from_iter(fenced)
         )
     });
 }

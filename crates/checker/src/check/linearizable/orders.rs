@@ -22,6 +22,8 @@ pub(super) struct Span<'a> {
     pub(super) over_ns: Option<u64>,
     /// Time after which no other operation observes the effect of this operation.
     pub(super) gone_ns: u64,
+    /// Whether the operation may take effect several times before its reply.
+    pub(super) may_repeat: bool,
 }
 
 /// The kinds of events, in the order in which the search processes events with the same time. An operation that starts
@@ -34,6 +36,11 @@ enum EventKind {
 }
 
 impl Span<'_> {
+    /// Whether this is a plain write that takes effect once or never.
+    const fn is_optional_write(self) -> bool {
+        self.over_ns.is_none() && !self.may_repeat && self.operation.request.is_plain_write()
+    }
+
     fn is_miss(self) -> bool {
         let answer = self.operation.answered().map(|it| it.answer);
         matches!(answer, Some(Response::Miss { .. }))
@@ -59,8 +66,11 @@ pub(super) enum SearchResult {
 struct State {
     register: Register,
     /// Indexes of the operations that have taken effect but whose reply the search has not reached, sorted. An
-    /// operation with an unknown outcome has no reply, so it is never removed.
+    /// operation with an unknown outcome has no reply, so it stays until `Span::gone_ns`.
     done: Vec<usize>,
+    /// Whether the last operation was an optional write. The search does not overwrite it at once, because omitting it has
+    /// the same result. This avoids trying all subsets of such writes.
+    is_unobserved: bool,
 }
 
 impl State {
@@ -77,6 +87,7 @@ impl State {
         Self {
             register,
             done: all,
+            is_unobserved: false,
         }
     }
 }
@@ -105,6 +116,7 @@ pub(super) fn search(
     let mut states = vec![State {
         register: first,
         done: Vec::new(),
+        is_unobserved: false,
     }];
     for (at_ns, moment, index) in moments {
         match moment {
@@ -114,6 +126,9 @@ pub(super) fn search(
             }
             EventKind::Gone => {
                 search.under_way.remove(&index);
+                for state in &mut states {
+                    state.done.retain(|it| *it != index);
+                }
                 continue;
             }
             EventKind::Response => {}
@@ -159,18 +174,30 @@ impl Search<'_> {
                 continue;
             }
             self.steps_left = self.steps_left.checked_sub(1)?;
-            for next in &self.under_way {
-                if state.done.binary_search(next).is_err() {
-                    self.take(&state, *next, &mut open);
-                }
+            let pending = self
+                .under_way
+                .iter()
+                .copied()
+                .filter(|it| state.done.binary_search(it).is_err());
+            // Optional deletes are interchangeable, so it suffices to try the one whose time ends first.
+            let is_delete = |it: &usize| {
+                self.spans[*it].is_optional_write()
+                    && self.spans[*it].operation.request == Request::Delete
+            };
+            let delete = pending
+                .clone()
+                .filter(is_delete)
+                .min_by_key(|it| self.spans[*it].gone_ns);
+            for next in pending.filter(|it| !is_delete(it)).chain(delete) {
+                self.take(&state, next, &mut open);
             }
             if may_vanish && self.spans[index].is_miss() {
                 // Also keeps the state with the value. The owners that answered may have evicted or expired it, while
                 // another owner still holds it and a later read returns it. An update that finds no value must make
                 // its absence final.
-                found.insert(state.clone());
+                found.insert(state.then(state.register.clone(), None));
             }
-            if may_vanish {
+            if may_vanish && !state.is_unobserved {
                 open.push(State {
                     register: Register {
                         version: state.register.version,
@@ -185,16 +212,25 @@ impl Search<'_> {
 
     /// Adds to `open` the states that result if the operation `next` takes effect in `state`.
     fn take(&self, state: &State, next: usize, open: &mut Vec<State>) {
-        let Span {
-            operation, over_ns, ..
+        let span @ Span {
+            operation,
+            over_ns,
+            may_repeat,
+            ..
         } = self.spans[next];
-        let is_plain = matches!(operation.request, Request::Set { .. } | Request::Delete);
-        if is_plain || over_ns.is_none() {
-            // A plain write may take effect several times before its reply, because the coordinator may retry it with a
-            // higher version. An update without a reply takes effect at most once.
+        if state.is_unobserved && operation.request.is_plain_write() {
+            return;
+        }
+        if may_repeat || over_ns.is_none() {
             let after = state.register.after_unknown(operation);
-            let is_done = (!is_plain).then_some(next);
-            open.extend(after.map(|register| state.then(register, is_done)));
+            open.extend(
+                after
+                    .filter(|it| *it != state.register)
+                    .map(|register| State {
+                        is_unobserved: span.is_optional_write(),
+                        ..state.then(register, (!may_repeat).then_some(next))
+                    }),
+            );
         }
         if let (Some(_), Some(answered)) = (over_ns, operation.answered()) {
             let after = state.register.after(operation, answered);

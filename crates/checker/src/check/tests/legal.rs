@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::twin::{Plan, legal_history};
+use super::{
+    story::restamping,
+    twin::{Plan, legal_history},
+};
 use crate::{
     check::{DeviationReason, check},
     history::Promises,
@@ -48,7 +51,7 @@ fn are_legal(promises: &Promises, plan: Plan) -> (u64, BTreeMap<DeviationReason,
 #[test]
 fn histories_with_lost_messages_and_expiry_are_legal() {
     for loss in [0, 10, 30] {
-        let (judged, excused) = are_legal(&Promises::full(), Plan { loss, ..PLAN });
+        let (judged, excused) = are_legal(&restamping(), Plan { loss, ..PLAN });
         assert!(judged > SEEDS * 40, "{judged} {excused:?}");
         assert!(excused.contains_key(&DeviationReason::Expired));
         assert!(!excused.contains_key(&DeviationReason::Evicted));
@@ -69,14 +72,14 @@ fn histories_of_one_hot_key_or_with_uncertain_times_are_legal() {
             ..PLAN
         },
     ] {
-        are_legal(&Promises::full(), plan);
+        are_legal(&restamping(), plan);
     }
 }
 
 #[test]
 fn histories_with_evictions_are_legal() {
     let evictions = 40;
-    let (_, excused) = are_legal(&Promises::full(), Plan { evictions, ..PLAN });
+    let (_, excused) = are_legal(&restamping(), Plan { evictions, ..PLAN });
     assert!(excused.contains_key(&DeviationReason::Evicted));
 }
 
@@ -84,7 +87,7 @@ fn histories_with_evictions_are_legal() {
 fn histories_with_restarts_one_at_a_time_are_legal_without_any_excuse() {
     let restarts = 4;
     let (judged, excused) = are_legal(
-        &Promises::full(),
+        &restamping(),
         Plan {
             restarts,
             mortal: 0,
@@ -106,7 +109,7 @@ fn histories_that_lost_two_nodes_at_a_time_are_excused_until_they_have_settled()
         ..PLAN
     };
     // After the loss of two nodes, the register of `twin` keeps the data of the third node instead of starting empty.
-    let mut promises = Promises::full();
+    let mut promises = restamping();
     promises.lost_slot_starts_afresh = false;
     let (judged, excused) = are_legal(&promises, plan);
     assert!(
@@ -126,11 +129,11 @@ fn histories_that_lost_two_nodes_at_a_time_are_excused_until_they_have_settled()
 #[test]
 fn a_verdict_depends_on_the_history_alone_not_on_its_order() {
     let mut history = legal_history(1, PLAN);
-    let verdict = check(&history, &Promises::full());
+    let verdict = check(&history, &restamping());
     history.operations.reverse();
     history.marks.reverse();
     history.copies.reverse();
     // Restores the order by time. Events with equal times stay reversed, because the sort is stable.
     history.marks.sort_by_key(|mark| mark.at_ns);
-    assert_eq!(check(&history, &Promises::full()), verdict);
+    assert_eq!(check(&history, &restamping()), verdict);
 }

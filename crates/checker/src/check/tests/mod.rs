@@ -1,6 +1,6 @@
 //! Tests of the checker: it reports each violation under the right invariant, and nothing that is legal.
 //!
-//! - `reads`, `writes`, `updates`, `counters`, `excuses`, `nodes`: short histories, in pairs of an illegal history and
+//! - `reads`, `writes`, `updates`, `once`, `counters`, `excuses`, `nodes`: short histories, in pairs of an illegal history and
 //!   a similar legal one
 //! - `twin`, `legal`: a small replicated register generates legal histories of every kind, without violations
 //! - `planted`: the same register with a bug violates the matching invariant
@@ -13,6 +13,7 @@ mod legal;
 mod linearizable;
 mod mutations;
 mod nodes;
+mod once;
 mod pairwise;
 mod planted;
 mod reads;

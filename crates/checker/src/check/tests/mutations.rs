@@ -8,6 +8,7 @@
 
 use super::{
     legal::PLAN,
+    story::restamping,
     twin::{TestRng, legal_history},
 };
 use crate::{
@@ -15,8 +16,7 @@ use crate::{
     history::{
         History,
         Invariant::{self, *},
-        Operation, Outcome, Promises, Request, Response, StoredRecord, TimeToLive, ValueId,
-        Version,
+        Operation, Outcome, Request, Response, StoredRecord, TimeToLive, ValueId, Version,
     },
 };
 
@@ -34,7 +34,7 @@ fn flagged(histories: &[History], invariant: Invariant, mutate: Mutation) -> (u6
         let mut history = history.clone();
         if mutate(&mut history, &mut TestRng::new(seed)).is_some() {
             planted += 1;
-            let verdict = check(&history, &Promises::full());
+            let verdict = check(&history, &restamping());
             flagged += u64::from(verdict.count(invariant) > 0);
         }
     }

@@ -6,14 +6,12 @@
 
 use super::{
     legal::PLAN,
+    story::restamping,
     twin::{Bug, Plan, legal_history},
 };
 use crate::{
     check::check,
-    history::{
-        Invariant::{self, *},
-        Promises,
-    },
+    history::Invariant::{self, *},
 };
 
 const SEEDS: u64 = 20;
@@ -22,7 +20,7 @@ const SEEDS: u64 = 20;
 fn caught(plan: Plan, invariant: Invariant) -> u64 {
     let is_caught = |seed: &u64| {
         let history = legal_history(*seed, plan);
-        check(&history, &Promises::full()).count(invariant) > 0
+        check(&history, &restamping()).count(invariant) > 0
     };
     (0..SEEDS).filter(is_caught).count() as u64
 }

@@ -129,7 +129,7 @@ fn a_value_from_the_future_breaks_no_invention() {
 
 #[test]
 fn a_value_is_seen_under_its_version_or_an_earlier_stamp_but_not_a_later_one() {
-    kept("10-50 set a@5; 20 get a@3");
+    kept("10-50 set a@5 one; 20 get a@3");
     breaks(NoInvention, "10-50 set a@5; 20 get a@6");
     kept("10-50 set a; 20 get a@3; 30 get a@6");
 }

@@ -30,6 +30,14 @@ use crate::{
 
 pub(super) const MILLI: u64 = 1_000_000;
 
+/// The promises of a cluster that repeats plain writes with higher versions, as the `twin` does.
+pub(super) fn restamping() -> Promises {
+    Promises {
+        writes_apply_once: false,
+        ..Promises::full()
+    }
+}
+
 /// Asserts that the history has no violation.
 #[track_caller]
 pub(super) fn kept(story: impl AsRef<str>) {
@@ -197,6 +205,7 @@ fn qualify(operation: &mut Operation, word: &str) {
     let (name, value) = word.split_once('=').unwrap_or((word, ""));
     match (name, &mut operation.outcome, &mut operation.request) {
         ("one", ..) => operation.consistency = Consistency::One,
+        ("degradable", ..) => operation.degrade = Degrade::Accept,
         ("all", ..) => operation.consistency = Consistency::All,
         ("failed", outcome, _) => *outcome = Outcome::Failed(NoResponse::default()),
         ("node", ..) => operation.node = number(value) as u32,

@@ -59,18 +59,6 @@ fn an_update_that_failed_has_no_effect() {
 }
 
 #[test]
-fn a_plain_write_may_be_seen_more_than_once_before_it_is_answered_and_not_after() {
-    let seen = |until: u32| {
-        format!("0-{until} set a@9; 5 append b@3 length=1; 15 remove -@4 on=ab; 25 get a@5 on=a")
-    };
-    kept(seen(50));
-    breaks(
-        Linearizable,
-        "0 set a@1; 10 append b@2 length=1; 20 get a@3 on=a",
-    );
-}
-
-#[test]
 fn a_condition_is_compared_with_the_current_value() {
     let there = "0 put a@1; 10 append b@2 length=1;";
     kept(format!("{there} 20 put c@3 if=2 on=ab; 30 get c@3"));
