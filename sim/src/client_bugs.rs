@@ -4,7 +4,6 @@ use bytes::Bytes;
 use shard_cache_node::{
     grpc::cache::CacheApi,
     key::Key,
-    resp::InProcessClient,
     store::{Body, Lookup},
 };
 
@@ -17,6 +16,7 @@ use crate::{
     },
     plant::PlantedBug,
     port,
+    redis_client::RedisClient,
     world::clock::EPOCH_MILLIS,
 };
 
@@ -57,7 +57,7 @@ pub(crate) async fn execute(cluster: &Cluster, api: &CacheApi, mut ask: ClientRe
 /// Sends commands as a Redis transaction to a node with the planted bug. Returns the reply to EXEC.
 pub(crate) async fn transact(
     plant: Option<PlantedBug>,
-    client: &mut InProcessClient,
+    client: &mut RedisClient,
     commands: &[Vec<Bytes>],
 ) -> Bytes {
     const NULL: &[u8] = b"*-1\r\n";

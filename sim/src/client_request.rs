@@ -31,8 +31,8 @@ pub struct ClientRequest {
     pub request: Request,
     pub consistency: Consistency,
     pub degrade: Degrade,
-    /// Time from the start of the request to the deadline that the client sends with it.
-    pub budget: Duration,
+    /// Time from the start of the request to the deadline that the client sends with it, if any.
+    pub budget: Option<Duration>,
     pub value_bytes: usize,
     /// Whether the value gets the node's default time to live.
     pub by_default: bool,
@@ -53,7 +53,7 @@ impl ClientRequest {
             request: Request::Get,
             consistency,
             degrade: Degrade::Refuse,
-            budget: Duration::from_secs(1),
+            budget: Some(Duration::from_secs(1)),
             value_bytes: VALUE_BYTES_MIN,
             by_default: false,
             patience: Duration::from_millis(1_100),

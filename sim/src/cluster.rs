@@ -27,6 +27,7 @@ use crate::{
     disturbance::Disturbance,
     history::Event,
     node,
+    one_fault::Judge,
     options::Options,
     recorder::Recorder,
     repeats::Repeats,
@@ -55,6 +56,7 @@ struct Shared {
     rare_paths: Mutex<BTreeMap<&'static str, u64>>,
     disturbance: Mutex<Disturbance>,
     failures: Mutex<Vec<String>>,
+    judge: Mutex<Judge>,
 }
 
 /// State of a node in the simulator, whether it runs or not. Not a slot of the key space.
@@ -100,6 +102,7 @@ impl Cluster {
         Self {
             shared: Arc::new(Shared {
                 directories,
+                judge: Mutex::new(Judge::new(world.clone())),
                 world,
                 options,
                 recorder,
@@ -169,6 +172,8 @@ impl Cluster {
         };
         let node = node::start(world, host, &config, seed, node_options)?;
         let boot_id = node.boot_id().0;
+        self.recorder()
+            .mark(Event::ProcessStart { node: index.into() });
         self.disturbance().change(world.now());
         self.nodes()[usize::from(index)] = Slot {
             api: Some(CacheApi::new(node.guard())),
@@ -237,6 +242,11 @@ impl Cluster {
         }
         self.recorder().mark(Event::Drained { node, is_clean });
         drained
+    }
+
+    /// The judge of G13. Only runs with `Options::has_one_fault` report to it.
+    pub(crate) fn judge(&self) -> MutexGuard<'_, Judge> {
+        lock(&self.shared.judge)
     }
 
     pub(crate) fn disturbance(&self) -> MutexGuard<'_, Disturbance> {

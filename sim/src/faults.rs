@@ -16,6 +16,7 @@ use crate::{
     disk_faults,
     fault::{Fault, FaultKind},
     history::Event,
+    one_fault,
     plan::{self, millis},
     world::{
         HostId, HostState, Nanos, nanos,
@@ -44,7 +45,11 @@ type ActiveFaults = Arc<Mutex<BTreeMap<String, Fault>>>;
 /// The injectors of a run, each with its faults. An injector finishes only after all of its faults have ended.
 pub fn fault_injectors(cluster: &Cluster) -> Vec<FaultInjector> {
     let breaking = ActiveFaults::default();
-    let parts = plan::by_hand(plan::of(cluster.options()));
+    let plan = plan::of(cluster.options());
+    let parts = match cluster.options().has_one_fault {
+        true => vec![plan.into_iter().enumerate().collect()],
+        false => plan::by_hand(plan),
+    };
     let fault_injectors = parts.into_iter().map(|faults| FaultInjector {
         cluster: cluster.clone(),
         faults,
@@ -72,7 +77,11 @@ impl FaultInjector {
             if world.now() >= until {
                 return;
             }
-            self.inflict(*place, fault).await;
+            let injection = self.inflict(*place, fault);
+            match self.cluster.options().has_one_fault {
+                true => one_fault::alone(&self.cluster, fault, injection).await,
+                false => injection.await,
+            }
         }
     }
 

@@ -35,7 +35,7 @@ use crate::{
     history::{Event, Invariant},
     options::Topology,
     workload,
-    world::{HostId, Nanos, nanos},
+    world::{HostId, Nanos},
 };
 
 /// Number of the Redis database that these clients use.
@@ -334,7 +334,7 @@ impl Client {
     async fn ask(&mut self, asked: DatabaseRequest) -> Option<Result<DatabaseReply, RequestError>> {
         let options = self.cluster.options();
         let node = self.rng.random_range(0..options.topology.nodes);
-        let (budget, patience) = workload::times(&mut self.rng, nanos(options.load.deadline.0));
+        let (budget, patience) = workload::times(&mut self.rng, options);
         let Some((keyspace, coordinator)) = self.cluster.node(node).map(|node| {
             let coordinator = Arc::clone(node.coordinator());
             (node.keyspace(), coordinator)
@@ -342,12 +342,11 @@ impl Client {
             return Some(Err(Unavailable::Joining.into()));
         };
         let clock = self.cluster.world().clock(HostId(node));
-        let deadline = clock.monotonic() + Duration::from_nanos(budget);
+        let deadline = clock.monotonic() + budget.unwrap_or(options.load.deadline.0);
         // Sets are batched only in runs without a planted bug, because batches would bypass the bug.
         let may_join = options.plant.is_none();
         let request =
             async move { execute(&keyspace, &coordinator, (deadline, may_join), asked).await };
-        let patience = Duration::from_nanos(patience);
         let reply = self.cluster.request(node, patience, request);
         reply.await.ok()
     }

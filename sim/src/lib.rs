@@ -13,6 +13,7 @@
 //!   requests; [`faults`]: fault injection
 //! - [`plant`], `client_bugs`: known bugs that test the checker; [`known_bugs`]: a run that reveals each
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
+//! - [`one_fault`]: runs in which clients of healthy nodes must not notice a fault; `redis_client` reports to their judge
 //! - [`repeats`]: messages that nodes send repeatedly
 //! - [`options`]: the parameters of a run, which `seed_options` and `turnover` derive from a seed; [`run`](mod@run):
 //!   its steps; [`paths`]: how often nodes took rare code paths
@@ -43,6 +44,7 @@ mod keyspace;
 pub mod known_bugs;
 pub mod node;
 mod notifications;
+pub mod one_fault;
 pub mod options;
 pub mod paths;
 pub mod peers;
@@ -52,6 +54,7 @@ mod port;
 pub mod power_losses;
 pub mod recorder;
 mod redis;
+mod redis_client;
 pub mod repeats;
 pub mod report;
 pub mod run;

@@ -42,6 +42,8 @@ pub struct Options {
     /// Whether the run deliberately changes the owners of keys in the middle of atomic updates. See the module
     /// `turnover`.
     pub has_turnover: bool,
+    /// Whether one node at a time is faulty, and the run judges G13. See [`crate::one_fault`].
+    pub has_one_fault: bool,
     /// Kinds of faults that may happen.
     pub faults: BTreeSet<FaultKind>,
     /// Mean time from the end of a fault to the next fault of the same *hand* (a group of faults that run in sequence),
@@ -425,6 +427,11 @@ impl Options {
             }
             None => nodes,
         }
+    }
+
+    /// Whether all requests of the load are at QUORUM and have no deadline.
+    pub(crate) const fn has_only_default_requests(&self) -> bool {
+        self.has_one_fault && self.load.all == 0
     }
 
     /// Minimum number of members of the first ring.

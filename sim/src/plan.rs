@@ -15,6 +15,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as 
 
 use crate::{
     fault::{Fault, FaultKind, RepeatedLoss},
+    one_fault,
     options::{Options, Topology},
     span::Span,
 };
@@ -68,6 +69,9 @@ const OTHERS: [&[FaultKind]; 2] = [
 pub fn of(options: &Options) -> Vec<Fault> {
     if let Some(given) = &options.given {
         return given.plan.clone();
+    }
+    if options.has_one_fault {
+        return one_fault::plan(options);
     }
     if options.has_turnover {
         return Vec::new();

@@ -258,9 +258,11 @@ async fn call_in_batch(
 }
 
 fn metadata(ask: &ClientRequest) -> Result<MetadataMap, Status> {
-    let timeout = format!("{}u", ask.budget.as_micros());
     let mut metadata = MetadataMap::new();
-    metadata.insert("grpc-timeout", timeout.parse().map_err(malformed)?);
+    if let Some(budget) = ask.budget {
+        let timeout = format!("{}u", budget.as_micros());
+        metadata.insert("grpc-timeout", timeout.parse().map_err(malformed)?);
+    }
     Ok(metadata)
 }
 

@@ -12,17 +12,18 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf as _, Bytes};
-use shard_cache_node::resp::{InProcessClient, Port};
+use shard_cache_node::resp::Port;
 
 use crate::{
     client_bugs,
     client_request::{Content, VALUE_BYTES_MIN, key_name},
     cluster::Cluster,
     history::{
-        Change, Condition, Consistency, Degrade, Operation, Outcome, RecordedResponse, Request,
-        Response, ValueId,
+        Change, Condition, Consistency, Degrade, Event, Operation, Outcome, RecordedResponse,
+        Request, Response, ValueId,
     },
     port,
+    redis_client::RedisClient,
     world::Nanos,
 };
 
@@ -109,7 +110,7 @@ pub(crate) async fn send(cluster: Cluster, request: RedisRequest) {
 
 /// Executes a request on its node. If the process of the node ends, so does the connection.
 async fn execute(cluster: Cluster, port: Arc<Port>, request: Arc<RedisRequest>) -> Execution {
-    let mut client = InProcessClient::new(&port);
+    let mut client = RedisClient::new(&cluster, request.node, &port);
     if request.is_transaction {
         return transact(&cluster, &mut client, &request).await;
     }
@@ -117,7 +118,13 @@ async fn execute(cluster: Cluster, port: Arc<Port>, request: Arc<RedisRequest>) 
     let mut outcomes = Vec::new();
     for change in &request.changes {
         let reply = ask(&mut client, &change.command()).await;
-        outcomes.push(change.outcome(reply, None));
+        let outcome = change.outcome(reply, None);
+        if matches!(outcome, Outcome::Unknown(_)) {
+            cluster.recorder().mark(Event::ReportedUnknown {
+                operation: change.id,
+            });
+        }
+        outcomes.push(outcome);
     }
     Execution {
         watched_ns: None,
@@ -128,7 +135,7 @@ async fn execute(cluster: Cluster, port: Arc<Port>, request: Arc<RedisRequest>) 
 
 async fn transact(
     cluster: &Cluster,
-    client: &mut InProcessClient,
+    client: &mut RedisClient,
     request: &RedisRequest,
 ) -> Execution {
     let (world, changes) = (cluster.world(), &request.changes);
@@ -181,7 +188,7 @@ async fn transact(
 }
 
 /// Sends a command and returns its reply. Returns `None` if the reply is malformed.
-async fn ask(client: &mut InProcessClient, command: &[Bytes]) -> Option<Reply> {
+async fn ask(client: &mut RedisClient, command: &[Bytes]) -> Option<Reply> {
     Reply::decode(&mut client.execute(command).await)
 }
 
@@ -283,6 +290,15 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
+    /// The text of the first error in the reply.
+    pub(crate) fn error(&self) -> Option<&str> {
+        match self {
+            Self::Error(text) => Some(text),
+            Self::Array(replies) => replies.iter().find_map(Self::error),
+            Self::Status | Self::Integer(_) | Self::Bytes(_) | Self::Null => None,
+        }
+    }
+
     /// Decodes the next reply. `None` if it is malformed.
     pub(crate) fn decode(encoded: &mut Bytes) -> Option<Self> {
         let mut places = encoded.windows(LINE_END.len());

@@ -15,6 +15,7 @@ use crate::{
     history::{self, Clocks, Consistency, Event, Floors, Header, History, Invariant, Promises},
     invariants::InvariantChecks,
     keyspace, node, notifications,
+    one_fault::Cause,
     options::Options,
     recorder::Recorder,
     task::begin,
@@ -66,6 +67,8 @@ pub struct Outcome {
     pub paths: BTreeMap<&'static str, u64>,
     /// Descriptions of the failed liveness checks, such as a cluster that formed no ring or did not recover in time.
     pub failures: Vec<String>,
+    /// The violations of G13, by kind of fault, command and error.
+    pub causes: BTreeMap<String, Cause>,
 }
 
 /// Executes a run.
@@ -90,7 +93,15 @@ pub fn run(options: &Options, print: bool) -> Outcome {
     let mut lived = (0..nodes).filter(|index| world.life(HostId(*index)) > 0);
     let named = lived.next_back().map_or(0, |last| usize::from(last) + 1);
     history.header.cluster.nodes.truncate(named);
+    let causes = cluster.judge().finish(&mut history);
+    if options.has_one_fault {
+        cluster.count_path(
+            "command judged during a fault",
+            cluster.judge().during_faults,
+        );
+    }
     let outcome = Outcome {
+        causes,
         trace: world.trace_hash(),
         events: world.events(),
         simulated: Duration::from_nanos(world.now()),
@@ -317,7 +328,9 @@ fn header(options: &Options) -> Header {
 fn promises(options: &Options) -> Promises {
     let seconds = options.duration.as_secs();
     let operations = seconds * u64::from(options.load.rate);
-    let with_faults = u64::from(!options.faults.is_empty() && seconds >= 60);
+    let with_faults = u64::from(
+        !options.faults.is_empty() && (seconds >= 60 || options.has_one_fault && seconds >= 5),
+    );
     let given = options.given.as_ref();
     let mut promises = Promises {
         versions_are_final: false,
@@ -348,7 +361,10 @@ pub fn replay(options: &Options) -> String {
     let (seed, seconds) = (options.seed, options.duration.as_secs());
     let mut command = format!("shard-cache-sim run --seed {seed} --seconds {seconds}");
     let mut drawn = Options::of_seed(seed, options.duration);
-    if options.faults.contains(&FaultKind::Blackout) {
+    if options.has_one_fault {
+        command.push_str(" --one-fault");
+        drawn = Options::with_one_fault(seed, options.duration);
+    } else if options.faults.contains(&FaultKind::Blackout) {
         command.push_str(" --blackouts");
         drawn = Options::with_blackouts(seed, options.duration);
     } else if options.topology.log_bytes.is_some() {

@@ -167,6 +167,7 @@ impl Options {
             losses,
             succession,
             has_turnover: false,
+            has_one_fault: false,
             faults,
             calm: Duration::from_millis(rng.random_range(1_000..=20_000)),
             plant: None,

@@ -84,6 +84,7 @@ pub(crate) fn options(seed: u64, duration: Duration) -> Options {
         losses: 0,
         succession: None,
         has_turnover: true,
+        has_one_fault: false,
         // This module pauses the nodes itself. `plan::of` plans no random faults for a turnover run.
         faults: BTreeSet::from([FaultKind::Pause]),
         calm: Duration::ZERO,
@@ -291,7 +292,7 @@ impl TurnoverClient {
     ) -> impl Future<Output = ()> + Send + use<> {
         let ask = ClientRequest {
             request,
-            budget: PATIENCE,
+            budget: Some(PATIENCE),
             patience: PATIENCE,
             ..ClientRequest::read(node, roles.key, Consistency::Quorum)
         };

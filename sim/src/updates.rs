@@ -125,19 +125,19 @@ impl Updater {
         let request = self.request(key);
         let rng = &mut self.rng;
         let options = self.cluster.options();
-        let (budget, patience) = workload::times(rng, nanos(options.load.deadline.0));
+        let (budget, patience) = workload::times(rng, options);
         ClientRequest {
             node: rng.random_range(0..options.topology.nodes),
             key,
             request,
-            consistency: if rng.random_ratio(1, 8) {
+            consistency: if rng.random_ratio(1, 8) && !options.has_only_default_requests() {
                 Consistency::All
             } else {
                 Consistency::Quorum
             },
             degrade: Degrade::Refuse,
-            budget: Duration::from_nanos(budget),
-            patience: Duration::from_nanos(patience),
+            budget,
+            patience,
             value_bytes: VALUE_BYTES_MIN,
             by_default: false,
             there: Duration::from_nanos(rng.random_range(WAY_NANOS)),
@@ -161,13 +161,13 @@ impl Updater {
         let changes = changed.map(|key| self.redis_change(key)).collect();
         let rng = &mut self.rng;
         let options = self.cluster.options();
-        let (_, patience) = workload::times(rng, nanos(options.load.deadline.0));
+        let (_, patience) = workload::times(rng, options);
         RedisRequest {
             node: rng.random_range(0..options.topology.nodes),
             client: UPDATER,
             changes,
             is_transaction,
-            patience: Duration::from_nanos(patience),
+            patience,
             there: Duration::from_nanos(rng.random_range(WAY_NANOS)),
             back: Duration::from_nanos(rng.random_range(WAY_NANOS)),
         }

@@ -8,8 +8,9 @@ use crate::{
     client_bugs,
     client_request::{ClientRequest, EMPTY_ID, VALUE_BYTES_MIN, key_name},
     cluster::Cluster,
-    history::{Consistency, Degrade, Operation, Outcome, Request, TimeToLive, ValueId},
-    options::Load,
+    history::{Consistency, Degrade, Event, Operation, Outcome, Request, TimeToLive, ValueId},
+    one_fault,
+    options::{Load, Options},
     port,
     world::{Nanos, nanos},
 };
@@ -103,7 +104,7 @@ impl Client {
         } else {
             load.keys
         };
-        let (budget, patience) = times(rng, nanos(load.deadline.0));
+        let (budget, patience) = times(rng, self.cluster.options());
         ClientRequest {
             node: rng.random_range(0..self.cluster.options().topology.nodes),
             key: rng.random_range(0..keys),
@@ -120,8 +121,8 @@ impl Client {
             } else {
                 Degrade::Refuse
             },
-            budget: Duration::from_nanos(budget),
-            patience: Duration::from_nanos(patience),
+            budget,
+            patience,
             value_bytes,
             by_default,
             there: Duration::from_nanos(rng.random_range(CLIENT_DELAY_NANOS)),
@@ -158,7 +159,7 @@ impl Client {
             let world = cluster.world();
             let invoked_ns = world.now();
             world.sleep(ask.there).await;
-            let outcome = execute(&cluster, ask).await;
+            let outcome = execute(&cluster, id, ask).await;
             world.sleep(ask.back).await;
             let judged = judge(&outcome);
             cluster.recorder().operation(Operation {
@@ -202,27 +203,58 @@ fn life(rng: &mut SmallRng, load: &Load, by_default: bool) -> TimeToLive {
 }
 
 /// Draws the deadline of a request, and how long the client waits for the response.
-pub(crate) fn times(rng: &mut SmallRng, deadline_max: Nanos) -> (Nanos, Nanos) {
+pub(crate) fn times(rng: &mut SmallRng, options: &Options) -> (Option<Duration>, Duration) {
+    let deadline_max = nanos(options.load.deadline.0);
     let budget = if rng.random_ratio(1, HASTY) {
         rng.random_range(100_000..20_000_000)
     } else {
         rng.random_range(deadline_max / 10..=deadline_max)
     };
+    if options.has_one_fault {
+        let has_deadline = !options.has_only_default_requests() && rng.random_ratio(1, 4);
+        return (
+            has_deadline.then_some(Duration::from_nanos(budget)),
+            one_fault::PATIENCE,
+        );
+    }
     let patience = if rng.random_ratio(1, FICKLE) {
         rng.random_range(0..budget.min(20_000_000))
     } else {
         budget + PATIENCE_NANOS
     };
-    (budget, patience)
+    (
+        Some(Duration::from_nanos(budget)),
+        Duration::from_nanos(patience),
+    )
 }
 
 /// Sends a request to its node, and waits for the response until the client's timeout.
-async fn execute(cluster: &Cluster, ask: ClientRequest) -> Outcome {
+async fn execute(cluster: &Cluster, id: u64, ask: ClientRequest) -> Outcome {
     let Some(api) = cluster.api(ask.node) else {
         return Outcome::Failed(port::reason("connection refused"));
     };
+    let is_judged = cluster.options().has_one_fault
+        && ask.consistency == Consistency::Quorum
+        && ask.budget.is_none();
+    let command = is_judged.then(|| {
+        let text = format!("{:?} of {:.16} (#{id})", ask.request, key_name(ask.key));
+        cluster.judge().begin(ask.node, text, Duration::ZERO)
+    });
     let client = cluster.clone();
     let request = async move { client_bugs::execute(&client, &api, ask).await };
     let outcome = cluster.request(ask.node, ask.patience, request).await;
-    outcome.unwrap_or_else(|why| port::unanswered(&ask, why))
+    if matches!(outcome, Ok(Outcome::Unknown(_))) {
+        cluster
+            .recorder()
+            .mark(Event::ReportedUnknown { operation: id });
+    }
+    let outcome = outcome.unwrap_or_else(|why| port::unanswered(&ask, why));
+    if let Some(command) = command {
+        let error = match &outcome {
+            Outcome::Ok(_) => None,
+            Outcome::Failed(why) | Outcome::Unknown(why) => Some(&*why.reason),
+        };
+        cluster.judge().end(command, error);
+    }
+    outcome
 }

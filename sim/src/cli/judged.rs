@@ -102,6 +102,9 @@ impl fmt::Display for JudgedRun {
         if self.exit() == Exit::Violated {
             self.fmt_marks(f)?;
         }
+        for cause in outcome.causes.values() {
+            writeln!(f, "{cause}")?;
+        }
         for failure in &outcome.failures {
             writeln!(f, "liveness: {failure}")?;
         }
@@ -130,6 +133,7 @@ const fn is_change(event: &Event) -> bool {
         Event::Owners { .. }
             | Event::Evictions { .. }
             | Event::Membership { .. }
+            | Event::ReportedUnknown { .. }
             | Event::Usage { .. }
     )
 }

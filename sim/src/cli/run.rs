@@ -39,6 +39,9 @@ pub struct RunParameters {
     /// Give the nodes little room for tombstones and ghosts, and sometimes for values.
     #[arg(long)]
     pub scarce: bool,
+    /// Use default settings and one faulty node at a time. Every command at the other nodes must succeed within 1 s.
+    #[arg(long, conflicts_with_all = ["disks", "blackouts", "scarce"])]
+    pub one_fault: bool,
 }
 
 impl RunParameters {
@@ -47,7 +50,9 @@ impl RunParameters {
     }
 
     pub fn options(&self, seed: u64) -> Options {
-        let of_seed = if self.blackouts {
+        let of_seed = if self.one_fault {
+            Options::with_one_fault
+        } else if self.blackouts {
             Options::with_blackouts
         } else if self.disks {
             Options::with_disks

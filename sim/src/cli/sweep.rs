@@ -2,7 +2,7 @@
 //! progress.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::{
         Mutex, PoisonError,
@@ -25,6 +25,7 @@ use super::{
 use crate::{
     fault::FaultKind,
     history::{Event, History},
+    one_fault::Cause,
     paths,
     report::Summary,
     run,
@@ -79,6 +80,10 @@ struct SweepTotals {
     vacuous: Vec<u64>,
     /// Seeds that were run twice and had different traces (hashes of all events).
     unrepeatable: Vec<u64>,
+    /// Seeds of the failed runs, by violated invariant or `liveness`.
+    violated: BTreeMap<String, BTreeSet<u64>>,
+    /// The violations of G13, by kind of fault, command and error.
+    causes: BTreeMap<String, Cause>,
     operations: u64,
     during_faults: u64,
     faults: u64,
@@ -230,6 +235,22 @@ impl SweepTotals {
         if judged.exit() != Exit::Kept || !is_repeatable {
             self.bad.push(judged.to_report());
         }
+        let violated = judged.report.violated.keys().map(ToString::to_string);
+        let liveness = judged
+            .outcome
+            .failures
+            .first()
+            .map(|_| "liveness".to_owned());
+        for name in violated.chain(liveness) {
+            self.violated.entry(name).or_default().insert(seed);
+        }
+        for (name, Cause { count, first }) in judged.outcome.causes {
+            let first = format!("seed {seed}: {first}");
+            self.causes
+                .entry(name)
+                .or_insert(Cause { count: 0, first })
+                .count += count;
+        }
         let counts = &judged.report.counts;
         self.operations += counts.operations;
         self.during_faults += counts.during_faults;
@@ -302,6 +323,12 @@ impl SweepTotals {
         for (name, count) in &self.paths {
             words.push_str(&format!("  {name}: {count}\n"));
         }
+        for cause in self.causes.values() {
+            words.push_str(&format!("{cause}\n"));
+        }
+        for (name, seeds) in &self.violated {
+            words.push_str(&format!("{name}: seeds {seeds:?}\n"));
+        }
         for replay in self.bad.iter().filter_map(|run| run.report.replay.as_ref()) {
             words.push_str(&format!("replay: {replay}\n"));
         }
@@ -315,6 +342,17 @@ fn replay(arguments: &SweepArguments) -> String {
     let seconds = parameters.seconds();
     let mut command =
         format!("shard-cache-sim sweep --seeds {seeds} --first {first} --seconds {seconds}");
+    let flags = [
+        (parameters.disks, " --disks"),
+        (parameters.blackouts, " --blackouts"),
+        (parameters.scarce, " --scarce"),
+        (parameters.one_fault, " --one-fault"),
+    ];
+    command.extend(
+        flags
+            .into_iter()
+            .filter_map(|(is_set, flag)| is_set.then_some(flag)),
+    );
     if let Some(only) = &parameters.faults {
         let names: Vec<_> = only.iter().map(FaultKind::to_string).collect();
         command.push_str(&format!(" --faults {}", names.join(",")));

@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use rand::{rngs::SmallRng, seq::IndexedRandom as _};
-use shard_cache_node::resp::{InProcessClient, Port};
+use shard_cache_node::resp::Port;
 
-use crate::{cluster::Cluster, redis::Reply};
+use crate::{cluster::Cluster, redis::Reply, redis_client::RedisClient};
 
 /// Number of the Redis database that the connections select.
 const DATABASE: &str = "10";
@@ -19,7 +19,7 @@ pub(super) struct Connection {
     /// Identifies the process of the node.
     port: Arc<Port>,
     /// `None` after a command has got no reply.
-    client: Option<InProcessClient>,
+    client: Option<RedisClient>,
 }
 
 /// A random node whose process runs.
@@ -33,7 +33,7 @@ impl Connection {
         let mut connection = Self {
             cluster: cluster.clone(),
             node,
-            client: Some(InProcessClient::new(&port)),
+            client: Some(RedisClient::new(cluster, node, &port)),
             port,
         };
         connection.ask("HELLO 3").await?;
@@ -65,10 +65,7 @@ impl Connection {
 
     /// Removes all pushes that have arrived. Returns the last element of each push of this kind.
     pub(super) fn take_pushes(&mut self, kind: &'static str) -> Vec<Reply> {
-        let pushes = self
-            .client
-            .iter_mut()
-            .flat_map(InProcessClient::take_pushes);
+        let pushes = self.client.iter_mut().flat_map(RedisClient::take_pushes);
         let of_kind = pushes.filter_map(|mut encoded| match Reply::decode(&mut encoded)? {
             Reply::Array(mut parts) if parts.first() == Some(&Reply::Bytes(kind.into())) => {
                 parts.pop()

@@ -2,6 +2,7 @@
 //!
 //! - A subscriber receives the messages of one publisher in order, and at most once.
 //! - While the cluster is calm, no message is lost, and a push wakes a client that waits in BLPOP.
+//! - In runs that judge G13, this also holds during faults of other nodes, within [`WAIT_MAX`].
 
 use std::time::Duration;
 
@@ -14,7 +15,13 @@ use super::{
     connection::{Connection, any_node, number_of},
     timeline::CALM_BOUND,
 };
-use crate::{keyspace::is_ample, plan::millis, redis::Reply, world::nanos};
+use crate::{
+    keyspace::is_ample,
+    one_fault::WAIT_MAX,
+    plan::millis,
+    redis::Reply,
+    world::{Nanos, nanos},
+};
 
 /// Number of messages on each channel.
 const MESSAGES: i64 = 8;
@@ -48,6 +55,15 @@ async fn connect(workload: &Workload, rng: &mut SmallRng) -> Option<(Connection,
     ))
 }
 
+/// Whether G13 applies to both clients since the time `began`.
+fn are_healthy(workload: &Workload, clients: [&Connection; 2], began: Nanos) -> bool {
+    let (cluster, now) = (&workload.cluster, workload.cluster.world().now());
+    cluster.options().has_one_fault
+        && clients
+            .iter()
+            .all(|it| cluster.judge().is_healthy(it.node, began, now))
+}
+
 /// Publishes the numbers from 0 on a channel. Returns `None` if a command has failed.
 async fn publish(workload: &Workload, rng: &mut SmallRng, channel: &str) -> Option<()> {
     let (cluster, world) = (&workload.cluster, workload.cluster.world());
@@ -61,10 +77,14 @@ async fn publish(workload: &Workload, rng: &mut SmallRng, channel: &str) -> Opti
         world.sleep(millis(rng, 1, 100)).await;
     }
     world.sleep(CALM_BOUND).await;
+    let is_calm = workload.state().timeline.is_calm(began, world.now());
+    if !is_calm && cluster.options().has_one_fault {
+        world.sleep(WAIT_MAX.saturating_sub(CALM_BOUND)).await;
+    }
     let messages = subscriber.take_pushes("message");
     let received: Vec<_> = messages.iter().filter_map(number_of).collect();
-    let is_calm = workload.state().timeline.is_calm(began, world.now());
-    let is_lost = is_calm && !received.iter().copied().eq(0..MESSAGES);
+    let is_judged = is_calm || are_healthy(workload, [&subscriber, &publisher], began);
+    let is_lost = is_judged && !received.iter().copied().eq(0..MESSAGES);
     if is_lost || !received.is_sorted_by(|first, second| first < second) {
         cluster.fail(format!(
             "a subscriber of {channel} at node-{} received {received:?} of {MESSAGES} messages from node-{}, from \
@@ -96,15 +116,18 @@ async fn pop(workload: &Workload, rng: &mut SmallRng, list: &str) -> Option<()> 
     world.sleep(CALM_BOUND).await;
     let state = workload.state();
     let is_flushed = state.flushed_at >= began;
+    let is_calm = state.timeline.is_calm(began, world.now());
     if is_ample(&cluster.options().topology)
         && !is_flushed
-        && state.timeline.is_calm(began, world.now())
+        && (is_calm || are_healthy(workload, [&waiter, &pusher], began))
     {
         let is_synced = cluster.options().topology.sync == Some(SyncPolicy::Batch);
         let bound = if is_synced {
             SYNCED_POP_BOUND
-        } else {
+        } else if is_calm {
             CALM_BOUND
+        } else {
+            WAIT_MAX
         };
         if reply == Reply::Null || popped_at > pushed_at + nanos(bound) {
             cluster.fail(format!(

@@ -45,6 +45,9 @@ pub struct Scenario {
     pub network: Network,
     pub load: Load,
     pub faults: Vec<Fault>,
+    /// Whether the run judges G13. Each fault then waits until the cluster has recovered from the previous one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub one_fault: bool,
     /// The invariants to check: `all`, or a list of names.
     pub promises: CheckedInvariants,
     /// Minimum counts for a verdict, such as the number of operations. If a run stays below one of them, its verdict is
@@ -81,6 +84,7 @@ impl Scenario {
             losses: 1,
             succession: None,
             has_turnover: false,
+            has_one_fault: self.one_fault,
             faults: self.faults.iter().map(|fault| fault.kind).collect(),
             calm: Duration::ZERO,
             plant: None,
@@ -118,6 +122,7 @@ impl Scenario {
                 ..options.load.clone()
             },
             faults: plan::of(options),
+            one_fault: options.has_one_fault,
             promises: CheckedInvariants(given.and_then(|given| given.invariants.clone())),
             floors: given.and_then(|given| given.floors),
             expect: None,

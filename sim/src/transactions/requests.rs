@@ -1,11 +1,10 @@
 //! The Redis commands on a group of keys, and what their replies say.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use rand::{RngExt as _, rngs::SmallRng, seq::IndexedRandom as _};
-use shard_cache_node::resp::{InProcessClient, Port};
 
 use super::{
     Group, KEYS,
@@ -15,6 +14,7 @@ use crate::{
     cluster::Cluster,
     plant::PlantedBug,
     redis::{MAY_BE_APPLIED, Reply},
+    redis_client::RedisClient,
 };
 
 /// A client disconnects if its request takes longer.
@@ -120,10 +120,12 @@ impl Request {
         let result = match cluster.redis(node) {
             None => Err(Effect::None),
             Some(port) => {
+                let shared = cluster.clone();
+                let connect = move || RedisClient::new(&shared, node, &port);
                 let execution = async move {
                     match is_one_round {
-                        true => self.read_in_one_round(group, &port).await,
-                        false => self.execute(group, InProcessClient::new(&port)).await,
+                        true => self.read_in_one_round(group, connect).await,
+                        false => self.execute(group, connect()).await,
                     }
                 };
                 let executed = cluster.request(node, PATIENCE, execution).await;
@@ -169,7 +171,7 @@ impl Request {
     async fn read_in_one_round(
         self,
         group: Group,
-        port: &Arc<Port>,
+        connect: impl Fn() -> RedisClient,
     ) -> Result<Vec<Access>, Effect> {
         let get = |key: usize| {
             Self {
@@ -177,17 +179,13 @@ impl Request {
                 read: 1_u8 << key,
                 ..self
             }
-            .execute(group, InProcessClient::new(port))
+            .execute(group, connect())
         };
         Ok(try_join_all(keys(self.read).map(get)).await?.concat())
     }
 
     /// Returns what the request has read, or else the effect that it may have.
-    async fn execute(
-        self,
-        group: Group,
-        mut client: InProcessClient,
-    ) -> Result<Vec<Access>, Effect> {
+    async fn execute(self, group: Group, mut client: RedisClient) -> Result<Vec<Access>, Effect> {
         let client = &mut client;
         let named = |mask| keys(mask).map(move |key| group.key(key));
         let value = Bytes::from(format!("{:0VALUE_BYTES$}", self.id));
@@ -252,18 +250,16 @@ pub(super) async fn flush(cluster: &Cluster, node: u16, database: u8) -> bool {
     let Some(port) = cluster.redis(node) else {
         return false;
     };
+    let shared = cluster.clone();
     let execution = async move {
-        let client = &mut InProcessClient::new(&port);
+        let client = &mut RedisClient::new(&shared, node, &port);
         ask(client, &command("SELECT", [database.to_string().into()])).await?;
         ask(client, &command("FLUSHDB", [])).await
     };
     matches!(cluster.request(node, PATIENCE, execution).await, Ok(Ok(_)))
 }
 
-async fn transact(
-    client: &mut InProcessClient,
-    commands: &[Command],
-) -> Result<Vec<Reply>, Effect> {
+async fn transact(client: &mut RedisClient, commands: &[Command]) -> Result<Vec<Reply>, Effect> {
     ask(client, &command("MULTI", [])).await?;
     for command in commands {
         ask(client, command).await?;
@@ -271,7 +267,7 @@ async fn transact(
     elements(ask(client, &command("EXEC", [])).await?)
 }
 
-async fn ask(client: &mut InProcessClient, command: &[Bytes]) -> Result<Reply, Effect> {
+async fn ask(client: &mut RedisClient, command: &[Bytes]) -> Result<Reply, Effect> {
     let reply = Reply::decode(&mut client.execute(command).await);
     without_error(reply.ok_or(Effect::Possible)?)
 }
