@@ -11,6 +11,7 @@
 //! - [`cluster`]: the nodes of a run; [`recorder`]: records their history
 //! - [`workload`], `updates`, `redis`, `keyspace`, `notifications`, `transactions`: clients; [`client_request`]: their
 //!   requests; [`faults`]: fault injection
+//! - `collections`: clients of large lists and hashes
 //! - [`plant`], `client_bugs`: known bugs that test the checker; [`known_bugs`]: a run that reveals each
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
 //! - [`one_fault`]: runs in which clients of healthy nodes must not notice a fault; `redis_client` reports to their judge
@@ -34,6 +35,7 @@ pub mod cli;
 mod client_bugs;
 pub mod client_request;
 pub mod cluster;
+mod collections;
 pub mod disk;
 mod disk_faults;
 mod disturbance;

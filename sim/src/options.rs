@@ -332,6 +332,9 @@ pub struct Load {
     pub tracking_clients: u16,
     /// Requests per second on groups of three keys in separate databases. Most of them are transactions.
     pub transactions: u32,
+    /// Commands per second on a list and a hash in a separate database. Runs in which nodes may evict omit them.
+    /// `huge_value_bytes` also limits the size of these keys, and should be at least 4096.
+    pub collections: u32,
 }
 
 impl Default for Load {
@@ -357,6 +360,7 @@ impl Default for Load {
             flushed: 0,
             tracking_clients: 0,
             transactions: 0,
+            collections: 0,
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::{
     availability,
     client_request::ClientRequest,
     cluster::Cluster,
+    collections,
     fault::FaultKind,
     faults,
     history::{self, Clocks, Consistency, Event, Floors, Header, History, Invariant, Promises},
@@ -172,6 +173,9 @@ async fn disturb(cluster: &Cluster, transactions: Option<transactions::Workload>
     // (`Outcome::trace`).
     if cluster.options().load.flushed > 0 {
         working.push(begin(cluster, keyspace::run(cluster.clone(), until)));
+    }
+    if cluster.options().load.collections > 0 && keyspace::is_ample(&cluster.options().topology) {
+        working.push(begin(cluster, collections::run(cluster.clone(), until)));
     }
     working.extend(transactions.map(|it| begin(cluster, it.run(until))));
     let fault_injectors = faults::fault_injectors(cluster).into_iter();

@@ -90,7 +90,7 @@ impl Options {
         } else {
             // These clients judge their own replies, and do not know what was synced.
             (options.load.flushed, options.load.tracking_clients) = (0, 0);
-            options.load.transactions = 0;
+            (options.load.transactions, options.load.collections) = (0, 0);
         }
         options
     }
@@ -141,6 +141,10 @@ impl Options {
         load.redis = redis(seed);
         load.tracking_clients = tracking_clients(seed);
         (load.transactions, topology.lease_percent) = transactions(seed);
+        load.collections = collections(seed);
+        if load.collections > 0 {
+            load.huge_value_bytes = Some(load.huge_value_bytes().max(4096));
+        }
         load.updated_keys = updates::keys_for(duration);
         let succession = succession(seed, &topology, &faults);
         if succession.is_some() {
@@ -335,6 +339,12 @@ fn transactions(seed: u64) -> (u32, Option<u32>) {
         true => (20, rng.random_bool(0.5).then(|| rng.random_range(1..10))),
         false => (0, None),
     }
+}
+
+/// Draws the commands per second on large collections. It is 0 in most runs.
+fn collections(seed: u64) -> u32 {
+    let mut rng = option_rng(seed, *b"collects");
+    if rng.random_bool(0.3) { 8 } else { 0 }
 }
 
 /// Interval at which new nodes replace old ones. `None` in most runs. Always `None` unless `faults` includes joins and

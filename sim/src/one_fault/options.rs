@@ -40,6 +40,9 @@ impl Options {
                 nodes: members + u16::from(rng.random_ratio(1, 3)),
                 first_nodes: Some(members),
                 slots: 64,
+                inline_bytes: option_rng(seed, *b"inline_b")
+                    .random_ratio(1, 4)
+                    .then_some(100),
                 ring_down_grace: Span(Duration::from_secs(if has_disks { 300 } else { 20 })),
                 log_bytes: has_disks.then_some(8 << 20),
                 stall_timeout: Span(defaults.server.peer.stall_timeout),
@@ -60,6 +63,7 @@ impl Options {
                 all: other_levels,
                 updates: 100,
                 redis: 40,
+                collections: 40,
                 updated_keys: updates::keys_for(duration),
                 tracking_clients: if rng.random_ratio(1, 3) { 4 } else { 0 },
                 transactions: if rng.random_ratio(2, 3) { 40 } else { 0 },
