@@ -250,7 +250,9 @@ node:
   # as a zone of its own.
   zone: ""
   # Time limit for a graceful shutdown after SIGTERM, at least 5s. At the limit
-  # the process ends with exit code 3, even if it has not handed over all data.
+  # the process ends with exit code 3. A node whose slots still need it
+  # continues, until their handoff has made no progress for this long, and for
+  # at least 30s.
   drain_timeout: 1m
   # How long a node that shuts down still accepts requests after /readyz and
   # grpc.health.v1 have begun to report it as not ready. In this time, load

@@ -10,6 +10,7 @@ mod data_directory;
 mod departure;
 mod diagnostics;
 mod drain;
+mod drain_deadline;
 mod duplicate_node;
 mod memory;
 mod push_pull;

@@ -8,7 +8,7 @@ use shard_cache_proto::cluster::{
     ForgetResponse, ListHintsRequest, ListHintsResponse, ReloadRequest, ReloadResponse,
     SafeToStopRequest, SafeToStopResponse, SetLogLevelRequest, SetLogLevelResponse,
 };
-use tonic::Streaming;
+use tonic::{Code, Streaming};
 
 use crate::{
     client::Client,
@@ -38,9 +38,34 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn safe_to_stop(&self) -> Result<SafeToStopResponse, ClientError> {
+        self.safe_to_stop_together(&[]).await
+    }
+
+    /// Checks whether the members with these names or ids can stop or fail at the same time without losing acknowledged
+    /// writes. Without any, it checks the connected node.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. [`ClientError::Rejected`] if the connected node runs a release that can only check itself.
+    pub async fn safe_to_stop_together(
+        &self,
+        nodes: &[String],
+    ) -> Result<SafeToStopResponse, ClientError> {
         let mut admin = self.admin.clone();
-        let call = admin.safe_to_stop(request(SafeToStopRequest {}, self.timeout));
-        self.with_endpoint(bounded(self.timeout, call).await)
+        let message = SafeToStopRequest {
+            nodes: nodes.to_vec(),
+        };
+        let call = admin.safe_to_stop(request(message, self.timeout));
+        let response = self.with_endpoint(bounded(self.timeout, call).await)?;
+        if response.nodes != nodes {
+            return Err(ClientError::Rejected {
+                code: Code::Unimplemented,
+                message: format!(
+                    "{} runs a release that can only check itself",
+                    response.node
+                ),
+            });
+        }
+        Ok(response)
     }
 
     /// Starts a *drain*: the connected node transfers its data to other nodes and then shuts down. Returns as soon as

@@ -21,8 +21,8 @@ use crate::{
 /// Operator commands. The node implements them.
 pub trait AdminActions: Send + Sync + 'static {
     /// Whether the node can stop without losing acknowledged writes, and if not, the reasons. Gathers the reports of
-    /// all members within a bounded time.
-    fn safe_to_stop(&self) -> BoxFuture<SafeToStopResponse>;
+    /// all members within a bounded time. If `nodes` has names or ids, checks these members together instead.
+    fn safe_to_stop(&self, nodes: Vec<String>) -> BoxFuture<SafeToStopResponse>;
 
     /// Starts a graceful shutdown, unless one is in progress. Returns its progress. The last value has `done` set.
     fn drain(&self) -> watch::Receiver<DrainProgress>;

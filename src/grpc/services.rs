@@ -99,7 +99,8 @@ impl Router {
                 call.unary(key, owners).await
             }
             "/shardcache.v1.Admin/SafeToStop" => {
-                let safe_to_stop = async |_: SafeToStopRequest| Ok(admin.safe_to_stop().await);
+                let safe_to_stop =
+                    async |request: SafeToStopRequest| Ok(admin.safe_to_stop(request.nodes).await);
                 call.unary(small, safe_to_stop).await
             }
             "/shardcache.v1.Admin/Drain" => {

@@ -29,16 +29,28 @@ use crate::{
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl AdminActions for NodeStatus {
-    fn safe_to_stop(&self) -> BoxFuture<pb::SafeToStopResponse> {
-        let own = self.own_safety();
+    fn safe_to_stop(&self, nodes: Vec<String>) -> BoxFuture<pb::SafeToStopResponse> {
+        let mut own = self.own_safety();
+        if !nodes.is_empty() {
+            // Only the hints of the named nodes are at risk.
+            own.hints = 0;
+        }
+        let (ring, quorums) = (self.context.map.ring.load_full(), self.slots.quorums());
         let node = self.name.clone();
         let status = self.status();
         Box::pin(async move {
-            let reasons = safety::reasons_against(&own, &status.await.nodes);
+            let reports = status.await.nodes;
+            let mut reasons = safety::reasons_against(&own, &reports);
+            if let Some(ring) = ring {
+                reasons.extend(safety::reasons_against_group(
+                    &nodes, &reports, &ring, quorums,
+                ));
+            }
             pb::SafeToStopResponse {
                 node,
                 safe: reasons.is_empty(),
                 reasons,
+                nodes,
             }
         })
     }

@@ -1,5 +1,5 @@
-//! Graceful shutdown: within `node.drain_timeout`, the node announces that it leaves, finishes requests, delivers its
-//! hints (records that it keeps for owners that missed them), and waits until other nodes have copied its slots.
+//! Graceful shutdown: the node announces that it leaves, finishes requests, delivers its hints (records that it keeps for
+//! owners that missed them), and waits until other nodes have copied its slots. `drain_deadline` limits the wait.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -13,8 +13,14 @@ use shard_cache_membership::{
 };
 use shard_cache_proto::cluster::DrainProgress;
 
-use super::Node;
-use crate::clock::Monotonic;
+use super::{
+    Node,
+    drain_deadline::{DrainDeadline, Handoff},
+};
+use crate::{
+    sync::{Mutex, lock},
+    transport::LinkState,
+};
 
 /// Longest wait for connections to close after the last request.
 const DRAIN_CONNECTIONS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -87,20 +93,25 @@ impl Node {
         self.status.departure.requested().await;
     }
 
-    /// Shuts the node down gracefully within `node.drain_timeout`. It announces that it leaves, rejects new requests,
-    /// finishes those in flight, hands over hints and slots, leaves gossip, and closes its connections. Finally it
-    /// exports the remaining traces, with a timeout of its own.
+    /// Shuts the node down gracefully. It announces that it leaves, rejects new requests, finishes those in flight, hands
+    /// over hints and slots, leaves gossip, and closes its connections. Only the handoff of slots can exceed
+    /// `node.drain_timeout`. Finally the node exports the remaining traces, with a timeout of its own.
     ///
     /// If the future is dropped, the node is partly stopped, and the process must end.
     pub async fn drain(self) -> Drained {
         tracing::info!("shutting down");
         let clock = Arc::clone(&self.context.clock);
-        let deadline = clock.monotonic() + self.status.config.node.drain_timeout;
+        let timeout = self.status.config.node.drain_timeout;
+        let deadline = Mutex::new(DrainDeadline::new(
+            clock.monotonic(),
+            timeout,
+            DRAIN_RESERVE,
+        ));
         let drained = tokio::select! {
             biased;
-            drained = self.leave(deadline.saturating_sub(DRAIN_RESERVE)) => drained,
-            () = clock.sleep(self.status.config.node.drain_timeout) => Drained::Unsafe {
-                reason: format!("not finished within {:?}: {}", self.status.config.node.drain_timeout, self.remaining()),
+            drained = self.leave(&deadline) => drained,
+            () = self.await_end_of_reserve(&deadline) => Drained::Unsafe {
+                reason: format!("not finished within {timeout:?}: {}", self.remaining()),
             },
         };
         // `leave` has reported the result already, unless the timeout interrupted it.
@@ -109,8 +120,20 @@ impl Node {
         drained
     }
 
-    /// Leaves the cluster. The result lists the work that is unfinished at `settle_deadline`.
-    async fn leave(&self, settle_deadline: Monotonic) -> Drained {
+    /// Waits until [`DRAIN_RESERVE`] has passed since the deadline, which can move in both directions meanwhile.
+    async fn await_end_of_reserve(&self, deadline: &Mutex<DrainDeadline>) {
+        let clock = &self.context.clock;
+        loop {
+            let left = (lock(deadline).at() + DRAIN_RESERVE).saturating_sub(clock.monotonic());
+            if left.is_zero() {
+                return;
+            }
+            clock.sleep(left.min(DRAIN_RESERVE)).await;
+        }
+    }
+
+    /// Leaves the cluster. The result lists the work that is unfinished at the deadline.
+    async fn leave(&self, deadline: &Mutex<DrainDeadline>) -> Drained {
         self.status.departure.stopping.cancel();
         // Once the other nodes know that this one leaves, they keep no tombstones for it, so its data must not return.
         let was_recovering = self.context.wal.is_recovering();
@@ -124,10 +147,12 @@ impl Node {
             .await;
         self.status.coordinator.stop_admitting();
         self.stop_clients.cancel();
-        let remaining = self.settle(settle_deadline).await;
+        let remaining = self.settle(deadline).await;
         let has_others = self.has_staying_members();
         let within = if has_others {
-            settle_deadline.saturating_sub(self.context.clock.monotonic())
+            lock(deadline)
+                .at()
+                .saturating_sub(self.context.clock.monotonic())
         } else {
             Duration::ZERO
         };
@@ -181,7 +206,7 @@ impl Node {
 
     /// Waits until all requests are finished, no hints are left for reachable members, and the next owners of this
     /// node's slots have copied all acknowledged writes. Returns the remaining work at the deadline.
-    async fn settle(&self, deadline: Monotonic) -> RemainingWork {
+    async fn settle(&self, deadline: &Mutex<DrainDeadline>) -> RemainingWork {
         // Two consecutive checks must find no work, because a write that becomes a hint briefly counts neither in
         // `writes` nor in `hints`.
         let mut clear = false;
@@ -190,15 +215,35 @@ impl Node {
             let remaining = self.remaining();
             warned = warned || self.warn_if_cut_off();
             self.status.departure.report(remaining.progress());
-            if (clear && remaining.is_empty()) || self.context.clock.monotonic() >= deadline {
+            let left = self.update_deadline(&mut lock(deadline), remaining.slots);
+            if (clear && remaining.is_empty()) || left.is_zero() {
                 return remaining;
             }
             clear = remaining.is_empty();
             let slots = u32::try_from(remaining.slots).unwrap_or(u32::MAX);
-            let left = deadline.saturating_sub(self.context.clock.monotonic());
             let pause = SETTLE_INTERVAL + (SLOT_INTERVAL * slots).min(left);
             self.context.clock.sleep(pause).await;
         }
+    }
+
+    /// Adapts the deadline to the progress of the handoff, and returns the time that is left. `slots` is the number of slots
+    /// that need this node.
+    fn update_deadline(&self, deadline: &mut DrainDeadline, slots: usize) -> Duration {
+        let has_link = |it: &Member| self.context.transport.reach(it.node_id) != LinkState::Down;
+        let handoff = Handoff {
+            is_needed: slots > 0,
+            is_connected: self.staying_members(&self.view()).any(has_link),
+            backlog: self.status.slots.backlog(),
+        };
+        let (now, was_extended) = (self.context.clock.monotonic(), deadline.is_extended());
+        deadline.observe(handoff, now);
+        if deadline.is_extended() && !was_extended {
+            tracing::warn!(
+                slots,
+                "the handoff takes longer than node.drain_timeout: continuing while it makes progress"
+            );
+        }
+        deadline.at().saturating_sub(now)
     }
 
     fn remaining(&self) -> RemainingWork {

@@ -7,8 +7,18 @@
 //! suspect) with the boot ids that the ring lists. Every node reports that its slots are *settled*, which means that no
 //! owner lacks acknowledged writes. Each violation is a reason against stopping, and so is a node that does not
 //! respond, or reports a problem of its own.
+//!
+//! Several nodes can stop together if, in addition, each slot keeps enough owners.
 
+use std::collections::BTreeSet;
+
+use shard_cache_membership::identity::NodeId;
 use shard_cache_proto::cluster as pb;
+
+use crate::{
+    key::Slot,
+    ring::{Ring, slot::Quorums},
+};
 
 /// What this node knows itself, without the reports of other nodes.
 #[derive(Clone, Debug)]
@@ -53,6 +63,52 @@ pub(super) fn reasons_against(own: &OwnSafety, nodes: &[pb::NodeStatus]) -> Vec<
         reasons.push(format!("this node has {} undelivered hints", own.hints));
     }
     reasons
+}
+
+/// Returns the further reasons against stopping the members with the names or ids in `group` at the same time.
+pub(super) fn reasons_against_group(
+    group: &[String],
+    nodes: &[pb::NodeStatus],
+    ring: &Ring,
+    quorums: Quorums,
+) -> Vec<String> {
+    let group = BTreeSet::from_iter(group);
+    let (mut reasons, mut stopping, mut unknown) = (Vec::new(), BTreeSet::new(), group.clone());
+    for (member, status) in nodes
+        .iter()
+        .filter_map(|it| Some((it.member.as_ref()?, it)))
+    {
+        let (name, id) = (&member.name, NodeId(member.node_id).to_string());
+        if group.contains(name) || group.contains(&id) {
+            unknown.remove(name);
+            unknown.remove(&id);
+            stopping.insert(NodeId(member.node_id));
+            if let Some(hints @ 1..) = status.report.as_ref().map(|it| it.hints_pending) {
+                reasons.push(format!("{name} has {hints} undelivered hints"));
+            }
+        }
+    }
+    reasons.extend(unknown.iter().map(|it| format!("{it} is not a member")));
+    if stopping.len() > 1
+        && let slots @ 1.. = slots_at_risk(&stopping, ring, quorums)
+    {
+        reasons.push(format!(
+            "{slots} slots would keep too few owners: stop fewer nodes at a time"
+        ));
+    }
+    reasons
+}
+
+/// Counts the slots that would keep no cover. The loss of one owner does not count if each write is also on another one.
+fn slots_at_risk(stopping: &BTreeSet<NodeId>, ring: &Ring, quorums: Quorums) -> usize {
+    let owners = usize::from(ring.owner_count());
+    let tolerated = owners.saturating_sub(quorums.cover(owners));
+    let tolerated = tolerated.max((quorums.write(owners) > 1).into());
+    let is_at_risk = |slot: &u16| {
+        let owners = ring.owners(Slot(*slot)).iter();
+        owners.filter(|it| stopping.contains(&it.node_id)).count() > tolerated
+    };
+    (0..ring.shape().slots).filter(is_at_risk).count()
 }
 
 fn reason_in_report(ring_hash: &str, node: &str, report: &pb::NodeReport) -> Option<String> {

@@ -25,6 +25,8 @@ const LOAD: LoadOptions = LoadOptions {
 const UNSAFE_DRAIN: i32 = 3;
 /// Number of writes that the unreachable node misses. Each leaves a hint.
 const OWED: usize = 100;
+/// The log line of a node that continues its handoff past the timeout.
+const EXTENDED: &str = "the handoff takes longer than node.drain_timeout";
 
 #[tokio::test]
 async fn sigterm_under_load_costs_at_most_one_retry_and_no_acknowledged_write() {
@@ -277,4 +279,68 @@ async fn a_second_signal_interrupts_the_graceful_shutdown() {
         "{log}"
     );
     drop(slow);
+}
+
+/// Starts nodes with the shortest drain timeout and the lowest handoff rate, and stores 2 MiB. Returns the keys too.
+async fn filled_for_slow_handoff(nodes: usize) -> (Cluster, Vec<String>) {
+    let options = Options::default()
+        .setting("node.drain_timeout", "5s")
+        .setting("handoff.bytes_per_second_max", "64KiB");
+    let cluster = Cluster::start(nodes, options).await;
+    cluster.wait_until_safe().await;
+    let (client, options) = (cluster.client(0).await, CallOptions::default());
+    let keys = Vec::from_iter((0..512).map(|it| format!("key-{it}")));
+    for some in keys.chunks(32) {
+        let item = |key: &String| (key.clone(), Value::from("v".repeat(4096)), Ttl::Never);
+        let written = client
+            .set_many(some.iter().map(item).collect(), &options)
+            .await;
+        assert!(written.expect("an answer").iter().all(Result::is_ok));
+    }
+    cluster.wait_until_safe().await;
+    (cluster, keys)
+}
+
+#[tokio::test]
+async fn three_of_six_nodes_that_stop_together_hand_over_all_keys_past_their_timeout() {
+    let (mut cluster, keys) = filled_for_slow_handoff(6).await;
+    let one = cluster[0].run("node safe-to-stop n4 --wait 60s").await;
+    one.exits(0).says(&["n4 is safe to stop"]);
+    let three = cluster[0].run("node safe-to-stop n4 n5 n6").await;
+    three
+        .exits(3)
+        .says(&["n4, n5, n6 are not safe to stop together", "too few owners"]);
+    let unknown = cluster[0].run("node safe-to-stop n7").await;
+    unknown.exits(3).says(&["n7 is not a member"]);
+
+    (3..6).for_each(|node| cluster[node].terminate());
+    for node in 3..6 {
+        assert_eq!(cluster[node].ended(PATIENCE).await.code(), Some(0));
+    }
+    assert!((3..6).any(|node| cluster[node].log().contains(EXTENDED)));
+    let client = cluster.client(0).await;
+    for key in &keys {
+        let read = client.get(key, &CallOptions::default()).await;
+        assert!(read.expect("an answer").hit.is_some(), "{key}");
+    }
+}
+
+#[tokio::test]
+async fn a_drain_whose_handoff_stalls_ends() {
+    let (mut cluster, _keys) = filled_for_slow_handoff(4).await;
+    (2..4).for_each(|node| cluster[node].terminate());
+    until("the timeout has passed", PATIENCE, async || {
+        met(
+            (2..4).all(|node| cluster[node].log().contains(EXTENDED)),
+            "not yet",
+        )
+    })
+    .await;
+    (0..2).for_each(|node| cluster[node].freeze());
+    for node in 2..4 {
+        assert_eq!(
+            cluster[node].ended(PATIENCE).await.code(),
+            Some(UNSAFE_DRAIN)
+        );
+    }
 }

@@ -48,6 +48,12 @@ async fn assert_owners_are_spread(cluster: &Cluster) {
 async fn writes_continue_and_survive_the_loss_of_a_zone() {
     let mut cluster = start_in_zones().await;
     assert_owners_are_spread(&cluster).await;
+    let one_zone = cluster[0].run("node safe-to-stop n3 n6 --wait 60s").await;
+    one_zone
+        .exits(0)
+        .says(&["n3, n6 are safe to stop together"]);
+    let two_zones = cluster[0].run("node safe-to-stop n2 n3").await;
+    two_zones.exits(3).says(&["too few owners"]);
 
     let mut clients = Vec::new();
     for node in SURVIVORS {

@@ -20,6 +20,9 @@ pub enum NodeCommand {
     ///
     /// Exits with 0 if so. Otherwise it prints the reasons and exits with 3.
     SafeToStop {
+        /// Names or ids of nodes that would stop at the same time. Default: the node that the command connects to.
+        #[arg(value_name = "NODE")]
+        nodes: Vec<String>,
         #[command(flatten)]
         wait: WaitArguments,
         #[command(flatten)]
@@ -50,7 +53,7 @@ pub enum NodeCommand {
 
 pub fn run(command: &NodeCommand) -> Result<Exit, Failure> {
     match command {
-        NodeCommand::SafeToStop { wait, query } => safe_to_stop(*wait, query),
+        NodeCommand::SafeToStop { nodes, wait, query } => safe_to_stop(nodes, *wait, query),
         NodeCommand::Drain(query) => drain(query),
         NodeCommand::Hints(command) => hints::run(command),
         NodeCommand::LogLevel { level, query } => {
@@ -103,10 +106,14 @@ pub fn render_reload(response: &ReloadResponse) -> String {
     output::printable(&text)
 }
 
-fn safe_to_stop(wait: WaitArguments, query: &QueryArguments) -> Result<Exit, Failure> {
+fn safe_to_stop(
+    nodes: &[String],
+    wait: WaitArguments,
+    query: &QueryArguments,
+) -> Result<Exit, Failure> {
     let response = block_on(async {
         let client = query.connect().await?;
-        let check = async || Ok(client.safe_to_stop().await?);
+        let check = async || Ok(client.safe_to_stop_together(nodes).await?);
         let is_safe = |response: &Result<SafeToStopResponse, Failure>| {
             response.as_ref().map_or(true, |response| response.safe)
         };
@@ -114,6 +121,7 @@ fn safe_to_stop(wait: WaitArguments, query: &QueryArguments) -> Result<Exit, Fai
     })?;
     let document = json!({
         "node": response.node,
+        "nodes": response.nodes,
         "safe": response.safe,
         "reasons": response.reasons,
     });
@@ -126,12 +134,17 @@ fn safe_to_stop(wait: WaitArguments, query: &QueryArguments) -> Result<Exit, Fai
 }
 
 fn render(response: &SafeToStopResponse) -> String {
+    let (subject, together) = match &response.nodes[..] {
+        [] => (format!("{} is", response.node), ""),
+        [node] => (format!("{node} is"), ""),
+        nodes => (format!("{} are", nodes.join(", ")), " together"),
+    };
     if response.safe {
-        return format!("{} is safe to stop", response.node);
+        return format!("{subject} safe to stop{together}");
     }
     let reasons = response.reasons.iter();
     let reasons: String = reasons.map(|reason| format!("\n  {reason}")).collect();
-    format!("{} is not safe to stop:{reasons}", response.node)
+    format!("{subject} not safe to stop{together}:{reasons}")
 }
 
 fn drain(query: &QueryArguments) -> Result<Exit, Failure> {
@@ -190,6 +203,7 @@ mod tests {
     fn an_unsafe_node_is_shown_with_all_reasons_and_escaped_names() {
         let response = SafeToStopResponse {
             node: "n1".to_owned(),
+            nodes: Vec::new(),
             safe: false,
             reasons: vec![
                 "n2\x1b[2J is joining".to_owned(),

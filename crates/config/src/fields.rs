@@ -395,7 +395,8 @@ sections! {
         #[check(rules::zone)]
         pub zone: String = String::new(),
         /// Time limit for a graceful shutdown after SIGTERM, at least 5s. At the limit the process ends with exit code
-        /// 3, even if it has not handed over all data.
+        /// 3. A node whose slots still need it continues, until their handoff has made no progress for this long, and for
+        /// at least 30s.
         #[check(rules::drain_timeout)]
         #[serde(with = "units::duration")]
         pub drain_timeout: Duration = Duration::from_secs(60),

@@ -36,6 +36,7 @@ use super::{
 use crate::{key::Slot, slot_set::SlotSet};
 
 mod availability;
+mod backlog;
 mod copy_queue;
 mod moves;
 mod questions;
@@ -43,6 +44,7 @@ mod saved;
 mod successors;
 
 pub use availability::Availability;
+pub use backlog::Backlog;
 pub use copy_queue::Urgency;
 pub use moves::Move;
 pub use questions::{EXCHANGE_SLOTS_MAX, Question, QuestionBatch, Reply, SlotStatus};
@@ -444,6 +446,10 @@ impl SlotTable {
     /// Whether all slots are settled, so that there is nothing to ask peers.
     pub fn is_settled(&self) -> bool {
         self.unsettled.is_empty() && self.rechecks.is_empty() && !self.has_postponed_moves()
+    }
+
+    pub const fn quorums(&self) -> Quorums {
+        self.quorums
     }
 
     pub const fn has_ring(&self) -> bool {

@@ -32,8 +32,10 @@ use crate::{
     ring::{
         Ring, RingMember,
         operator_commands::OperatorCommands,
-        slot::JoinState,
-        table::{Availability, Question, Reply, SavedSlot, SlotCounts, SlotStatus, SlotTable},
+        slot::{JoinState, Quorums},
+        table::{
+            Availability, Backlog, Question, Reply, SavedSlot, SlotCounts, SlotStatus, SlotTable,
+        },
     },
     slot_set::SlotSet,
     store::Store,
@@ -212,6 +214,14 @@ impl Slots {
     /// Number of slots that would lose data or availability if this node exited now.
     pub fn dependent_slots(&self) -> usize {
         lock(&self.table).dependent_slots()
+    }
+
+    pub fn backlog(&self) -> Backlog {
+        lock(&self.table).backlog()
+    }
+
+    pub fn quorums(&self) -> Quorums {
+        lock(&self.table).quorums()
     }
 
     /// Counts the slots that have a quorum if exactly these members are reachable.

@@ -23,7 +23,7 @@ impl SlotTable {
 
     /// The next slots to copy, at most `slots_max`. The sources take turns: `previous` is that of the last copy.
     ///
-    /// Slots that a leaving owner may wait for come first.
+    /// Slots that would be lost without their leaving owners come first, then the others that a leaving owner may wait for.
     pub fn next_copy(
         &mut self,
         urgency: Urgency,
@@ -47,8 +47,19 @@ impl SlotTable {
                 (!slots.is_empty()).then_some((**source, slots))
             })
         };
-        first_with(&|slot| !is_awaited && self.delays_leaving(slot))
+        first_with(&|slot| !is_awaited && self.needs_leaving_owner(slot))
+            .or_else(|| first_with(&|slot| !is_awaited && self.delays_leaving(slot)))
             .or_else(|| first_with(&|_| true))
+    }
+
+    /// Whether the slot keeps an owner that has left the ring, because its other owners form no cover yet.
+    fn needs_leaving_owner(&self, slot: Slot) -> bool {
+        let (Some(ring), Some(state)) = (&self.ring, self.state(slot)) else {
+            return false;
+        };
+        let mut owners = state.configuration().owners().iter();
+        state.configuration().id().owners != ring.configuration(slot).owners
+            && owners.any(|it| !ring.members().contains(it))
     }
 
     /// Whether this node has owned the slot before, or the slot has to move on after this copy. Otherwise the other owners

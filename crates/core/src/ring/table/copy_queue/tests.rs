@@ -64,19 +64,19 @@ fn sources_take_turns_and_awaited_slots_are_copied_apart() {
 }
 
 #[test]
-fn a_leaving_owner_does_not_wait_for_the_last_step_of_other_slots() {
+fn slots_with_several_leaving_owners_come_first_and_last_steps_last() {
     let mut table = moved(&[1, 2, 3, 4, 5, 6], &[1, 2, 3]);
     let first = ring(SLOTS, &[1, 2, 3, 4, 5, 6]);
-    let is_needed = |slot: &Slot| {
-        let owners = Vec::from_iter(first.owners(*slot).iter().map(|it| it.node_id.0));
-        owners.contains(&1) || owners.iter().filter(|it| **it > 3).count() > 1
-    };
+    let owners = |slot: &Slot| first.owners(*slot).iter().map(|it| it.node_id.0);
+    let is_at_risk = |slot: &Slot| owners(slot).filter(|it| *it > 3).count() > 1;
+    let is_needed = |slot: &Slot| owners(slot).any(|it| it == 1);
     let wanting = Vec::from_iter((0..SLOTS).map(Slot).filter(|it| table.is_wanting(*it)));
     for slot in &wanting {
         table.queue_copy(member(2), *slot);
     }
-    let (needed, others): (Vec<_>, Vec<_>) = wanting.into_iter().partition(is_needed);
-    for expected in [needed, others] {
+    let (at_risk, rest): (Vec<_>, Vec<_>) = wanting.into_iter().partition(is_at_risk);
+    let (needed, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(is_needed);
+    for expected in [at_risk, needed, others] {
         let copy = table.next_copy(Urgency::Background, member(1), SLOTS.into());
         assert_eq!(copy, Some((member(2), expected.clone())));
         table.end_copy(member(2), &expected);
@@ -91,4 +91,31 @@ fn a_move_cancels_the_copies_of_the_slot() {
     table.set_present_members(None);
     change_ring(&mut table, &[1, 4]);
     assert_eq!(next(&mut table, Urgency::Background, 1), None);
+}
+
+#[test]
+fn each_copy_and_each_move_lowers_the_backlog() {
+    for after in [&[2, 3, 4][..], &[2]] {
+        let mut table = moved(&[1, 2, 3, 4, 5, 6], after);
+        let mut steps = vec![table.backlog().steps];
+        for slot in (0..SLOTS).map(Slot) {
+            let owners = |table: &SlotTable| table.state(slot).unwrap().configuration().clone();
+            // This node becomes full only by pulls.
+            while table.unsettled.contains(slot) && !owners(&table).names(member(1)) {
+                for owner in owners(&table).owners() {
+                    table.note_full(slot, *owner);
+                    steps.push(table.backlog().steps);
+                }
+                let moves = table.moves();
+                if !moves.is_empty() {
+                    table.apply_moves(moves);
+                    steps.push(table.backlog().steps);
+                }
+            }
+        }
+        assert!(
+            steps.len() > SLOTS.into() && steps.is_sorted_by(|a, b| a > b),
+            "{steps:?}"
+        );
+    }
 }
