@@ -15,6 +15,7 @@ mod streams;
 mod traces;
 mod tracking;
 mod transactions;
+mod watches;
 
 use serde_json::json;
 use shard_cache_client::{CallOptions, Ttl, Value};

@@ -54,6 +54,7 @@ fn stored(request: Request) -> (Value, Ttl) {
 fn get_response(hit: Option<Hit>) -> pb::GetResponse {
     let done = CommandResult {
         may_be_evicted: false,
+        mark_millis: 0,
         is_near_transaction: false,
         found: hit.is_some(),
         hit,
@@ -253,6 +254,7 @@ fn a_response_contains_the_explanation() {
     assert_eq!(request.options.detail, Detail::Explained);
     let deleted = CommandResult {
         may_be_evicted: false,
+        mark_millis: 0,
         is_near_transaction: false,
         hit: None,
         found: true,

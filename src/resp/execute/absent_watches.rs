@@ -1,19 +1,26 @@
 //! Watched keys that WATCH found without a value. Their versions alone do not show whether they have changed.
 //!
-//! - WATCH and EXEC can both miss a value that the client has read in between: only some owners have evicted it, or it was
-//!   deleted and marks have replaced its tombstone. A read of the connection that finds a value therefore counts as a change.
+//! - WATCH and EXEC can both miss a value that the client has read in between, if only some owners have evicted it. A read of
+//!   the connection that finds a value therefore counts as a change.
+//! - A mark can replace the version of a value that was created and removed. A mark therefore counts as a change if it has
+//!   reached the time at which the key was last *verified*: read, and found unchanged. `watch_checks` makes these reads.
 //! - A flush gives all keys a new version, and hides whether they had a value. It therefore counts as a change, unless the
 //!   connection sends it and can check its keys first.
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 
 use crate::{
+    coordinator::CommandResult,
     key::Key,
     resp::commands::call::WatchedState,
     sync::{Mutex, lock},
+    version::DRIFT_MAX_MILLIS,
 };
 
 /// No key is in this state, because each value has a version.
@@ -22,15 +29,86 @@ const CHANGED: WatchedState = WatchedState {
     has_value: true,
 };
 
-pub(super) type State = Mutex<Option<WatchedState>>;
+/// A key needs no check for this long after it was verified. A quick transaction thus takes no further round trip, and
+/// succeeds however fast marks rise. Marks replace tombstones only after 500 ms.
+const FRESH_MILLIS: u64 = 100;
+
+/// What a connection knows of a watched key.
+#[derive(Default)]
+pub(super) struct State {
+    /// What WATCH has read. `None` if that read failed.
+    pub(super) found: Mutex<Option<WatchedState>>,
+    /// The hybrid time before the last read that verified the key.
+    verified_millis: AtomicU64,
+}
+
+impl State {
+    /// Records the read of WATCH, which began at this hybrid time. A key that is already watched keeps its state.
+    pub(super) fn begin(&self, read: &CommandResult, began_millis: u64) {
+        lock(&self.found).get_or_insert_with(|| {
+            self.verified_millis.store(began_millis, Relaxed);
+            WatchedState {
+                newest: read.version,
+                has_value: read.found,
+            }
+        });
+    }
+
+    /// Whether a mark could hide a change of the key by now.
+    pub(super) fn needs_check(&self, now_millis: u64) -> bool {
+        lock(&self.found).is_some_and(|it| !it.has_value)
+            && now_millis >= self.verified_millis.load(Relaxed) + FRESH_MILLIS
+    }
+
+    /// Judges a later read, which began at this hybrid time. Returns whether it verifies the key.
+    ///
+    /// A newer version is left for EXEC to judge, because it can stem from the connection's own flush or transaction.
+    pub(super) fn verify(&self, read: &CommandResult, began_millis: u64) -> bool {
+        let mut found = lock(&self.found);
+        // The clock of a writer can be behind that of this node.
+        let earliest_write = self
+            .verified_millis
+            .load(Relaxed)
+            .saturating_sub(DRIFT_MAX_MILLIS);
+        if read.mark_millis >= earliest_write.max(1) {
+            *found = Some(CHANGED);
+        }
+        let is_unchanged = !read.found && found.is_some_and(|it| it.holds(read.version, false));
+        if is_unchanged {
+            self.verified_millis.fetch_max(began_millis, Relaxed);
+        }
+        is_unchanged
+    }
+}
 
 /// The keys of one connection. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct AbsentWatches(Arc<Mutex<HashMap<Key, Weak<State>>>>);
+pub(super) struct AbsentWatches(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    states: Mutex<HashMap<Key, Weak<State>>>,
+    /// How many background checks are left. `None` while no task runs them.
+    checks_left: Mutex<Option<u32>>,
+}
 
 impl AbsentWatches {
+    /// Sets the number of further background checks. Returns whether the caller has to start a task for them.
+    pub(super) fn schedule_checks(&self, count: u32) -> bool {
+        lock(&self.0.checks_left).replace(count).is_none()
+    }
+
+    /// Whether another background check is due. If not, the task has to end.
+    pub(super) fn take_check(&self) -> bool {
+        let mut left = lock(&self.0.checks_left);
+        *left = left
+            .and_then(|it| it.checked_sub(1))
+            .filter(|_| !self.is_empty());
+        left.is_some()
+    }
+
     pub(super) fn add(&self, key: &Key, state: &Arc<State>) {
-        let mut states = lock(&self.0);
+        let mut states = lock(&self.0.states);
         // The limit of watched keys bounds the map, because it first drops the keys that are no longer watched.
         if states.len() == states.capacity() {
             states.retain(|_, state| state.strong_count() > 0);
@@ -43,17 +121,17 @@ impl AbsentWatches {
         if !has_value {
             return;
         }
-        let mut states = lock(&self.0);
+        let mut states = lock(&self.0.states);
         if !states.is_empty()
             && let Some(state) = states.remove(key).and_then(|it| it.upgrade())
         {
-            *lock(&state) = Some(CHANGED);
+            *lock(&state.found) = Some(CHANGED);
         }
     }
 
     /// Whether [`Self::note_read`] would ignore all reads.
     pub(super) fn is_empty(&self) -> bool {
-        let mut states = lock(&self.0);
+        let mut states = lock(&self.0.states);
         // A connection unwatches all its keys at once.
         if !states.is_empty() && states.values().all(|it| it.strong_count() == 0) {
             *states = HashMap::new();
@@ -64,7 +142,7 @@ impl AbsentWatches {
     /// The keys that are still watched. They are sorted, so that simulations are repeatable.
     pub(super) fn watched(&self) -> Vec<(Key, Arc<State>)> {
         let upgraded = |(key, state): (&Key, &Weak<State>)| Some((key.clone(), state.upgrade()?));
-        let mut watched = Vec::from_iter(lock(&self.0).iter().filter_map(upgraded));
+        let mut watched = Vec::from_iter(lock(&self.0.states).iter().filter_map(upgraded));
         watched.sort_unstable_by(|a, b| a.0.bytes().cmp(b.0.bytes()));
         watched
     }
@@ -75,13 +153,21 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::version::{Stamp, Version};
+
+    const WATCHED_AT: u64 = 10_000;
+
+    fn marked(mark_millis: u64) -> CommandResult {
+        CommandResult {
+            mark_millis,
+            ..CommandResult::default()
+        }
+    }
 
     fn missed(watches: &AbsentWatches, name: String) -> (Key, Arc<State>) {
         let key = Key::new(Bytes::from(name));
-        let state = Arc::new(Mutex::new(Some(WatchedState {
-            newest: None,
-            has_value: false,
-        })));
+        let state = Arc::new(State::default());
+        state.begin(&CommandResult::default(), WATCHED_AT);
         watches.add(&key, &state);
         (key, state)
     }
@@ -92,7 +178,7 @@ mod tests {
         let holds_after_read = [true, false].map(|has_value| {
             let (key, state) = missed(&watches, has_value.to_string());
             watches.note_read(&key, has_value);
-            lock(&state).is_some_and(|it| it.holds(None, false))
+            lock(&state.found).is_some_and(|it| it.holds(None, false))
         });
         assert_eq!(holds_after_read, [false, true]);
     }
@@ -104,10 +190,47 @@ mod tests {
         for number in 0..1000 {
             drop(missed(&watches, number.to_string()));
         }
-        assert!(lock(&watches.0).len() < 16);
+        assert!(lock(&watches.0.states).len() < 16);
         assert_eq!(watches.watched().len(), 1);
         assert!(!watches.is_empty());
         drop(watched);
         assert!(watches.is_empty());
+    }
+
+    #[test]
+    fn rising_marks_count_as_a_change_only_if_they_reach_the_last_check() {
+        let (_, state) = missed(&AbsentWatches::default(), "key".into());
+        assert!(!state.needs_check(WATCHED_AT + 1) && state.needs_check(WATCHED_AT + 500));
+        for now in (WATCHED_AT..=20_000).step_by(500) {
+            assert!(state.verify(&marked(now - 2000), now));
+        }
+        assert!(!state.verify(&marked(20_000 - DRIFT_MAX_MILLIS), 22_000));
+        assert_eq!(*lock(&state.found), Some(CHANGED));
+    }
+
+    #[test]
+    fn neither_a_tombstone_nor_a_second_watch_verifies_a_key() {
+        let (_, state) = missed(&AbsentWatches::default(), "key".into());
+        let version = Some(Version::new(Stamp::new(11_000, 0), 1));
+        assert!(!state.verify(
+            &CommandResult {
+                version,
+                ..marked(0)
+            },
+            13_000
+        ));
+        state.begin(&marked(11_000), 14_000);
+        assert!(!state.verify(&marked(11_000), 15_000));
+    }
+
+    #[test]
+    fn one_task_runs_the_checks_until_none_is_left_or_no_key_is_watched() {
+        let watches = AbsentWatches::default();
+        let watched = missed(&watches, "key".into());
+        assert_eq!([9, 1].map(|it| watches.schedule_checks(it)), [true, false]);
+        assert_eq!([watches.take_check(), watches.take_check()], [true, false]);
+        assert!(watches.schedule_checks(9));
+        drop(watched);
+        assert!(!watches.take_check());
     }
 }

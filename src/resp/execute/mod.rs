@@ -8,6 +8,7 @@
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
 //!   `pending_keys`: the keys that a script has created or deleted.
 //! - `absent_watches`: watched keys that had no value. `own_flush`: keeps them across a flush of their connection.
+//!   `watch_checks`: reads them again.
 //! - `blocking`: BLPOP and its relatives.
 //! - `traced`: the span of a sampled command.
 
@@ -30,4 +31,5 @@ pub(super) mod scripts;
 pub(super) mod step;
 pub(super) mod traced;
 pub(super) mod transactions;
+mod watch_checks;
 mod workspace;

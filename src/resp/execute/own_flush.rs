@@ -14,18 +14,19 @@ use crate::{
 impl Requests {
     /// Executes a flush. As in Redis, it does not change the connection's watched keys that have had no value since WATCH.
     pub(super) async fn keeping_absent_watches<T>(&self, flush: impl Future<Output = T>) -> T {
+        let began_millis = self.route.guard.coordinator.now_millis();
         let mut unchanged = Vec::new();
         for (key, state, done) in self
             .still_absent(&self.route.absent_watches.watched())
             .await
         {
-            if lock(&state).is_some_and(|it| it.holds(done.version, false)) {
+            if state.verify(&done, began_millis) {
                 unchanged.push((key, state));
             }
         }
         let flushed = flush.await;
         for (_, state, done) in self.still_absent(&unchanged).await {
-            if let Some(state) = &mut *lock(&state) {
+            if let Some(state) = &mut *lock(&state.found) {
                 state.newest = state.newest.max(done.version);
             }
         }

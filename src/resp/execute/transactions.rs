@@ -23,13 +23,14 @@ use futures_util::future::join_all;
 
 pub(in crate::resp) use self::deletes::ATOMIC_KEYS_MAX;
 use super::{
+    absent_watches::State,
     reply_order::ReplyPlace,
     requests::{Form, Requests, refused},
     scripts::ScriptStep,
 };
 use crate::{
     config::Isolation,
-    coordinator::Command,
+    coordinator::{Command, Coordinator},
     frontend::ApiError,
     key::{Database, Key},
     resp::{
@@ -44,7 +45,7 @@ use crate::{
             reply::{OK, Reply},
         },
     },
-    sync::{Mutex, lock},
+    sync::lock,
 };
 
 /// Maximum number of requests that one transaction or WATCH has in progress at a time.
@@ -55,7 +56,7 @@ pub(super) const CONCURRENT_REQUESTS: usize = 64;
 #[derive(Clone)]
 pub(in crate::resp) struct Watched {
     pub(in crate::resp) key: Key,
-    state: Arc<Mutex<Option<WatchedState>>>,
+    state: Arc<State>,
 }
 
 impl Watched {
@@ -68,7 +69,7 @@ impl Watched {
 
     /// The state that WATCH has read. `None` if that read failed.
     pub(in crate::resp) fn state(&self) -> Option<WatchedState> {
-        *lock(&self.state)
+        *lock(&self.state.found)
     }
 }
 
@@ -180,6 +181,10 @@ impl Transaction {
         self.items.iter().any(Item::may_write)
     }
 
+    fn needs_watch_check(&self, coordinator: &Coordinator) -> bool {
+        (self.watched.iter()).any(|it| it.state.needs_check(coordinator.now_millis()))
+    }
+
     fn scripts(&self) -> impl Iterator<Item = &ScriptStep> {
         self.items.iter().filter_map(|item| match item {
             Item::Script(script) => Some(&**script),
@@ -218,15 +223,13 @@ impl Requests {
     pub(in crate::resp) async fn watch(&self, watched: &[Watched]) -> Reply {
         for some in watched.chunks(CONCURRENT_REQUESTS) {
             let turn = &self.next_turn();
+            let began_millis = self.route.guard.coordinator.now_millis();
             let reads = some.iter().map(|watched| async move {
                 let done = turn.ask(watched.key.clone(), Command::Exists).await?;
-                // If the key is already watched, keeps the state from the first WATCH. EXEC compares with that state.
-                lock(&watched.state).get_or_insert(WatchedState {
-                    newest: done.version,
-                    has_value: done.found,
-                });
+                watched.state.begin(&done, began_millis);
                 if !done.found {
                     turn.route.absent_watches.add(&watched.key, &watched.state);
+                    turn.check_watches_in_background();
                 }
                 Ok::<_, ApiError>(())
             });
@@ -239,6 +242,13 @@ impl Requests {
 
     /// Executes a transaction. Its messages are published after its changes are stored.
     pub(in crate::resp) async fn transact(&self, mut transaction: Transaction) -> Reply {
+        if transaction.needs_watch_check(&self.route.guard.coordinator) {
+            let watched =
+                Vec::from_iter(transaction.watched.iter().map(|it| (&it.key, &*it.state)));
+            if let Err(refusal) = Box::pin(self.check_watches(&watched)).await {
+                return refused(&refusal);
+            }
+        }
         let mut messages = Vec::new();
         for (place, item) in transaction.items.iter_mut().enumerate() {
             if let Item::Ask(_, Question::Channels(publish @ ChannelCommand::Publish(..))) = item {

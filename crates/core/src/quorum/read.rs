@@ -307,6 +307,12 @@ impl ReadTally {
             }
     }
 
+    /// The highest mark of the owners that have no trace of the key.
+    #[must_use]
+    pub fn mark(&self) -> Option<Version> {
+        self.replies.iter().flatten().filter_map(mark_of).max()
+    }
+
     /// The position of the answer with the newest record. If there is none that counts, the result of the read.
     fn newest_position(&self) -> Result<u8, Newest> {
         match self.best_answer() {

@@ -52,6 +52,7 @@ pub(super) struct ReadSummary {
     answered: u8,
     is_degraded: bool,
     pub(super) may_be_evicted: bool,
+    mark_millis: u64,
 }
 
 impl ReadSummary {
@@ -72,6 +73,7 @@ impl ReadSummary {
                 answered: holders,
                 is_degraded: false,
                 may_be_evicted: false,
+                mark_millis: 0,
             };
         }
         let summary = Self::without_record(tally);
@@ -90,6 +92,7 @@ impl ReadSummary {
             answered: tally.answered(),
             is_degraded: tally.is_degraded(),
             may_be_evicted: tally.may_be_evicted(),
+            mark_millis: tally.mark().map_or(0, |it| it.stamp.millis()),
         }
     }
 }
@@ -319,6 +322,7 @@ impl Coordinator {
             return Ok(CommandResult {
                 degraded,
                 may_be_evicted,
+                mark_millis: replies.mark_millis,
                 ..CommandResult::default()
             });
         };
@@ -359,6 +363,7 @@ impl Coordinator {
             version: Some(version),
             degraded,
             may_be_evicted,
+            mark_millis: replies.mark_millis,
             ..CommandResult::default()
         })
     }
@@ -379,6 +384,7 @@ impl Coordinator {
             version: newest.version(),
             degraded,
             may_be_evicted: replies.may_be_evicted,
+            mark_millis: replies.mark_millis,
             ..CommandResult::default()
         };
         let is_due = |holders| !degraded && self.must_write_back(placement, holders, options);

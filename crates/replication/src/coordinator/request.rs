@@ -206,6 +206,9 @@ pub struct CommandResult {
     /// For a read without a value: whether the owners that answered may only have evicted it. A later read can then find
     /// it on another owner, so a write that relies on the absence must store a tombstone.
     pub may_be_evicted: bool,
+    /// For a read without a value: the hybrid time up to which the key may have had versions above `version`, because marks
+    /// have replaced them. 0 without such a mark.
+    pub mark_millis: u64,
     /// For a read with [`Detail::WithTransactions`]: whether a transaction may have changed the key in the last 2 s.
     pub is_near_transaction: bool,
     /// Set for atomic updates, and if an owner has executed the function of a [`Command::Evaluate`].

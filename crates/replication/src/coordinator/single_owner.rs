@@ -316,6 +316,7 @@ impl Coordinator {
             }),
             ReadReply::Miss { absence, vote, .. } if is_complete(vote) => Some(CommandResult {
                 version: absence.known(),
+                mark_millis: absence.mark().map_or(0, |it| it.stamp.millis()),
                 ..CommandResult::default()
             }),
             _ => None,

@@ -328,6 +328,7 @@ impl Coordinator {
             .map(|at| Monotonic::from_millis(at.saturating_sub(now_millis)));
         CommandResult {
             may_be_evicted: false,
+            mark_millis: 0,
             is_near_transaction: false,
             hit: outcome.before.map(|value| Hit {
                 value,

@@ -91,6 +91,7 @@ impl AttemptResult {
             stored: self.stored,
             degraded: self.is_degraded,
             may_be_evicted: false,
+            mark_millis: 0,
             is_near_transaction: false,
             updated: None,
         }

@@ -389,9 +389,10 @@ impl<'a> Attempt<'a> {
             .map(|it| (&it.key, it))
             .collect();
         for watched in watched {
-            if let (Some(state), Some(rewritten)) =
-                (&mut *lock(&watched.state), rewritten.get(&watched.key))
-                && rewritten.before <= state.newest
+            if let (Some(state), Some(rewritten)) = (
+                &mut *lock(&watched.state.found),
+                rewritten.get(&watched.key),
+            ) && rewritten.before <= state.newest
             {
                 state.newest = Some(rewritten.after);
             }

@@ -14,7 +14,7 @@ const KEYS_MAX: usize = 1024;
 
 impl Route {
     /// Returns `None` without changing anything if the transaction needs the general path: it has keys of other owners,
-    /// questions or messages, it is long or fails, or another thread has changed one of its keys.
+    /// questions, messages or watched keys to check, it is long or fails, or another thread has changed one of its keys.
     pub(in crate::resp) fn transact_inline(
         &self,
         owner: &SingleOwner<'_>,
@@ -23,6 +23,7 @@ impl Route {
         let is_question = |item: &Item| matches!(item, Item::Ask(..));
         if transaction.items.len() > KEYS_MAX
             || transaction.caller.has_events
+            || transaction.needs_watch_check(&self.guard.coordinator)
             || transaction.items.iter().any(is_question)
             || !transaction.scripts().all(|script| script.is_known())
         {
