@@ -6,6 +6,7 @@ mod events;
 mod full_caches;
 mod large_replies;
 mod large_values;
+mod malformed;
 mod monitoring;
 mod pipelines;
 mod pubsub;

@@ -58,7 +58,7 @@ use super::{
     },
     monitoring::timer::CommandTimer,
     wire::{
-        fault::size_error,
+        fault::{reports_malformed_collection, size_error},
         parser::{Arguments, Bounds, Parsed, Parser, ProtocolError, Rejection},
         reply::{Protocol, Reply},
     },
@@ -620,6 +620,15 @@ impl Connection {
         None
     }
 
+    /// Counts a reply in the statistics if it is an error.
+    #[inline]
+    fn count_error(&self, reply: &Reply) {
+        if reports_malformed_collection(reply) {
+            self.port.guard.metrics.malformed_collections.inc();
+        }
+        self.port.monitoring.errors.note(reply);
+    }
+
     /// Buffers a reply, unless it is an [`Event::LargeReply`].
     fn push_reply(&mut self, protocol: Protocol, mut reply: Reply) -> Option<Event> {
         if self.session.is_undecided() && self.pending.is_empty() && self.window.is_empty() {
@@ -632,7 +641,7 @@ impl Connection {
         if let Some(error) = size_error(&reply) {
             self.port.guard.note_too_large(&error);
         }
-        self.port.monitoring.errors.note(&reply);
+        self.count_error(&reply);
         self.failures = if is_unavailable(&reply) {
             self.failures + 1
         } else {

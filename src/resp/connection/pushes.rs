@@ -109,7 +109,7 @@ impl Connection {
         });
         let reply = reply.await?;
         self.has_just_arrived = false;
-        self.port.monitoring.errors.note(&reply);
+        self.count_error(&reply);
         if !is_muted {
             self.send(protocol, reply).await?;
         }

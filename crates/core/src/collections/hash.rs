@@ -45,6 +45,8 @@ impl Default for Hash {
 }
 
 impl Collection for Hash {
+    const KIND: super::Kind = super::Kind::Hash;
+
     fn read(value: &Value) -> Result<Self, Malformed> {
         let table = match has_expiring_fields(value) {
             true => Table::of(Storage::Tree(encoded::read(value, TreeKind::ExpiringHash)?)),

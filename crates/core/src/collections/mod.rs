@@ -60,6 +60,8 @@ pub enum Kind {
 
 /// What the five types have in common. The default is an empty collection.
 pub trait Collection: Default {
+    const KIND: Kind;
+
     fn read(value: &Value) -> Result<Self, Malformed>;
 
     /// The collection at a hybrid time, without the elements that have expired by then.

@@ -82,6 +82,8 @@ impl Default for Stream {
 }
 
 impl Collection for Stream {
+    const KIND: super::Kind = super::Kind::Stream;
+
     fn read(value: &Value) -> Result<Self, Malformed> {
         Ok(Self {
             tree: encoded::read(value, TreeKind::Stream)?,

@@ -42,6 +42,8 @@ macro_rules! collection {
         }
 
         impl super::Collection for $type {
+            const KIND: super::Kind = super::Kind::$type;
+
             fn read(value: &crate::value::Value) -> Result<Self, super::Malformed> {
                 Table::read(value, &LAYOUT, TreeKind::$type).map(Self)
             }

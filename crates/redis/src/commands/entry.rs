@@ -265,7 +265,7 @@ impl Entry {
     ///
     /// # Errors
     /// [`Fault::WrongType`] if the value is a collection. Likewise, `hash`, `list`, `set` and `sorted_set` return it
-    /// for a value of another type.
+    /// for a value of another type, and [`Fault::MalformedCollection`] for one of their type that they cannot decode.
     pub fn string(&self) -> Result<Option<&Value>, Fault> {
         match self.raw() {
             Some(value) if kind_of(value).is_some() => Err(Fault::WrongType),
@@ -299,7 +299,10 @@ impl Entry {
         match self.raw() {
             None => Ok(T::default()),
             Some(value) => Ok(T::read(value)
-                .map_err(|Malformed| Fault::WrongType)?
+                .map_err(|Malformed| match kind_of(value) == Some(T::KIND) {
+                    true => Fault::MalformedCollection,
+                    false => Fault::WrongType,
+                })?
                 .at(self.context.now_millis)),
         }
     }

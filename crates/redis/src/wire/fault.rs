@@ -13,6 +13,7 @@ use crate::{
 
 /// Maximum number of bytes of an unknown command that the error message repeats.
 const REPEATED_BYTES_MAX: usize = 128;
+const MALFORMED_COLLECTION: &str = "ERR shard-cache: malformed collection";
 
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Fault {
@@ -49,6 +50,9 @@ pub enum Fault {
     Syntax,
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value")]
     WrongType,
+    /// The value has the type that the command expects, but cannot be decoded.
+    #[error("{MALFORMED_COLLECTION}: delete or replace the key")]
+    MalformedCollection,
     #[error(
         "ERR shard-cache: a member of the cluster runs a release without lists, sets and sorted sets: upgrade it first"
     )]
@@ -324,6 +328,19 @@ pub fn size_error(reply: &Reply) -> Option<&str> {
         "the reply would exceed",
     ];
     signs.iter().any(|it| text.contains(it)).then_some(text)
+}
+
+/// Whether a reply contains [`Fault::MalformedCollection`], also as the error of a script.
+#[inline]
+pub fn reports_malformed_collection(reply: &Reply) -> bool {
+    match reply {
+        Reply::Error(text) => text.starts_with(MALFORMED_COLLECTION),
+        Reply::Encoded(encoded) => encoded
+            .strip_prefix(b"-")
+            .is_some_and(|it| it.starts_with(MALFORMED_COLLECTION.as_bytes())),
+        Reply::Array(replies) => replies.iter().any(reports_malformed_collection),
+        _ => false,
+    }
 }
 
 impl From<Rejection> for Fault {

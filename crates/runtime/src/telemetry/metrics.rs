@@ -250,6 +250,8 @@ metrics! {
     expired_field_updates: Counter,
     /// Requests and commands that this node rejected because a value exceeded its size limit.
     values_too_large: Counter,
+    /// Replies to Redis clients that report a collection that cannot be decoded.
+    malformed_collections: Counter,
     /// Keys that anti-entropy settled, or in a full cache found intact, after another owner had sent a value below this
     /// node's mark.
     repair_settled: Counter = "repair_keys_settled",

@@ -69,7 +69,8 @@ impl Source {
     fn read(entry: &Entry, weight: f64) -> Result<Self, Fault> {
         let members = match entry.sorted_set() {
             Ok(set) => Members::SortedSet(set),
-            Err(_) => Members::Set(entry.set()?),
+            Err(Fault::WrongType) => Members::Set(entry.set()?),
+            Err(fault) => return Err(fault),
         };
         Ok(Self { members, weight })
     }
