@@ -29,10 +29,10 @@ case_kill() {
     title="A node is killed"
     catalogue=1
     what="One of three nodes gets SIGKILL and loses its memory. It restarts empty after 15 seconds."
-    expect="All other nodes detect the failure within 7 seconds. At the remaining nodes, 99.9 % of the requests succeed at the
+    expect="All other nodes detect the failure within 7 seconds. At the remaining nodes, all requests succeed at the
 first attempt until the node is back. The node copies all its data again before the next fault."
     faults=("$(fault 'kill node2' kill.sh 2 --for 15)")
-    options+=(--known-within 7s --first-try-min 0.999)
+    options+=(--known-within 7s --first-try-min 0.999 --one-fault)
 }
 
 case_kill_at_once() {
@@ -41,6 +41,7 @@ case_kill_at_once() {
     what="For 20 seconds, one of three nodes gets SIGKILL every 4 seconds, and restarts empty within a second."
     expect="No node treats the restarted node as if it still had its data."
     faults=("$(fault 'node2 killed and restarted' flap.sh 2 --down 0 --up 4 --for 20)")
+    options+=(--one-fault)
 }
 
 case_flap() {
@@ -49,6 +50,7 @@ case_flap() {
     what="For 40 seconds, one of three nodes alternates between 5 seconds of downtime and 5 seconds of uptime."
     expect="The other nodes keep serving requests. The node has a full copy of its data soon after the last restart."
     faults=("$(fault 'node3 restarts repeatedly' flap.sh 3 --for 40)")
+    options+=(--one-fault)
 }
 
 case_kills() {
@@ -64,7 +66,7 @@ settled."
             faults+=("$(fault "kill $round of node$node" kill.sh "$node" --for 8)")
         done
     done
-    options+=(--known-within 7s)
+    options+=(--known-within 7s --one-fault)
 }
 
 case_kill_all() {
@@ -92,8 +94,9 @@ does not respond."
     expect="No node marks it as down, and it stays in the ring."
     local round
     for round in 1 2 3 4 5 6 7; do
-        faults+=("$(fault "pause $round" pause.sh "$((round % 3 + 1))" --for 2.8)")
+        faults+=("$(fault "pause $round of node$((round % 3 + 1))" pause.sh "$((round % 3 + 1))" --for 2.8)")
     done
+    options+=(--one-fault)
 }
 
 case_pause_long() {
@@ -102,7 +105,7 @@ case_pause_long() {
     what="One of three nodes is paused for 15 seconds. The other nodes mark it as down. It resumes with its old memory."
     expect="The node serves no outdated values from its memory."
     faults=("$(fault 'pause node3' pause.sh 3 --for 15)")
-    options+=(--known-within 7s)
+    options+=(--known-within 7s --one-fault)
 }
 
 case_pause_all() {
@@ -125,6 +128,7 @@ case_disconnect() {
 connections are not closed."
     expect="The other nodes serve all keys. The node keeps its memory, but serves no outdated values after it reconnects."
     faults=("$(fault 'disconnect node3' partition.sh 3 --by disconnect --for 15)")
+    options+=(--one-fault)
 }
 
 case_split() {
@@ -153,6 +157,7 @@ case_deaf() {
 arrive."
     expect="The node rejects requests that it cannot coordinate."
     faults=("$(fault 'deafen node2' partition.sh 2 --direction in --for 15)")
+    options+=(--one-fault)
 }
 
 case_mute() {
@@ -162,6 +167,7 @@ case_mute() {
 arrive."
     expect="The other nodes serve all keys without it."
     faults=("$(fault 'mute node1' partition.sh 1 --direction out --for 15)")
+    options+=(--one-fault)
 }
 
 case_one_link() {
@@ -187,6 +193,7 @@ case_tcp_only() {
 alive."
     expect="The other two owners serve the requests. The node receives the missed writes afterwards."
     faults=("$(fault 'no TCP at node3' partition.sh 3 --protocol tcp --for 15)")
+    options+=(--one-fault)
 }
 
 case_loss() {
@@ -278,15 +285,22 @@ case_restart() {
     what="One of three nodes gets SIGTERM, hands over its data, exits, and restarts after 10 seconds."
     expect="The exit code is 0, which means that the node has handed over all its data."
     faults=("$(fault 'restart of node2' restart.sh 2 --down 10)")
+    options+=(--one-fault)
 }
 
 case_rolling_restart() {
     title="Rolling restart"
     catalogue=30
-    what="Five nodes restart gracefully, one at a time. Each gets SIGTERM when it reports that it is safe to stop."
-    expect="All nodes exit with code 0."
+    what="Five nodes restart gracefully, one at a time. Each gets SIGTERM when it reports that it is safe to stop. In a
+second pass, each restart is a fault of its own."
+    expect="All nodes exit with code 0. In the second pass, no request fails at the other nodes."
     nodes=5
     faults=("$(fault 'rolling restart' rolling-restart.sh --down 1)")
+    local node
+    for node in 1 2 3 4 5; do
+        faults+=("$(fault "restart of node$node" restart.sh "$node" --down 3)")
+    done
+    options+=(--one-fault)
 }
 
 case_scale() {
@@ -338,6 +352,7 @@ case_move() {
     what="One of three nodes is killed. A node of another cluster gets its address, and the killed node restarts at a new one."
     expect="The node is the same member at its new address. No member communicates with the foreign node."
     faults=("$(fault 'node3 gets a new address' move.sh 3 --for 12)")
+    options+=(--one-fault)
 }
 
 case_stranger() {
@@ -403,6 +418,7 @@ limited to 64 KiB per second, so the paused node is still outdated when its peer
 do not replace newer ones."
     settings=('SHARD_CACHE__HINTS__TARGET_BYTES_MAX: 16KiB' 'SHARD_CACHE__REPAIR__BYTES_PER_SECOND_MAX: 64KiB')
     faults=("$(fault 'pause node2' pause.sh 2 --for 20)")
+    options+=(--one-fault)
 }
 
 case_collector_gone() {
@@ -412,7 +428,7 @@ case_collector_gone() {
     expect="The result is the same as for the case kill. Tracing has no effect on clients."
     settings=('OTEL_EXPORTER_OTLP_ENDPOINT: http://192.0.2.1:4317' 'OTEL_TRACES_SAMPLER: always_on')
     faults=("$(fault 'kill node2' kill.sh 2 --for 15)")
-    options+=(--known-within 7s --first-try-min 0.999)
+    options+=(--known-within 7s --first-try-min 0.999 --one-fault)
 }
 
 case_bank() {
@@ -427,5 +443,5 @@ repeatedly. Then a partition separates two nodes from the others, and at last on
         "$(fault 'cut 2 from 3' partition.sh 4 --from 1 --from 2 --from 3 --for 15) & $(fault_command partition.sh 5 --from 1 --from 2 --from 3 --for 15); wait"
         "$(fault 'node1 paused' pause.sh 1 --for 3)"
     )
-    options+=(--transfers)
+    options+=(--transfers --one-fault)
 }

@@ -79,6 +79,10 @@ pub(crate) struct Arguments {
     /// acknowledged transfer may be lost.
     #[arg(long, conflicts_with_all = ["wipes", "judge"])]
     pub(crate) transfers: bool,
+    /// Fail if a request fails at another node than that of the last fault, whose name has a word such as node2 for the
+    /// second --node. Adds gRPC, HTTP and Redis clients that contend for two keys.
+    #[arg(long, requires = "http", conflicts_with = "wipes")]
+    pub(crate) one_fault: bool,
     /// Delete all keys at the end, so that the nodes can be used for any number of further runs.
     #[arg(long)]
     pub(crate) remove: bool,

@@ -49,13 +49,13 @@ pub(crate) struct Bank<'a> {
 }
 
 /// A connection to a node, which is opened again after a failure.
-struct Connection<'a> {
+pub(crate) struct Connection<'a> {
     address: &'a str,
     open: Option<MultiplexedConnection>,
 }
 
 impl<'a> Connection<'a> {
-    const fn to(address: &'a str) -> Self {
+    pub(crate) const fn to(address: &'a str) -> Self {
         Self {
             address,
             open: None,
@@ -73,6 +73,14 @@ impl<'a> Connection<'a> {
         client
             .get_multiplexed_async_connection_with_config(&config)
             .await
+    }
+
+    /// Executes commands. Fails if any reply is an error.
+    pub(crate) async fn query(&mut self, commands: &Pipeline) -> RedisResult<Vec<Value>> {
+        let mut open = self.open().await?;
+        let replies = commands.query_async(&mut open).await?;
+        self.open = Some(open);
+        Ok(replies)
     }
 
     /// Reads numbers at one moment, with MGET or with a transaction.

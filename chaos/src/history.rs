@@ -21,6 +21,8 @@ pub(crate) use shard_cache_checker::history::{
 };
 use shard_cache_checker::history::{Clocks, Cluster, Header, History as Recorded};
 
+use crate::hot_keys::Increments;
+
 /// Text that precedes the name of the run in `Header::replay`.
 const RUN_OF: &str = "chaos run ";
 
@@ -56,6 +58,8 @@ pub(crate) enum Note {
     Fault(FaultMark),
     /// A node's view of the cluster changed.
     View(View),
+    /// A client of the hot keys has ended.
+    Increments(Increments),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -108,6 +112,8 @@ pub(crate) struct History {
     pub(crate) left: BTreeSet<usize>,
     /// Changes of the nodes' views.
     pub(crate) views: Vec<View>,
+    /// The results of each client of the hot keys.
+    pub(crate) increments: Vec<Increments>,
     /// The values that reads returned. Empty if the history was read from a file, which contains only their hashes.
     pub(crate) values: HashMap<ValueId, String>,
 }
@@ -123,6 +129,7 @@ impl History {
             match Note::deserialize(note).with_context(|| format!("unknown note {note}"))? {
                 Note::Fault(mark) => history.marks.push(mark),
                 Note::View(view) => history.views.push(view),
+                Note::Increments(results) => history.increments.push(results),
             }
         }
         for mark in &recorded.marks {

@@ -6,6 +6,7 @@
 //! arguments ─► run ─► fault (commands that make and undo faults)
 //!               ├──► load, updates ─► session ─► recorder ─► history ─► verdict, timings ─► report
 //!               ├──► cluster (do the nodes agree? are hints pending?), views (members that each node sees)
+//!               ├──► hot_keys ─► recorder ─► history ─► one_fault (errors at healthy nodes) ─► verdict
 //!               └──► audit (every key, at every node)
 //! arguments ─► bank (transfers beside a run) ─► verdict
 //! processes ─► nodes, load, updates, audit, verdict, report
@@ -28,8 +29,10 @@ mod cluster;
 mod fault;
 mod figures;
 mod history;
+mod hot_keys;
 mod load;
 mod nodes;
+mod one_fault;
 mod processes;
 mod progress;
 mod recorder;
@@ -164,6 +167,9 @@ async fn check(arguments: &Arguments, cancelled: &CancellationToken) -> Result<u
     if arguments.retry_elsewhere && left > 0 {
         let broken = format!("{left} requests also failed when retried at another node");
         verdict.broken.push(broken);
+    }
+    if arguments.one_fault {
+        one_fault::judge(&history, &mut verdict);
     }
     if let Some(books) = books {
         println!("{}", books.judge(&mut verdict));

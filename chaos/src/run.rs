@@ -3,6 +3,7 @@
 use std::{fs::File, io::BufReader, path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use futures_util::future::OptionFuture;
 use shard_cache_checker::history::read;
 use shard_cache_client::ClientError;
 use tokio::{task::JoinSet, time::sleep};
@@ -13,6 +14,7 @@ use crate::{
     audit, cluster,
     fault::Fault,
     history::{FaultState, History, Purpose, Updates, header},
+    hot_keys::HotKeys,
     load::{Load, LoadOptions, Retry},
     progress,
     recorder::Recorder,
@@ -96,10 +98,17 @@ impl Run<'_> {
         // Cancelled when this function returns.
         let mut watchers = JoinSet::new();
         watchers.spawn(progress::show_writes(Arc::clone(&self.recorder)));
-        watchers.spawn(cluster::watch(session));
+        watchers.spawn(cluster::watch(session.clone()));
         let http = self.arguments.http.clone();
         watchers.spawn(views::follow(http, Arc::clone(&self.recorder)));
-        let outcome = self.faults().await;
+        let ended = CancellationToken::new();
+        let faults = async {
+            let _ends_clients = ended.drop_guard_ref();
+            self.faults().await
+        };
+        let hot_keys = HotKeys::new(session, &self.arguments.http, self.name);
+        let clients = OptionFuture::from(self.arguments.one_fault.then(|| hot_keys.run(&ended)));
+        let (outcome, _) = tokio::join!(faults, clients);
         let updates = load.stop().await;
         outcome.map(|()| updates)
     }
