@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Runs job queues while a node is killed, and checks that every job is processed.
+"""Runs job queues while a node is killed, and checks that every job is processed exactly once.
 
     jobs.py [--binary PATH] [--only PATTERN] [--jobs N]
 
-Each check starts three nodes. A producer and one worker use the first node, and another worker uses the second one. When a
-quarter of the jobs are done, the third node is killed. Exits with code 77 if a library is not available. The last line is
-"N passed, M failed".
+Each check starts three nodes. When a quarter of the jobs are done, the first owner of the queue is killed, which executes
+its updates. Each of the other two nodes has a worker, and one has the producer. Exits with code 77 if a library is not
+available. The last line is "N passed, M failed".
 
 Producers and workers are processes with the arguments `producer|worker URL FILE JOBS`. Job N appends the line N to FILE.
 """
@@ -13,6 +13,7 @@ Producers and workers are processes with the arguments `producer|worker URL FILE
 import argparse
 import contextlib
 import functools
+import json
 import os
 import pathlib
 import subprocess
@@ -31,19 +32,30 @@ import servers  # noqa: E402
 from tally import run_checks  # noqa: E402
 
 HERE = pathlib.Path(__file__).resolve().parent
+NAMES = ("node1", "node2", "node3")
 SETTINGS = ["--min-members=3", "--set=server.cache.eviction=none", *servers.PATIENT]
 SYMFONY = ("php-symfony-messenger", "php-symfony-redis-messenger", "php-symfony-amqp-messenger", "php-psr-log",
            "php-symfony-doctrine-messenger", "php-symfony-deprecation-contracts", "php-symfony-service-contracts",
            "php-psr-container")
 # The check fails if no job is done for this long.
 STALL_SECONDS = 120
+QUEUES = {"RQ": "rq:queue:default", "taskiq": "taskiq", "FastStream": "jobs", "Symfony Messenger": "jobs"}
 
 
-def process(binary: pathlib.Path, program: programs.Program, jobs: int) -> None:
+def first_owner(binary: pathlib.Path, node: launcher.Node, key: str) -> str:
+    """The name of the node that executes the contended updates of a key."""
+    command = [str(binary.resolve()), "ring", "owners", key, "--endpoint", node.addresses["grpc"], "-o", "json"]
+    [found] = json.loads(subprocess.check_output(command, env=launcher.without_settings()))
+    return str(found["configuration"]["owner_names"][0])
+
+
+def process(binary: pathlib.Path, program: programs.Program, queue: str, jobs: int) -> None:
     with contextlib.ExitStack() as stack:
         trace = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shard-cache-jobs-"))) / "done"
         trace.touch()
-        first, second, victim = stack.enter_context(launcher.nodes(binary, *[SETTINGS] * 3))
+        running = stack.enter_context(launcher.nodes(binary, *([*SETTINGS, f"--node-name={name}"] for name in NAMES)))
+        victim = running.pop(NAMES.index(first_owner(binary, running[0], queue)))
+        first, second = running
 
         def start(role: str, node: launcher.Node) -> "subprocess.Popen[bytes]":
             command = [*program.command, role, f"redis://{node.addresses['grpc']}", str(trace), str(jobs)]
@@ -63,7 +75,7 @@ def process(binary: pathlib.Path, program: programs.Program, jobs: int) -> None:
             assert not any(it.poll() for it in processes), f"a producer or a worker has failed after {done} jobs"
             assert time.monotonic() < progressed + STALL_SECONDS, f"{jobs - done} jobs are lost"
         assert set(lines) == set(map(str, range(jobs))), "the workers have processed jobs that were not sent"
-        print(f"        {jobs} jobs, {len(lines) - jobs} of them repeated", flush=True)
+        assert len(lines) == jobs, f"{len(lines) - jobs} jobs are repeated"
 
 
 def libraries() -> Iterator[tuple[str, programs.Program]]:
@@ -87,7 +99,8 @@ def main() -> int:
     arguments = parser.parse_args()
     servers.stop_on_signals()
     try:
-        checks = [(name, functools.partial(process, arguments.binary, it, arguments.jobs)) for name, it in libraries()]
+        checks = [(name, functools.partial(process, arguments.binary, it, QUEUES[name], arguments.jobs))
+                  for name, it in libraries()]
     except (servers.AbsentError, subprocess.CalledProcessError) as error:
         print(f"skipped: {error}", file=sys.stderr)
         return servers.SKIPPED

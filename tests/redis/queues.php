@@ -3,7 +3,6 @@
 
 use Symfony\Component\Messenger\{Envelope, MessageBus, Worker};
 use Symfony\Component\Messenger\Bridge\Redis\Transport\{Connection, RedisTransport};
-use Symfony\Component\Messenger\Exception\TransportException;
 use Symfony\Component\Messenger\Handler\HandlersLocator;
 use Symfony\Component\Messenger\Middleware\HandleMessageMiddleware;
 
@@ -17,31 +16,15 @@ final class Job
     }
 }
 
-// Repeats the action once if a command has an unknown outcome. Other errors end the process.
-function repeatIfUnknown(callable $action): void
-{
-    try {
-        $action();
-    } catch (TransportException $error) {
-        if (!str_contains($error->getMessage(), "may be applied")) {
-            throw $error;
-        }
-        fwrite(STDERR, "        repeating after: {$error->getMessage()}\n");
-        $action();
-    }
-}
-
 [, $role, $url, $path, $count] = $argv;
 $options = ["consumer" => "worker-" . getmypid(), "delete_after_ack" => true];
-$connect = fn () => new RedisTransport(Connection::fromDsn("$url/jobs", $options));
+$transport = new RedisTransport(Connection::fromDsn("$url/jobs", $options));
 if ($role === "worker") {
     $record = fn (Job $job) => file_put_contents($path, "$job->number\n", FILE_APPEND);
     $bus = new MessageBus([new HandleMessageMiddleware(new HandlersLocator([Job::class => [$record]]))]);
-    // A new worker first reads the pending jobs of its consumer name.
-    repeatIfUnknown(fn () => (new Worker(["redis" => $connect()], $bus))->run(["sleep" => 50000]));
+    (new Worker(["redis" => $transport], $bus))->run(["sleep" => 50000]);
 } else {
-    $transport = $connect();
     for ($number = 0; $number < $count; $number++) {
-        repeatIfUnknown(fn () => $transport->send(new Envelope(new Job($number))));
+        $transport->send(new Envelope(new Job($number)));
     }
 }

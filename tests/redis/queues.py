@@ -4,29 +4,12 @@ import asyncio
 import contextlib
 import pathlib
 import sys
-from collections.abc import Awaitable, Callable
-
-# Workers claim jobs that are pending for this long, for example after an XREADGROUP with an unknown outcome.
-CLAIM_AFTER_MILLIS = 5000
 
 
 def record(path: str, number: int) -> None:
     """The job. It leaves its trace outside the cache."""
     with pathlib.Path(path).open("a") as file:
         file.write(f"{number}\n")
-
-
-async def produce(send: Callable[[int], Awaitable[object]], count: int) -> None:
-    """Sends the jobs, and repeats one once if its outcome is unknown. Other errors end the process."""
-    for number in range(count):
-        try:
-            await send(number)
-        except Exception as error:
-            cause = error.__cause__ or error
-            if "may be applied" not in str(cause):
-                raise
-            print(f"        repeating after: {cause}", file=sys.stderr)
-            await send(number)
 
 
 def with_rq(is_worker: bool, url: str, path: str, count: int) -> None:
@@ -43,13 +26,14 @@ def with_rq(is_worker: bool, url: str, path: str, count: int) -> None:
 async def with_taskiq(is_worker: bool, url: str, path: str, count: int) -> None:
     from taskiq.api import run_receiver_task
     from taskiq_redis import RedisStreamBroker
-    broker = RedisStreamBroker(url, consumer_id="0", idle_timeout=CLAIM_AFTER_MILLIS)
+    broker = RedisStreamBroker(url, consumer_id="0")
     task = broker.register_task(record, task_name="record")
     await broker.startup()
     if is_worker:
         await run_receiver_task(broker)
     else:
-        await produce(lambda number: task.kiq(path, number), count)
+        for number in range(count):
+            await task.kiq(path, number)
 
 
 async def with_faststream(is_worker: bool, url: str, path: str, count: int) -> None:
@@ -66,12 +50,11 @@ async def with_faststream(is_worker: bool, url: str, path: str, count: int) -> N
         with contextlib.suppress(ResponseError):
             await client.xgroup_create("jobs", "workers", id="0", mkstream=True)
         broker.subscriber(stream=StreamSub("jobs", group="workers", consumer=f"worker-{id(broker)}"))(handle)
-        pending = StreamSub("jobs", group="workers", consumer=f"claimer-{id(broker)}", min_idle_time=CLAIM_AFTER_MILLIS)
-        broker.subscriber(stream=pending)(handle)
         await broker.start()
         await asyncio.Event().wait()
     else:
-        await produce(lambda number: broker.publish(number, stream="jobs"), count)
+        for number in range(count):
+            await broker.publish(number, stream="jobs")
 
 
 def main() -> None:

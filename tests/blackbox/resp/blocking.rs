@@ -1,9 +1,6 @@
 //! BLPOP and its relatives.
 
-use std::{cell::Cell, collections::BTreeSet};
-
 use futures_util::future::join_all;
-use serde_json::Value;
 
 use super::{Connection, encoded, until_metric};
 use crate::harness::{Cluster, NodeProcess, Options};
@@ -47,74 +44,32 @@ async fn clients_are_served_in_their_order_by_writes_at_other_nodes() {
     }
 }
 
-/// The list `each:jobs`, whose elements are distinct numbers.
-#[derive(Default)]
-struct Jobs {
-    pushes: Cell<usize>,
-    /// Commands with an unknown outcome. They occur if a node gets no CPU time between the two rounds of an update.
-    unknown: Cell<usize>,
-}
-
-impl Jobs {
-    /// The commands of all four clients can share one pair of rounds.
-    const UNKNOWN_MAX: usize = 4;
-
-    async fn push(&self, connection: &mut Connection) {
-        loop {
-            let job = self.pushes.replace(self.pushes.get() + 1);
-            let reply = connection.json(&format!("LPUSH each:jobs {job}")).await;
-            if reply.is_number() {
-                return;
-            }
-            self.count_unknown(&reply);
-        }
-    }
-
-    async fn pop(&self, connection: &mut Connection) -> usize {
-        loop {
-            let reply = connection.json("BRPOP each:jobs 0").await;
-            if let (Some("each:jobs"), Some(job)) = (reply[0].as_str(), reply[1].as_str()) {
-                return job.parse().expect("a number");
-            }
-            self.count_unknown(&reply);
-            // The command may have removed an element.
-            self.push(connection).await;
-        }
-    }
-
-    fn count_unknown(&self, reply: &Value) {
-        let text = reply.to_string();
-        assert!(text.contains("outcome not known"), "{text}");
-        assert!(text.contains("the other owners refused"), "{text}");
-        self.unknown.set(self.unknown.get() + 1);
-        assert!(self.unknown.get() <= Self::UNKNOWN_MAX, "{text}");
-    }
-}
-
 #[tokio::test]
 async fn each_element_goes_to_one_of_the_waiting_clients() {
     const EACH: usize = 20;
     let cluster = Cluster::shared().await;
-    let (jobs, count) = (Jobs::default(), cluster.nodes().len() * EACH);
+    let count = cluster.nodes().len() * EACH;
     let consumers = cluster.nodes().iter().map(async |node| {
         let (mut connection, mut popped) = (Connection::to(node).await, Vec::new());
         for _ in 0..EACH {
-            popped.push(jobs.pop(&mut connection).await);
+            let reply = connection.json("BRPOP each:jobs 0").await;
+            assert_eq!(reply[0], "each:jobs", "{reply}");
+            popped.push(reply[1].as_str().and_then(|job| job.parse().ok()));
         }
         popped
     });
     let mut producer = Connection::to(&cluster[0]).await;
     let produce = async {
-        for _ in 0..count {
-            jobs.push(&mut producer).await;
+        for job in 0..count {
+            let reply = producer.json(&format!("LPUSH each:jobs {job}")).await;
+            assert!(reply.is_number(), "{reply}");
         }
     };
     let (popped, ()) = tokio::join!(join_all(consumers), produce);
-    let distinct = BTreeSet::from_iter(popped.concat());
-    assert_eq!(distinct.len(), count, "{popped:?}");
-    assert!(distinct.last() < Some(&jobs.pushes.get()), "{popped:?}");
-    let left = producer.json("LLEN each:jobs").await;
-    assert!((0..=jobs.unknown.get()).any(|it| left == it), "{left}");
+    let mut popped: Vec<Option<usize>> = popped.concat();
+    popped.sort_unstable();
+    assert_eq!(popped, Vec::from_iter((0..count).map(Some)));
+    assert_eq!(producer.json("LLEN each:jobs").await, 0);
 }
 
 #[tokio::test]
