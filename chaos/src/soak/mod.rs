@@ -65,6 +65,11 @@ async fn one(arguments: &SoakArguments, scenario: Scenario) -> anyhow::Result<u8
         "{} operations in {seconds} s, of them {} deletes; {} found their value evicted; {unknown} keys not judged",
         tally.operations, tally.deletes, tally.evicted
     );
+    if let count @ 1.. = tally.surviving_collections {
+        println!(
+            "{count} final GETs found a collection (WRONGTYPE) after a write with an unknown outcome"
+        );
+    }
     for (cause, count) in &tally.failures {
         println!("{count} attempts failed: {cause}");
     }

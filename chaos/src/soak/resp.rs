@@ -69,6 +69,9 @@ fn result((step, value): (&Step, Value)) -> Result<Reply, Failure> {
         (_, Value::ServerError(error)) if error.code() == "WRONGTYPE" => Reply::WrongType,
         (_, Value::ServerError(error)) => {
             let details = error.details().unwrap_or_default();
+            if details.starts_with("shard-cache: malformed collection") {
+                return Ok(Reply::Malformed);
+            }
             let details = details.split_once(" (").map_or(details, |it| it.0);
             return Err(Failure {
                 may_be_applied: !details.ends_with("not applied"),
@@ -108,5 +111,29 @@ mod tests {
         let mut tally = Tally::default();
         tally.note(&step, "n1", result((&step, error)));
         assert_eq!((tally.wrong, tally.unknown_keys.len()), (1, 0));
+    }
+
+    #[test]
+    fn an_unknown_outcome_excuses_only_the_wrong_type_of_a_get_of_a_collection() {
+        let list = Command::Redis("HKEYS", Vec::new());
+        let wrong_type = "-WRONGTYPE wrong kind of value\r\n";
+        let malformed = "-ERR shard-cache: malformed collection: delete or replace the key\r\n";
+        for (key, command, error, wrong) in [
+            ("collection:0:0:0", Command::Get, wrong_type, 0),
+            ("session:0:0:0", Command::Get, wrong_type, 1),
+            ("collection:0:0:0", list.clone(), wrong_type, 1),
+            ("collection:0:0:0", list, malformed, 1),
+        ] {
+            let step = Step::new(key.to_owned(), command, Reply::Miss);
+            let error = redis::parse_redis_value(error.as_bytes()).unwrap();
+            let mut tally = Tally::default();
+            tally.unknown_keys.insert(key.to_owned());
+            tally.note(&step, "n1", result((&step, error)));
+            assert_eq!(
+                (tally.wrong, tally.surviving_collections),
+                (wrong, 1 - wrong),
+                "{step:?}"
+            );
+        }
     }
 }

@@ -38,6 +38,8 @@ pub(super) enum Reply {
     Miss,
     /// The key has a value of another type.
     WrongType,
+    /// The key has a collection that the node cannot decode.
+    Malformed,
     Number(i64),
     Text(String),
     List(Vec<Reply>),
@@ -84,6 +86,11 @@ impl Step {
         Self::new(key, Command::Delete, Reply::Done)
     }
 
+    /// Whether the workloads use the key for a collection. No key ever changes its type.
+    fn is_on_collection(&self) -> bool {
+        matches!(self.key.split_once(':'), Some(("collection" | "large", _)))
+    }
+
     pub(super) fn or(self, if_evicted: Reply) -> Self {
         Self { if_evicted, ..self }
     }
@@ -98,10 +105,12 @@ pub(super) struct Tally {
     pub(super) deletes: u64,
     /// Replies that show an eviction.
     pub(super) evicted: u64,
+    /// WRONGTYPE replies to a GET of a collection that still exists after a write with an unknown outcome, such as its DEL.
+    pub(super) surviving_collections: u64,
     pub(super) wrong: u64,
     /// Descriptions of the first wrong replies.
     pub(super) examples: Vec<String>,
-    /// Keys whose value is unknown, such as after a write with an unknown outcome. Their replies are not judged.
+    /// Keys whose value is unknown, such as after a write with an unknown outcome. Only their type is judged.
     pub(super) unknown_keys: HashSet<String>,
     /// Failed commands by cause.
     pub(super) failures: BTreeMap<String, u64>,
@@ -123,7 +132,13 @@ impl Tally {
         };
         self.operations += 1;
         self.deletes += u64::from(step.command.is_delete());
-        if reply == step.expected || self.unknown_keys.contains(&step.key) {
+        let is_possible = match reply {
+            Reply::Malformed => false,
+            Reply::WrongType => step.command == Command::Get && step.is_on_collection(),
+            _ => true,
+        };
+        if reply == step.expected || (is_possible && self.unknown_keys.contains(&step.key)) {
+            self.surviving_collections += u64::from(reply == Reply::WrongType);
             return false;
         }
         if self.may_evict && reply == step.if_evicted {
