@@ -43,6 +43,8 @@ fn main() -> Result<(), Box<dyn Error>> {
             .boxed(".cache.DeleteResponse.explain")
             .boxed(".cache.ExistsResponse.explain")
             .boxed(".shardcache.peer.v1.Reply.reads")
+            .boxed(".shardcache.peer.v1.Reply.receipts")
+            .boxed(".shardcache.peer.v1.Write.receipts")
             .compile_fds(files)?;
     }
     Ok(())

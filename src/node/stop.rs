@@ -58,14 +58,15 @@ impl Node {
             clock.sleep(SETTLE_INTERVAL).await;
             let waited = clock.monotonic().saturating_sub(began);
             let has_requests = self.status.admission.in_flight() > 0;
-            let has_hints = self.in_flight.count() + self.hints_for_present() > 0;
+            let has_work_for_peers = self.in_flight.count() + self.hints_for_present() > 0
+                || self.status.coordinator.has_updates();
             let requests_timeout = config
                 .server
                 .limits
                 .max_request_timeout
                 .min(config.node.drain_timeout / 2);
             if !((has_requests && waited < requests_timeout)
-                || (has_hints && waited < HINTS_TIMEOUT))
+                || (has_work_for_peers && waited < HINTS_TIMEOUT))
             {
                 return;
             }

@@ -221,6 +221,9 @@ impl PeerParts {
             (Kind::Read { key, .. }, OperationReply::Read(reply)) => {
                 wire::sendable_reply(reply, key, staging, accepts_trees);
             }
+            (Kind::Read { key, .. }, OperationReply::Promised(reply, _)) => {
+                wire::sendable_reply(reply, key, staging, accepts_trees);
+            }
             (Kind::Reads { reads, .. }, OperationReply::Reads(replies)) => {
                 for (read, reply) in reads.iter().zip(replies) {
                     wire::sendable_reply(reply, &read.key, staging, accepts_trees);

@@ -20,6 +20,7 @@ pub mod pattern;
 pub mod planted;
 pub mod protocol;
 pub mod quorum;
+pub mod receipts;
 pub mod ring;
 pub mod scale;
 pub mod slot_set;

@@ -15,6 +15,7 @@ pub use crate::store::Origin;
 use crate::{
     key::{Key, Slot},
     patch::Patch,
+    receipts::ReceiptList,
     ring::{SlotConfiguration, slot::Vote},
     store::{Absence, Holder, MissCause, Record},
     time::Monotonic,
@@ -51,6 +52,8 @@ pub enum Kind {
         record: Record,
         origin: Origin,
         substitute: Option<Arc<Substitute>>,
+        /// Only in an accept round.
+        receipts: Option<Arc<ReceiptList>>,
     },
     Read {
         key: Key,
@@ -65,6 +68,8 @@ pub enum Kind {
         /// Set in the prepare round of an atomic update. A full owner returns the record and promises to store nothing
         /// below this version for the key. An owner that is not full rejects the operation.
         ballot: Option<Version>,
+        /// Whether the owner returns the key's receipt list with its promise.
+        wants_receipts: bool,
         /// An encoded read-only command, such as Redis's `HGET`. If the value is larger than the limit in
         /// `Projection::RecordUpTo`, the owner executes the command on it and returns the command's reply instead of
         /// the value.
@@ -82,6 +87,16 @@ pub enum Kind {
     /// The results of forwarded updates, sent back to the coordinator that forwarded them.
     UpdateResults(Box<UpdateResults>),
     Turn(Box<TurnRequest>),
+    NoteQuery(Box<NoteQuery>),
+}
+
+/// Asks an owner whether it has noted a plain write. It answers as if the note were a record with that version.
+#[derive(Clone, Debug)]
+pub struct NoteQuery {
+    pub key: Key,
+    pub version: Version,
+    /// Without a note, the owner answers [`Failure::Unsettled`] until the key's receipt list has reached this ballot.
+    pub after: Version,
 }
 
 /// One of the reads in [`Kind::Reads`]. The fields are those of a single read and its [`Operation`].
@@ -147,6 +162,10 @@ pub struct ForwardedUpdates {
     /// The node that waits for the results.
     pub reply_to: NodeId,
     pub updates: Vec<QueuedUpdate>,
+    /// The id of the request, if it gets a receipt.
+    pub id: Option<Version>,
+    /// Whether the request needs an accept round even if it changes nothing, because it is a repetition or a fence.
+    pub needs_accept: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -155,6 +174,11 @@ pub struct QueuedUpdate {
     pub deadline: Monotonic,
     /// Whether all owners must store the result, and not only a quorum.
     pub needs_all: bool,
+    /// Whether the outcome may lack the previous value.
+    pub omits_before: bool,
+    /// The version of the plain write that this update continues. If that write or a higher one has taken effect, the update
+    /// counts as one whose condition is not met.
+    pub continues: Option<Version>,
 }
 
 /// Results of forwarded updates, in the same order.
@@ -171,7 +195,11 @@ impl Kind {
     pub const fn key(&self) -> Option<&Key> {
         match self {
             Self::Write { key, .. } | Self::Read { key, .. } => Some(key),
-            Self::Reads { .. } | Self::Updates(_) | Self::UpdateResults(_) | Self::Turn(_) => None,
+            Self::Reads { .. }
+            | Self::Updates(_)
+            | Self::UpdateResults(_)
+            | Self::Turn(_)
+            | Self::NoteQuery(_) => None,
         }
     }
 
@@ -189,9 +217,15 @@ impl Kind {
     #[must_use]
     pub const fn is_round(&self) -> bool {
         match self {
-            Self::Write { origin, .. } => matches!(origin, Origin::Update),
+            Self::Write {
+                origin, receipts, ..
+            } => matches!(origin, Origin::Update) || receipts.is_some(),
             Self::Read { ballot, .. } => ballot.is_some(),
-            Self::Reads { .. } | Self::Updates(_) | Self::UpdateResults(_) | Self::Turn(_) => false,
+            Self::Reads { .. }
+            | Self::Updates(_)
+            | Self::UpdateResults(_)
+            | Self::Turn(_)
+            | Self::NoteQuery(_) => false,
         }
     }
 
@@ -210,6 +244,7 @@ impl Kind {
                 key,
                 record,
                 substitute,
+                receipts,
                 ..
             } => {
                 let value = match substitute.as_deref() {
@@ -219,7 +254,7 @@ impl Kind {
                     }
                     Some(Substitute::Reference(_) | Substitute::OlderPatch) => 0,
                 };
-                key.bytes().len() + value
+                key.bytes().len() + value + receipts.as_ref().map_or(0, |it| it.memory_bytes())
             }
             Self::Read { key, function, .. } => {
                 key.bytes().len() + function.as_ref().map_or(0, |it| it.len())
@@ -230,6 +265,7 @@ impl Kind {
                 let values = queued.map(|queued| queued.update.payload_bytes());
                 updates.key.bytes().len() + values.sum::<usize>()
             }
+            Self::NoteQuery(query) => query.key.bytes().len(),
             Self::Turn(turn) => turn.key.bytes().len(),
             Self::UpdateResults(updated) => {
                 let resolved = updated.results.iter().flatten();
@@ -275,6 +311,8 @@ impl Projection {
 pub enum OperationReply {
     Write(WriteReply),
     Read(ReadReply),
+    /// A promise, with the key's receipt list.
+    Promised(Box<ReadReply>, Arc<ReceiptList>),
     /// The answers to [`Kind::Reads`], in the order of the keys.
     Reads(Vec<ReadReply>),
     /// The node has queued the forwarded updates. It sends their results later, as `Kind::UpdateResults`.
@@ -289,6 +327,7 @@ impl OperationReply {
     pub fn into_read(self) -> ReadReply {
         match self {
             Self::Read(reply) => reply,
+            Self::Promised(reply, _) => *reply,
             Self::Failed(failure) => ReadReply::Failed(failure),
             // The request for a promise (the prepare round of an atomic update) is sent as a read. An owner rejects it
             // with the reply that it also uses for a rejected write.
@@ -344,7 +383,8 @@ pub enum Failure {
     /// The owner has no room for the value of a write, and `server.cache.eviction` lets it evict nothing more. The key
     /// keeps its older value.
     OutOfMemory,
-    /// The owner is not full, so it cannot take part in the prepare round of an atomic update.
+    /// The owner is not full, so it cannot take part in the prepare round of an atomic update. For forwarded updates:
+    /// the node does not take them, for example because it stops.
     NotFull,
     /// The key is in doubt on this owner: an unfinished atomic update may have stored a newer value on other owners.
     Unsettled,

@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 16;
+pub const NEWEST: u8 = 17;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,6 +50,9 @@ pub enum Feature {
     Reads = 15,
     /// Owners report access counts and remove expired fields, and a fetch splits large elements.
     FullCaches = 16,
+    /// Receipts, fences and proposals. With older members, a plain write can take effect twice, and the failure of a node
+    /// can leave the outcome of other nodes' updates unknown.
+    Receipts = 17,
 }
 
 impl Feature {

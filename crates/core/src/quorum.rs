@@ -30,7 +30,7 @@ pub const OWNERS_MAX: usize = 7;
 pub struct OwnerSet(u8);
 
 impl OwnerSet {
-    const NONE: Self = Self(0);
+    pub const NONE: Self = Self(0);
 
     pub fn insert(&mut self, position: u8) {
         self.0 |= 1_u8.checked_shl(position.into()).unwrap_or(0);
@@ -43,6 +43,14 @@ impl OwnerSet {
     fn len(self) -> u8 {
         // At most eight.
         u8::try_from(self.0.count_ones()).unwrap_or(u8::MAX)
+    }
+}
+
+impl FromIterator<u8> for OwnerSet {
+    fn from_iter<I: IntoIterator<Item = u8>>(positions: I) -> Self {
+        let mut set = Self::NONE;
+        positions.into_iter().for_each(|it| set.insert(it));
+        set
     }
 }
 

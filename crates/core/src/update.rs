@@ -243,6 +243,10 @@ pub enum UpdateError {
     },
     /// The update was forwarded to another node, which has not answered. That node may still execute it.
     Unanswered,
+    /// Between nodes: this node has not applied the request, and another one must execute it.
+    Declined,
+    /// Between nodes: the origin has applied the request itself with this ballot, and has its results.
+    AppliedBefore(Version),
     /// Not applied: too few owners were reachable.
     NoQuorum {
         reachable: u8,
@@ -420,7 +424,8 @@ pub struct Applied {
 
 impl UpdateOutcome {
     /// The outcome of an update that changed nothing because of `unmet`.
-    fn not_applied(unmet: UnchangedReason, current: Option<&Record>, version: Version) -> Self {
+    #[must_use]
+    pub fn not_applied(unmet: UnchangedReason, current: Option<&Record>, version: Version) -> Self {
         Self {
             unmet: Some(unmet),
             before: value_of(current).cloned(),

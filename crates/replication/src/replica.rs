@@ -19,14 +19,15 @@ use crate::{
     intent::Outline,
     key::{Database, Key, Slot},
     operation::{
-        Failure, Kind, Lease, Operation, OperationReply, Origin, OwnUpdate, Projection, ReadReply,
-        RecordReply, Substitute, WriteReply,
+        Failure, Kind, Lease, NoteQuery, Operation, OperationReply, Origin, OwnUpdate, Projection,
+        ReadReply, RecordReply, Substitute, WriteReply,
     },
+    receipts::Note,
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     staging::{Purpose, Staging, StagingLimits, Wanted},
     store::{
-        AccessCount, Applied, Eviction, Fingerprint, Holder, Inventory, Lookup, NotPromised,
-        Record, Remnants, ScanPage, SlotSet, Store, ValuesDigest,
+        Absence, AccessCount, Applied, Eviction, Fingerprint, Holder, Inventory, Lookup,
+        NotPromised, Record, Remnants, ScanPage, Sender, SlotSet, Store, ValuesDigest,
     },
     telemetry::traces::{KeyValue, Tracer},
     trace::TraceParent,
@@ -123,7 +124,11 @@ impl Replica {
         let (name, verb, key) = match &operation.kind {
             Kind::Write { key, .. } => ("replica.write", "write", key),
             Kind::Read { key, .. } => ("replica.read", "read", key),
-            Kind::Reads { .. } | Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => {
+            Kind::Reads { .. }
+            | Kind::Updates(_)
+            | Kind::UpdateResults(_)
+            | Kind::Turn(_)
+            | Kind::NoteQuery(_) => {
                 return self.execute(operation, now);
             }
         };
@@ -169,6 +174,7 @@ impl Replica {
                 record,
                 origin,
                 substitute,
+                receipts,
             } => {
                 if let Err(failure) = self.admit(record.version, wall_millis) {
                     return OperationReply::Failed(failure);
@@ -180,8 +186,8 @@ impl Replica {
                 let record = match (&constructed, substitute) {
                     (Some(Some(constructed)), _) => constructed,
                     (Some(None), Some(substitute)) => {
-                        let write = (key, record.version, *origin);
-                        return self.reply_without_value(operation, write, substitute);
+                        let write = (key, record.version, (*origin, receipts.as_ref()));
+                        return self.reply_without_value(operation, write, substitute, now_millis);
                     }
                     _ => record,
                 };
@@ -190,7 +196,7 @@ impl Replica {
                     // It still stores a client's write or a write-back (read repair) if the slot has the same root on
                     // both nodes. It does not store the result of an atomic update, because in the present
                     // configuration another coordinator may have settled the key without this result.
-                    if *origin != Origin::Update
+                    if matches!(origin, Origin::Client | Origin::Read)
                         && self.snapshot.root(operation.slot) == Some(configuration.root)
                     {
                         // A merge may exceed the limits of a store that does not evict all values. A client's write
@@ -204,11 +210,9 @@ impl Replica {
                     }
                     return OperationReply::Failed(Failure::WrongConfig);
                 };
-                let applied = match origin {
-                    Origin::Read => self.store.write_back(key, record.clone(), now_millis),
-                    Origin::Client => self.store.write(key, record, now_millis),
-                    Origin::Update => self.store.update(key, record.clone(), now_millis),
-                };
+                let applied =
+                    self.store
+                        .receive(key, record, (*origin, receipts.as_ref()), now_millis);
                 write_reply(applied, vote)
             }
             Kind::Read {
@@ -218,6 +222,7 @@ impl Replica {
                 is_peek,
                 avoids_transactions,
                 ballot,
+                wants_receipts,
                 function,
                 lease,
             } => {
@@ -249,7 +254,13 @@ impl Replica {
                     }
                     (Some(ballot), lease, _) => {
                         let holder = lease.as_ref().map(|lease| lease.holder);
-                        self.promise(key, (*ballot, holder), *projection, (wall_millis, vote))
+                        // A round blocks changes of the configuration, so it needs no second check.
+                        return self.promise(
+                            key,
+                            ((*ballot, *wants_receipts), holder),
+                            *projection,
+                            (wall_millis, vote),
+                        );
                     }
                 };
                 // An owner that is not full does not know what transactions have done on the earlier owners.
@@ -272,6 +283,10 @@ impl Replica {
                     wall_millis,
                 ));
             }
+            Kind::NoteQuery(query) => match vote {
+                Some(vote) => OperationReply::Read(self.note_reply(query, vote)),
+                None => OperationReply::Failed(Failure::WrongConfig),
+            },
             // These operations are for coordinators and never reach a replica.
             Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => {
                 return OperationReply::Failed(Failure::Broken);
@@ -282,10 +297,30 @@ impl Replica {
         }
         // The slot's configuration has changed during the operation. Another node may have copied the slot without the
         // record, so the answer must not count.
-        if let Kind::Write { key, record, .. } = &operation.kind {
+        if let Kind::Write {
+            key,
+            record,
+            origin,
+            ..
+        } = &operation.kind
+        {
             self.discard_if_root_changed(operation, key, record);
+            // To a proposal, `WrongConfig` means that nothing was stored.
+            if *origin == Origin::Proposal {
+                return OperationReply::Failed(Failure::Broken);
+            }
         }
         OperationReply::Failed(Failure::WrongConfig)
+    }
+
+    fn note_reply(&self, query: &NoteQuery, vote: Vote) -> ReadReply {
+        let found = match self.store.note_of(&query.key, query.version, query.after) {
+            Note::Present => Lookup::Hit(Record::ghost(query.version)),
+            Note::Absent => Lookup::Miss(Absence::Untraced),
+            Note::Forgotten => Lookup::Miss(Absence::Unsure(query.version)),
+            Note::Pending => Lookup::InDoubt,
+        };
+        read_reply(found, Projection::Version, vote)
     }
 
     /// Returns `record` with the value that the substitute stands for. `None` if this node cannot construct it.
@@ -305,13 +340,14 @@ impl Replica {
     fn reply_without_value(
         &self,
         operation: &Operation,
-        (key, version, origin): (&Key, Version, Origin),
+        (key, version, sender): (&Key, Version, Sender<'_>),
         substitute: &Substitute,
+        now_millis: u64,
     ) -> OperationReply {
-        let verdict = self.store.verdict(key, version, Some(origin));
         let Some(vote) = self.snapshot.vote(operation.slot, operation.configuration) else {
             return OperationReply::Failed(Failure::WrongConfig);
         };
+        let verdict = self.store.receive_version(key, version, sender, now_millis);
         let is_newer = verdict.is_none() || self.store.newest_version(key) < Some(version);
         match (substitute, verdict) {
             (Substitute::Reference(source), _) if is_newer => drop(self.staging.want(Wanted {
@@ -594,22 +630,31 @@ impl Replica {
     fn promise(
         &self,
         key: &Key,
-        (ballot, holder): (Version, Option<Holder>),
+        (ballot, holder): ((Version, bool), Option<Holder>),
         projection: Projection,
         (wall_millis, vote): (u64, Vote),
-    ) -> ReadReply {
+    ) -> OperationReply {
         if !vote.is_full {
-            return ReadReply::Failed(Failure::NotFull);
+            return OperationReply::Read(ReadReply::Failed(Failure::NotFull));
         }
-        if let Err(failure) = self.admit(ballot, wall_millis) {
-            return ReadReply::Failed(failure);
+        if let Err(failure) = self.admit(ballot.0, wall_millis) {
+            return OperationReply::Read(ReadReply::Failed(failure));
         }
         let now_millis = self.clock.now(wall_millis).millis();
-        let promised = self.store.promise_to(holder, key, ballot, now_millis);
-        promised.map_or_else(refusal, |found| match holder {
+        let (found, list) = match self.store.promise_to(holder, key, ballot, now_millis) {
+            Ok(promised) => promised,
+            Err(reason) => return OperationReply::Read(refusal(reason)),
+        };
+        let reply = match holder {
             Some(holder) if holder.uses_intents() => transaction_reply(found, projection, vote),
             Some(_) | None => read_reply(found, projection, vote),
-        })
+        };
+        match (list, &reply) {
+            (Some(list), ReadReply::Holds { .. } | ReadReply::Miss { .. }) => {
+                OperationReply::Promised(Box::new(reply), list)
+            }
+            _ => OperationReply::Read(reply),
+        }
     }
 
     /// Grants or ends the lease of a key, and reads the key.
@@ -732,9 +777,10 @@ const fn outcome(reply: &OperationReply) -> Result<&'static str, &'static str> {
         OperationReply::Write(WriteReply::Newer { .. })
         | OperationReply::Read(ReadReply::Newer(_)) => Ok("newer"),
         OperationReply::Write(WriteReply::Promised { .. }) => Ok("promised"),
-        OperationReply::Reads(_) | OperationReply::Accepted | OperationReply::UpdateResults(_) => {
-            Ok("ok")
-        }
+        OperationReply::Promised(..)
+        | OperationReply::Reads(_)
+        | OperationReply::Accepted
+        | OperationReply::UpdateResults(_) => Ok("ok"),
         OperationReply::Write(WriteReply::Failed(failure))
         | OperationReply::Read(ReadReply::Failed(failure))
         | OperationReply::Failed(failure) => Err(failure.as_str()),

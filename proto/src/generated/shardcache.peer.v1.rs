@@ -41,7 +41,7 @@ pub struct Operation {
     /// W3C trace context. Only present for sampled requests.
     #[prost(bytes = "bytes", tag = "5")]
     pub trace_context: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -71,6 +71,9 @@ pub mod operation {
         /// `slot` and `configuration` are those of the first key. Since version 15 of the protocol between nodes.
         #[prost(message, tag = "13")]
         Reads(super::Reads),
+        /// Since version 17 of the protocol between nodes.
+        #[prost(message, tag = "14")]
+        NoteQuery(super::NoteQuery),
     }
 }
 /// A configuration of a slot: a numbered list of its owners. `root` identifies the lineage of the slot's data, and
@@ -86,7 +89,7 @@ pub struct Configuration {
     pub owners: u64,
 }
 /// Stores a record. Rejected if the receiver has a newer version of the key.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Write {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
@@ -106,6 +109,99 @@ pub struct Write {
     /// Only in a reference: the node from which the receiver fetches the value.
     #[prost(fixed64, optional, tag = "6")]
     pub source: ::core::option::Option<u64>,
+    /// This field and the next exist since version 17 of the protocol between nodes. docs/internals/writes.md has their rules.
+    #[prost(enumeration = "write::Rule", tag = "7")]
+    pub rule: i32,
+    /// Only with `update`.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub receipts: ::core::option::Option<::prost::alloc::boxed::Box<ReceiptList>>,
+}
+/// Nested message and enum types in `Write`.
+pub mod write {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Rule {
+        None = 0,
+        /// A plain write whose version is not known to be valid.
+        Proposal = 1,
+        /// A plain write or a write-back. The reply NEWER confirms it.
+        Valid = 2,
+    }
+    impl Rule {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::None => "NONE",
+                Self::Proposal => "PROPOSAL",
+                Self::Valid => "VALID",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NONE" => Some(Self::None),
+                "PROPOSAL" => Some(Self::Proposal),
+                "VALID" => Some(Self::Valid),
+                _ => None,
+            }
+        }
+    }
+}
+/// The requests that have recently changed a key.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReceiptList {
+    /// The ballot of the accept round that has stored the list.
+    #[prost(message, optional, tag = "1")]
+    pub ballot: ::core::option::Option<Ballot>,
+    /// The list says nothing about requests and plain writes up to this version.
+    #[prost(message, optional, tag = "2")]
+    pub since: ::core::option::Option<Ballot>,
+    /// The last plain write from whose result an update was computed.
+    #[prost(message, optional, tag = "3")]
+    pub plain: ::core::option::Option<Ballot>,
+    #[prost(message, repeated, tag = "4")]
+    pub receipts: ::prost::alloc::vec::Vec<receipt_list::Receipt>,
+}
+/// Nested message and enum types in `ReceiptList`.
+pub mod receipt_list {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Receipt {
+        #[prost(message, optional, tag = "1")]
+        pub id: ::core::option::Option<super::Ballot>,
+        /// The fields of the list that first had this receipt.
+        #[prost(message, optional, tag = "2")]
+        pub ballot: ::core::option::Option<super::Ballot>,
+        #[prost(message, optional, tag = "3")]
+        pub plain: ::core::option::Option<super::Ballot>,
+        /// An encoded Updated. Only for forwarded requests.
+        #[prost(bytes = "bytes", optional, tag = "4")]
+        pub replies: ::core::option::Option<::prost::bytes::Bytes>,
+    }
+}
+/// Asks whether the receiver has noted a plain write. The reply is OK with this version if it has, a MISS that is UNSURE if
+/// it may have forgotten the note, and otherwise a MISS without a record.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NoteQuery {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub version: ::core::option::Option<Ballot>,
+    /// Without a note, the reply is UNSETTLED until the key's receipt list has reached this ballot.
+    #[prost(message, optional, tag = "3")]
+    pub after: ::core::option::Option<Ballot>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Read {
@@ -148,6 +244,9 @@ pub struct Read {
     /// nodes.
     #[prost(bool, tag = "11")]
     pub avoids_transactions: bool,
+    /// Return the key's receipt list with the promise. Since version 17 of the protocol between nodes.
+    #[prost(bool, tag = "12")]
+    pub wants_receipts: bool,
 }
 /// Plain reads of several keys. The reply has `reads`, unless the whole operation has failed.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -218,6 +317,12 @@ pub struct Updates {
     pub asker: u64,
     #[prost(message, repeated, tag = "3")]
     pub updates: ::prost::alloc::vec::Vec<Update>,
+    /// The id of the request, if it gets a receipt. This field and the next exist since version 17 of the protocol between nodes.
+    #[prost(message, optional, tag = "4")]
+    pub id: ::core::option::Option<Ballot>,
+    /// The request needs an accept round even if it changes nothing, because it is a repetition or a fence.
+    #[prost(bool, tag = "5")]
+    pub needs_accept: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Update {
@@ -234,8 +339,12 @@ pub struct Update {
     #[prost(bool, tag = "14")]
     pub keeps_expiry: bool,
     /// The result of `delete` needs no previous value. Since version 12 of the protocol between nodes.
+    /// Since version 17 also for other changes.
     #[prost(bool, tag = "16")]
     pub omits_before: bool,
+    /// The update continues the plain write with this version. Since version 17 of the protocol between nodes.
+    #[prost(message, optional, tag = "17")]
+    pub continues: ::core::option::Option<Ballot>,
     #[prost(oneof = "update::Condition", tags = "3, 4, 5, 6")]
     pub condition: ::core::option::Option<update::Condition>,
     #[prost(oneof = "update::Change", tags = "7, 8, 9, 10, 11, 12, 15")]
@@ -352,6 +461,10 @@ pub mod updated {
         OutOfMemory = 14,
         /// Since version 11 of the protocol between nodes.
         TombstonesFull = 15,
+        /// Another node must execute the request. Only for requests with an id, like the next outcome.
+        Declined = 16,
+        /// The asker has applied the request itself, with the ballot in `version`.
+        AppliedBefore = 17,
     }
     impl Outcome {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -376,6 +489,8 @@ pub mod updated {
                 Self::WrongType => "WRONG_TYPE",
                 Self::OutOfMemory => "OUT_OF_MEMORY",
                 Self::TombstonesFull => "TOMBSTONES_FULL",
+                Self::Declined => "DECLINED",
+                Self::AppliedBefore => "APPLIED_BEFORE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -397,6 +512,8 @@ pub mod updated {
                 "WRONG_TYPE" => Some(Self::WrongType),
                 "OUT_OF_MEMORY" => Some(Self::OutOfMemory),
                 "TOMBSTONES_FULL" => Some(Self::TombstonesFull),
+                "DECLINED" => Some(Self::Declined),
+                "APPLIED_BEFORE" => Some(Self::AppliedBefore),
                 _ => None,
             }
         }
@@ -620,6 +737,9 @@ pub struct Reply {
     /// For OK to Reads. Since version 15 of the protocol between nodes.
     #[prost(message, optional, boxed, tag = "10")]
     pub reads: ::core::option::Option<::prost::alloc::boxed::Box<ReadReplies>>,
+    /// For a promise to a read with `wants_receipts`. Absent if no update of the slot is known.
+    #[prost(message, optional, boxed, tag = "11")]
+    pub receipts: ::core::option::Option<::prost::alloc::boxed::Box<ReceiptList>>,
 }
 /// Nested message and enum types in `Reply`.
 pub mod reply {
@@ -967,6 +1087,12 @@ pub struct PullSlotsResponse {
     /// The popular values of the page, including omitted ones. Older releases ignore this field.
     #[prost(message, optional, tag = "14")]
     pub popular: ::core::option::Option<AccessCounts>,
+    /// The receipt lists of the page, including those of omitted records. Older releases ignore this field and the next.
+    #[prost(message, repeated, tag = "15")]
+    pub receipts: ::prost::alloc::vec::Vec<pull_slots_response::PlacedReceipts>,
+    /// Per slot: the sender may have forgotten receipt lists up to this version.
+    #[prost(message, repeated, tag = "16")]
+    pub horizons: ::prost::alloc::vec::Vec<pull_slots_response::Trace>,
 }
 /// Nested message and enum types in `PullSlotsResponse`.
 pub mod pull_slots_response {
@@ -996,6 +1122,14 @@ pub mod pull_slots_response {
         pub stamp: u64,
         #[prost(fixed64, tag = "3")]
         pub writer: u64,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct PlacedReceipts {
+        /// As for ghosts.
+        #[prost(fixed64, tag = "1")]
+        pub place: u64,
+        #[prost(message, optional, tag = "2")]
+        pub list: ::core::option::Option<super::ReceiptList>,
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1129,6 +1263,9 @@ pub mod exchange_slots_response {
         /// power loss. Protocol version 10.
         #[prost(fixed64, repeated, tag = "9")]
         pub former_boots: ::prost::alloc::vec::Vec<u64>,
+        /// In the answer to a pull: the sender may have forgotten receipt lists up to this version. Older releases ignore it.
+        #[prost(message, optional, tag = "10")]
+        pub horizon: ::core::option::Option<super::Ballot>,
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

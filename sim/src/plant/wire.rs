@@ -132,7 +132,11 @@ fn tamper(
                 claim_stored(reply)
             })
         }
-        Kind::Reads(_) | Kind::Updates(_) | Kind::Updated(_) | Kind::Turn(_) => None,
+        Kind::Reads(_)
+        | Kind::Updates(_)
+        | Kind::Updated(_)
+        | Kind::Turn(_)
+        | Kind::NoteQuery(_) => None,
     }
 }
 

@@ -24,6 +24,10 @@ impl NodeStatus {
             matching.count() as u64
         };
         let slots = self.slots.counts();
+        let (receipt_bytes, window_millis) = self
+            .context
+            .store
+            .receipts_level(self.coordinator.now_millis());
         let (expiring, mean_expiry) = self.context.store.expiring();
         Snapshot {
             version: env!("CARGO_PKG_VERSION"),
@@ -57,6 +61,9 @@ impl NodeStatus {
             promises: self.context.store.promises() as u64,
             intents: self.context.store.intents() as u64,
             updates_waiting: self.coordinator.updates_waiting() as u64,
+            fences: self.coordinator.fences() as u64,
+            receipt_bytes: receipt_bytes as u64,
+            receipt_window_seconds: std::time::Duration::from_millis(window_millis).as_secs_f64(),
             members_alive: count_members(Liveness::Alive),
             members_suspect: count_members(Liveness::Suspect),
             members_down: count_members(Liveness::Down),

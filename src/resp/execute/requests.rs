@@ -340,9 +340,11 @@ impl Requests {
             Err(ApiError::Request(RequestError::Unavailable(Unavailable::Update(
                 NotUpdated::OldMember,
             )))) => self.ask(key, Command::Delete).await,
-            // A concurrent update interrupted this one, so its outcome is unknown. A plain Delete is safe even if the
-            // update has taken effect.
-            Err(unknown @ ApiError::Request(RequestError::Unknown { .. })) => {
+            // Without receipts, a concurrent update can leave the outcome unknown. A plain Delete then removes the key, even if
+            // the update has taken effect.
+            Err(unknown @ ApiError::Request(RequestError::Unknown { .. }))
+                if !self.route.guard.coordinator.supports_receipts() =>
+            {
                 repeated_delete(unknown, self.next_turn().ask(key, Command::Delete).await)
             }
             Err(refusal) => Err(refusal),

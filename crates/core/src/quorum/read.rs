@@ -208,9 +208,16 @@ impl ReadTally {
         newer.max()
     }
 
-    /// Whether an owner has refused a promise or a lease because of another update or transaction.
+    /// Whether an owner has refused a promise or a lease because of another update or transaction, or because
+    /// the owners are changing.
     fn is_refused(&self) -> bool {
-        self.refused_for().is_some() || self.has_failed_by(Failure::Leased)
+        let passing = [
+            Failure::Leased,
+            Failure::WrongConfig,
+            Failure::NotFull,
+            Failure::Unsettled,
+        ];
+        self.refused_for().is_some() || passing.into_iter().any(|it| self.has_failed_by(it))
     }
 
     /// Whether an owner failed with `failure`.
@@ -434,6 +441,20 @@ impl ReadTally {
         } else {
             0
         }
+    }
+
+    /// The full owners among the [holders](Self::holders) of a version.
+    #[must_use]
+    pub fn full_holders(&self, version: Version) -> OwnerSet {
+        let holds = |reply: &Option<ReadReply>| match reply {
+            Some(ReadReply::Holds { held, vote }) => vote.is_full && held.version() == version,
+            Some(ReadReply::Miss { absence, vote, .. }) => {
+                vote.is_full && absence.known() == Some(version)
+            }
+            Some(ReadReply::Newer(_) | ReadReply::Failed(_)) | None => false,
+        };
+        let replies = (0u8..).zip(&self.replies);
+        replies.filter(|it| holds(it.1)).map(|it| it.0).collect()
     }
 
     /// Whether the owner at `position` has not been asked.

@@ -44,6 +44,12 @@ pub enum OnNewer {
     /// If another owner has stored the record, a retry could apply the change twice. The outcome is therefore
     /// `Superseded` only when all owners have answered and none can have stored the record.
     Final,
+    /// The write is a proposal. The coordinator withholds its own copy until a peer has stored it.
+    Propose,
+    /// The owner confirms the write, unless it answers [`WriteReply::Promised`].
+    Confirm(Origin),
+    /// The round of a transaction fails, and the transaction is repeated.
+    Abort,
 }
 
 impl OnNewer {
@@ -52,8 +58,20 @@ impl OnNewer {
         match self {
             Self::Restamp => Origin::Client,
             Self::Satisfied => Origin::Read,
-            Self::Final => Origin::Update,
+            Self::Final | Self::Abort => Origin::Update,
+            Self::Propose => Origin::Proposal,
+            Self::Confirm(origin) => origin,
         }
+    }
+
+    /// Whether an owner with a newer version counts towards the quorum.
+    const fn counts(self) -> bool {
+        matches!(self, Self::Satisfied | Self::Confirm(_))
+    }
+
+    /// Whether the coordinator can safely continue without the answer of a late owner.
+    const fn skips_late_owners(self) -> bool {
+        matches!(self, Self::Propose | Self::Confirm(_) | Self::Abort)
     }
 }
 
@@ -72,8 +90,12 @@ pub struct WriteTally {
     stored: OwnerSet,
     /// The owners in `stored` on which the record replaced a live value.
     replaced: OwnerSet,
-    /// Whether an owner that has not answered is late.
-    is_stalled: bool,
+    /// The owners whose links have stalled.
+    stalled: OwnerSet,
+    /// For a proposal, the coordinator's position.
+    proposer: u8,
+    /// Whether the proposer has not been sent its copy.
+    is_withheld: bool,
     /// All other answers, by position.
     other_replies: Option<Box<[Option<WriteReply>; OWNERS_MAX]>>,
 }
@@ -87,9 +109,43 @@ impl WriteTally {
             on_newer,
             stored: OwnerSet::NONE,
             replaced: OwnerSet::NONE,
-            is_stalled: false,
+            stalled: OwnerSet::NONE,
+            proposer: u8::MAX,
+            is_withheld: false,
             other_replies: None,
         }
+    }
+
+    /// Creates the tally of a proposal by the owner at `proposer`. Its outcome is `Acknowledged` as soon as a peer has stored
+    /// the record, which proves only that the version is valid. Call [`Self::release`] then.
+    #[must_use]
+    pub fn of_proposal(requirement: QuorumRequirement, proposer: u8) -> Self {
+        Self {
+            proposer,
+            is_withheld: true,
+            ..Self::new(requirement, OnNewer::Propose)
+        }
+    }
+
+    /// If a peer has accepted the proposal, returns the position of the proposer, which must now get its copy.
+    #[inline]
+    pub fn release(&mut self) -> Option<u8> {
+        (self.is_withheld && self.stored() > 0).then(|| {
+            self.is_withheld = false;
+            self.proposer
+        })
+    }
+
+    /// For a proposal that no peer is known to have accepted, the owners that certainly have not stored it.
+    #[must_use]
+    pub fn witnesses(&self) -> Option<OwnerSet> {
+        let owners = 0..self.requirement.owners;
+        (self.is_withheld).then(|| owners.filter(|it| !self.may_have_stored(*it)).collect())
+    }
+
+    /// Counts full owners that have already returned the record to a read.
+    pub const fn count_holders(&mut self, holders: OwnerSet) {
+        self.stored = holders;
     }
 
     /// Adds the answer of the owner at `position`. Only the owner's first answer counts, except that a late answer
@@ -104,6 +160,10 @@ impl WriteTally {
         }
         let (other, is_replaced) = match reply {
             WriteReply::Stored { replaced, vote } if vote == FULL => (None, replaced),
+            // The proposer gets its copy as a valid write, so this answer confirms it.
+            WriteReply::Newer { vote, .. } if position == self.proposer && vote == FULL => {
+                (None, false)
+            }
             other => (Some(other), false),
         };
         if other.is_none() {
@@ -138,20 +198,37 @@ impl WriteTally {
         let stored = self.stored();
         if self.other_replies.is_none() {
             // All owners that have stored the record are full.
-            return if stored >= self.requirement.required {
+            return if stored >= self.requirement.required || self.is_withheld && stored > 0 {
                 WriteOutcome::Acknowledged
             } else {
                 WriteOutcome::Open
             };
         }
-        if stored >= self.requirement.required && self.is_rule_met() {
+        self.mixed_outcome(stored)
+    }
+
+    /// The outcome if an answer is not that of a full owner which has stored the record.
+    fn mixed_outcome(&self, stored: u8) -> WriteOutcome {
+        if stored >= self.requirement.required && self.is_rule_met()
+            || self.is_withheld && stored > 0
+        {
             return WriteOutcome::Acknowledged;
         }
-        let open = self.open();
+        let open = self.awaited(stored);
+        // A plain write is cheaper to continue if it is known that no owner has stored it.
+        let is_plain = matches!(
+            self.on_newer,
+            OnNewer::Propose | OnNewer::Confirm(Origin::Valid)
+        );
+        if is_plain && stored == 0 && open > 0 {
+            return WriteOutcome::Open;
+        }
         if let Some(by) = self.newest_refusal() {
             let is_over = match self.on_newer {
                 OnNewer::Restamp => true,
-                OnNewer::Satisfied => stored + open < self.requirement.required,
+                OnNewer::Satisfied | OnNewer::Propose | OnNewer::Confirm(_) | OnNewer::Abort => {
+                    stored + open < self.requirement.required
+                }
                 OnNewer::Final if stored == 0 && open > 0 => return WriteOutcome::Open,
                 OnNewer::Final => !self.may_be_applied(),
             };
@@ -160,7 +237,10 @@ impl WriteTally {
             }
         }
         // A write that waits for a lease is repeated, so it need not wait for a late owner.
-        if self.is_stalled && self.has_failed_by(Failure::Leased) {
+        if self.on_newer == OnNewer::Restamp
+            && self.stalled != OwnerSet::NONE
+            && self.has_failed_by(Failure::Leased)
+        {
             return WriteOutcome::Hopeless;
         }
         if stored + open >= self.requirement.required && open > 0 {
@@ -191,12 +271,27 @@ impl WriteTally {
         WriteOutcome::Hopeless
     }
 
-    /// Number of owners that have stored the record. For a write-back, owners with a newer version count as well.
+    /// Number of owners whose answers are worth waiting for. If another attempt can succeed without the late owners, this
+    /// leaves them out.
+    fn awaited(&self, stored: u8) -> u8 {
+        let can_retry = stored >= self.requirement.required
+            || self.newest_refusal().is_some()
+            || self.has_failed_by(Failure::WrongConfig)
+            || self.has_failed_by(Failure::Leased);
+        if !(can_retry && self.on_newer.skips_late_owners()) {
+            return self.open();
+        }
+        let is_late = |it: &u8| self.stalled.contains(*it) && self.reply_of(*it).is_none();
+        let late: OwnerSet = (0..self.requirement.owners).filter(is_late).collect();
+        self.open().saturating_sub(late.len())
+    }
+
+    /// Number of owners that have stored or confirmed the record.
     #[must_use]
     pub fn stored(&self) -> u8 {
         self.count(|reply| match reply {
             WriteReply::Stored { .. } => true,
-            WriteReply::Newer { .. } => self.on_newer == OnNewer::Satisfied,
+            WriteReply::Newer { .. } => self.on_newer.counts(),
             WriteReply::Promised { .. } | WriteReply::Failed(_) => false,
         })
     }
@@ -204,7 +299,7 @@ impl WriteTally {
     /// Number of owners that have not answered.
     #[must_use]
     pub fn open(&self) -> u8 {
-        self.requirement.owners - self.count(|_| true)
+        self.requirement.owners - self.count(|_| true) - u8::from(self.is_withheld)
     }
 
     /// Whether the write is degraded: fewer owners than required have stored the record, or those that stored it may
@@ -221,13 +316,20 @@ impl WriteTally {
     /// Whether any owner may have applied the write: it has stored it, its link broke, or it has not answered.
     #[must_use]
     pub fn may_be_applied(&self) -> bool {
-        self.open() > 0
-            || self.answered().any(|reply| match reply {
+        (0..self.requirement.owners).any(|position| self.may_have_stored(position))
+    }
+
+    fn may_have_stored(&self, position: u8) -> bool {
+        !self.withholds(position)
+            && self.reply_of(position).is_none_or(|reply| match reply {
                 WriteReply::Stored { .. } | WriteReply::Failed(Failure::Broken) => true,
-                WriteReply::Newer { .. } | WriteReply::Promised { .. } => false,
-                // An owner in another configuration of the slot still stores a Set or Delete if the slot has the same
-                // root, although its answer does not count towards the quorum. It does not store an atomic update.
-                WriteReply::Failed(Failure::WrongConfig) => self.on_newer != OnNewer::Final,
+                // An owner that confirms an accept round keeps its receipts.
+                WriteReply::Newer { .. } => self.on_newer == OnNewer::Confirm(Origin::Update),
+                WriteReply::Promised { .. } => false,
+                // The configuration can change while an owner stores a plain write. To a proposal, it then answers `Broken`.
+                WriteReply::Failed(Failure::WrongConfig) => {
+                    !matches!(self.on_newer.origin(), Origin::Update | Origin::Proposal)
+                }
                 // An owner without room for the new value has still removed the old value, so the write had an effect.
                 WriteReply::Failed(Failure::Shed) => true,
                 WriteReply::Failed(
@@ -250,9 +352,13 @@ impl WriteTally {
         self.has_failed_by(Failure::OutOfMemory)
     }
 
-    /// Records that an owner is late.
-    pub const fn stall(&mut self) {
-        self.is_stalled = true;
+    const fn withholds(&self, position: u8) -> bool {
+        self.is_withheld && position == self.proposer
+    }
+
+    /// Records that the owner at `position` is late.
+    pub fn stall(&mut self, position: u8) {
+        self.stalled.insert(position);
     }
 
     #[must_use]
@@ -277,7 +383,8 @@ impl WriteTally {
                 | WriteReply::Newer { .. }
                 | WriteReply::Failed(Failure::Ahead),
             ) => false,
-            None | Some(WriteReply::Promised { .. } | WriteReply::Failed(_)) => true,
+            None => !self.withholds(*position),
+            Some(WriteReply::Promised { .. } | WriteReply::Failed(_)) => true,
         })
     }
 
@@ -285,6 +392,7 @@ impl WriteTally {
     #[must_use]
     pub fn reply(&self, position: u8, written: Version) -> OwnerReply {
         let (reply, version, vote) = match self.reply_of(position) {
+            None if self.withholds(position) => return OwnerReply::bare(OwnerAnswer::NotAsked),
             None => return OwnerReply::bare(OwnerAnswer::Pending),
             Some(WriteReply::Failed(failure)) => return OwnerReply::bare(failure.into()),
             Some(WriteReply::Stored { vote, .. }) => (OwnerAnswer::Ok, written, vote),
@@ -302,9 +410,7 @@ impl WriteTally {
     fn newest_refusal(&self) -> Option<Version> {
         self.answered()
             .filter_map(|reply| match reply {
-                WriteReply::Newer { version, .. } => {
-                    (self.on_newer != OnNewer::Satisfied).then_some(version)
-                }
+                WriteReply::Newer { version, .. } => (!self.on_newer.counts()).then_some(version),
                 WriteReply::Promised { version, .. } => Some(version),
                 WriteReply::Stored { .. } | WriteReply::Failed(_) => None,
             })
@@ -314,7 +420,7 @@ impl WriteTally {
     fn is_rule_met(&self) -> bool {
         let votes = self.answered().filter_map(|reply| match reply {
             WriteReply::Stored { vote, .. } => Some(vote),
-            WriteReply::Newer { vote, .. } => (self.on_newer == OnNewer::Satisfied).then_some(vote),
+            WriteReply::Newer { vote, .. } => self.on_newer.counts().then_some(vote),
             WriteReply::Promised { .. } | WriteReply::Failed(_) => None,
         });
         self.requirement.rule.is_met(votes)

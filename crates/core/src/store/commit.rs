@@ -177,7 +177,7 @@ impl Store {
         for (probe, _) in changes.iter() {
             let (slot, shard) = (probe.position.slot(), shards.of(self, probe));
             // As for any update without a promise. A concurrent flush then notices the commit.
-            shard.raise_promised(slot, version);
+            shard.note_unpromised(slot, version);
             shard.intents.note_change(shard.span(slot));
         }
         if let Some(wal) = &self.wal {

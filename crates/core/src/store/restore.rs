@@ -50,7 +50,9 @@ impl<'s, 'i> Restorer<'s, 'i> {
             Item::Flush(database, version) => {
                 let shards = self.store.shards.iter().skip(self.thread);
                 for shard in shards.step_by(self.threads) {
-                    lock(shard).flush(&[(database, version)]);
+                    let mut shard = lock(shard);
+                    shard.flush(&[(database, version)]);
+                    shard.raise_horizons(version);
                 }
                 return;
             }
@@ -86,9 +88,11 @@ impl<'s, 'i> Restorer<'s, 'i> {
         let (shard, probe) = (self.store.shard(position.slot()), Probe { position, bytes });
         let base = base.and_then(|_| lock(shard).held_value(&probe, base));
         match compute(base.and_then(|base| base.value().cloned())) {
-            Some(value) => self.store.restore_with(position, |shard| {
-                self.store.restore_value(shard, &probe, (&item, &value));
-            }),
+            Some(value) => self
+                .store
+                .restore_with(position, Some(item.version), |shard| {
+                    self.store.restore_value(shard, &probe, (&item, &value));
+                }),
             None => self.store.restore(
                 position,
                 Item::Ghost(GhostItem {
@@ -123,7 +127,7 @@ impl<'s, 'i> Restorer<'s, 'i> {
 impl Store {
     fn restore(&self, position: Position, item: Item<'_>) {
         let probe = |bytes| Probe { position, bytes };
-        self.restore_with(position, |shard| match item {
+        self.restore_with(position, item.version(), |shard| match item {
             Item::Value(item) => {
                 let value = Value::Flat {
                     bytes: Bytes::copy_from_slice(item.bytes),
@@ -157,11 +161,18 @@ impl Store {
 
     /// Makes a change without logging it, and evicts values if the store then exceeds its limits by too much.
     #[inline]
-    fn restore_with(&self, position: Position, change: impl FnOnce(&mut Shard)) {
+    fn restore_with(
+        &self,
+        position: Position,
+        version: Option<Version>,
+        change: impl FnOnce(&mut Shard),
+    ) {
         let shard = &mut *lock(self.shard(position.slot()));
         let wal = shard.wal.take();
         change(shard);
         shard.wal = wal;
+        // The log has neither receipt lists nor notes.
+        shard.raise_horizon(position.slot(), version.unwrap_or_default());
         let Amount { entries, bytes } = self.capacity();
         let tolerated = Amount {
             entries: entries.saturating_add(entries / EXCESS_DIVISOR),

@@ -68,8 +68,8 @@ impl Store {
         (now_millis, source): (u64, Source),
     ) -> Applied {
         let is_copy = match source {
-            Source::WriteBack | Source::Background | Source::Handoff { .. } => true,
-            Source::Client | Source::Update | Source::Replacement { .. } => false,
+            Source::WriteBack(_) | Source::Background | Source::Handoff { .. } => true,
+            Source::Client | Source::Update(_) | Source::Replacement { .. } => false,
         };
         let is_admitted = |it: Intent<'_>| !it.grows() || self.eviction() == Eviction::All;
         let may_exceed = is_copy || Intent::of(entry.value).is_some_and(is_admitted);
@@ -89,6 +89,7 @@ impl Store {
             if lack.is_none() || may_exceed || state.has_intent() {
                 room += state.held;
                 totals.add(after.without(room));
+                shard.remember(probe.position, entry.version, (source, now_millis));
                 let tombstone = shard.put((probe, &state), entry, source.warmth());
                 totals.sub(room.without(after));
                 self.totals.tombstones.sub(tombstone);

@@ -1,5 +1,7 @@
 //! The sources of records, and which versions the store accepts from each.
 
+use std::sync::Arc;
+
 use super::{
     Applied,
     entry::Probe,
@@ -7,43 +9,50 @@ use super::{
 };
 #[cfg(feature = "planted-bugs")]
 use crate::planted;
-use crate::version::Version;
+use crate::{receipts::ReceiptList, version::Version};
 
 /// The kind of request that a write to an owner belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// A client's Set or Delete.
+    /// A Set or Delete that its coordinator may repeat with a higher version. An owner in another configuration stores it,
+    /// although its answer does not count towards a quorum.
     Client,
-    /// Write-back (read repair) of the newest version that a read found.
+    /// A Set or Delete whose version is not known to be valid yet.
+    Proposal,
+    /// A Set or Delete whose version is *valid*: a read quorum had only lower versions after the write began.
+    Valid,
+    /// The write-back of the newest version that a read has found, while a member lacks receipts. An owner in another
+    /// configuration stores it too.
     Read,
-    /// The accept round of an atomic update. If the owner is in a different configuration than the coordinator, it does
-    /// not store this record. In the same situation, it does store client writes and write-backs, although its answer
-    /// does not count towards a quorum.
+    /// A write-back that owners confirm like a valid write.
+    ValidRead,
+    /// The accept round of an atomic update.
     Update,
 }
 
 /// The origin of a record. It decides whether storing the record is an access, and may evict other values.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum Source<'a> {
     /// A client's write. It is an access, and evicts other values if it needs room.
     Client,
-    /// A client's atomic update, which was computed from the stored value.
-    Update,
+    /// A client's atomic update, which was computed from the stored value, and its receipt list.
+    Update(Option<&'a Arc<ReceiptList>>),
     /// An atomic update that needs no promise, because the key has only this owner.
     Replacement {
         version: Version,
         /// The newest version of the key when it was computed.
         newest: Option<Version>,
     },
-    /// The newest record that a read has found. It is an access.
-    WriteBack,
+    /// The newest record that a read has found, or the result of an update that another owner had room for, with its
+    /// receipt list. It is an access.
+    WriteBack(Option<&'a Arc<ReceiptList>>),
     /// A hint or a repair. It is no access, and a new value evicts no other value.
     Background,
     /// A handoff. Like `Background`, but it is stored in spite of a promise. A popular value evicts other values.
     Handoff { is_popular: bool },
 }
 
-impl Source {
+impl Source<'_> {
     /// Whether the record is a hint, or was copied from another owner.
     pub(super) const fn is_copy(self) -> bool {
         matches!(self, Self::Background | Self::Handoff { .. })
@@ -52,9 +61,9 @@ impl Source {
     pub(super) const fn warmth(self) -> Warmth {
         match self {
             Self::Client
-            | Self::Update
+            | Self::Update(_)
             | Self::Replacement { .. }
-            | Self::WriteBack
+            | Self::WriteBack(_)
             | Self::Handoff { is_popular: true } => Warmth::Hot,
             Self::Background | Self::Handoff { is_popular: false } => Warmth::Cold,
         }
@@ -86,7 +95,7 @@ pub(super) fn rejection(
         | (VersionOrder::Sealed(_), Source::Background | Source::Handoff { .. }) => None,
         #[cfg(feature = "planted-bugs")]
         (VersionOrder::Lower(_), _) if planted::Bug::StaleWins.is_planted() => None,
-        (VersionOrder::Same, Source::Client | Source::Update | Source::WriteBack) => {
+        (VersionOrder::Same, Source::Client | Source::Update(_) | Source::WriteBack(_)) => {
             shard.touch(probe);
             Some(Applied::Same)
         }
@@ -94,28 +103,28 @@ pub(super) fn rejection(
         (VersionOrder::Lower(held), _)
         | (
             VersionOrder::Overtaken(held),
-            Source::Client | Source::Update | Source::Background | Source::Handoff { .. },
+            Source::Client | Source::Update(_) | Source::Background | Source::Handoff { .. },
         ) => Some(Applied::Newer { version: held }),
         // An update may not have seen this version, or a mark may cover it. The read must settle the key instead.
         (
             VersionOrder::Overtaken(version)
             | VersionOrder::Sealed(version)
             | VersionOrder::Untraced(version),
-            Source::WriteBack,
+            Source::WriteBack(_),
         )
         | (
             VersionOrder::Promised(version),
-            Source::Client | Source::Update | Source::WriteBack | Source::Background,
+            Source::Client | Source::Update(_) | Source::WriteBack(_) | Source::Background,
         ) => Some(Applied::Promised { version }),
         // What is copied past a promise is in doubt until the key is settled.
         (VersionOrder::Promised(_), Source::Handoff { .. }) => None,
-        (VersionOrder::Sunk(known), Source::Client | Source::Update | Source::WriteBack)
+        (VersionOrder::Sunk(known), Source::Client | Source::Update(_) | Source::WriteBack(_))
         | (
             VersionOrder::Untraced(known) | VersionOrder::Sealed(known),
-            Source::Client | Source::Update,
+            Source::Client | Source::Update(_),
         ) => Some(Applied::Newer { version: known }),
         // A client that asks for what was given up is a reason to have it again; repair is none.
-        (VersionOrder::GivenUp, Source::Client | Source::Update | Source::WriteBack) => None,
+        (VersionOrder::GivenUp, Source::Client | Source::Update(_) | Source::WriteBack(_)) => None,
         (VersionOrder::Untraced(_), Source::Background | Source::Handoff { .. }) => {
             Some(Applied::BelowMark)
         }

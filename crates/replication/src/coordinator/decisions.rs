@@ -12,7 +12,6 @@ use crate::{
         read::ReadPlan,
         recorder::Recorder,
         request::{RequestError, RequestOptions},
-        rounds::Tries,
     },
     intent::{Decision, Outcome, TransactionId},
     sync::{Mutex, lock},
@@ -99,20 +98,20 @@ impl Coordinator {
         let update = store_decision(Condition::Always, id, false);
         self.metrics.decision_records_created.inc();
         let key = id.decision_key();
-        match self
-            .repeat_rounds(
-                &key,
-                &[&update],
-                options,
-                (Tries::UntilDeadline, None),
-                None,
-            )
-            .await
-        {
-            Ok(mut results) => results.pop().transpose().map(|_| id),
-            // No intent refers to the record yet.
-            Err(UpdateError::Unknown { .. }) => Err(UpdateError::NotApplied(NotUpdated::Late)),
-            Err(error) => Err(error),
+        loop {
+            match self
+                .update_directly(&key, update.clone(), options, None, None)
+                .await
+            {
+                // No intent refers to the record yet, so storing it twice does no harm.
+                Err(UpdateError::Unknown { .. }) if self.clock.monotonic() < options.deadline => {
+                    self.clock.sleep(RETRY_PAUSE).await
+                }
+                Err(UpdateError::Unknown { .. }) => {
+                    return Err(UpdateError::NotApplied(NotUpdated::Late));
+                }
+                result => return result.map(|_| id),
+            }
         }
     }
 
@@ -136,7 +135,7 @@ impl Coordinator {
                 };
                 let update = store_decision(Condition::Value(flatten(stored)), id, is_committed);
                 let is_stored = self
-                    .queue_update(&key, update, options, None)
+                    .queue_update(&key, options.queued(update), None)
                     .await?
                     .unmet
                     .is_none();

@@ -1,6 +1,8 @@
 //! The states of exchanges. An *exchange* consists of the operations of one attempt and the owners' replies to them. A
 //! *hint* is a copy of a record that the coordinator keeps for an owner that missed it, and delivers later.
 
+use std::sync::Arc;
+
 use super::{
     explanation::{Hint, ReplicaRequest},
     pending,
@@ -11,6 +13,7 @@ use super::{
 use crate::{
     key::{Key, Slot},
     operation::{BATCH_KEYS_MAX, Failure, OperationReply, WriteReply},
+    receipts::ReceiptList,
     ring::slot::Configuration,
     store::Record,
     update::{UpdateError, UpdateOutcome},
@@ -43,6 +46,8 @@ pub(super) struct ReadExchange {
     pub(super) tally: ReadTally,
     /// Set when the hedging delay (see `hedge::delay`) has passed. The read may then be sent to another owner as well.
     pub(super) hedge_due: bool,
+    /// In a prepare round, the highest receipt list among the promises.
+    pub(super) receipts: Option<Arc<ReceiptList>>,
     pub(super) requests: Option<Box<ReplicaRequests>>,
 }
 
@@ -56,6 +61,7 @@ pub(super) fn to_write(reply: OperationReply) -> WriteReply {
         OperationReply::Write(reply) => reply,
         OperationReply::Failed(failure) => WriteReply::Failed(failure),
         OperationReply::Read(_)
+        | OperationReply::Promised(..)
         | OperationReply::Reads(_)
         | OperationReply::Accepted
         | OperationReply::UpdateResults(_) => WriteReply::Failed(Failure::Broken),
@@ -77,6 +83,14 @@ impl pending::Exchange for Exchange {
             Self::WriteBatch(batch) => batch.record_reply(position, to_write(reply)),
             Self::ReadBatch(batch) => batch.record_reply(position, reply),
             Self::Read(read) => {
+                if let OperationReply::Promised(_, list) = &reply
+                    && read
+                        .receipts
+                        .as_ref()
+                        .is_none_or(|it| it.rank() < list.rank())
+                {
+                    read.receipts = Some(Arc::clone(list));
+                }
                 read.tally.record_reply(position, reply.into_read());
                 if let Some(requests) = &mut read.requests {
                     requests.record_reply(position, read.tally.reply(position));
@@ -91,6 +105,7 @@ impl pending::Exchange for Exchange {
                     OperationReply::Failed(failure) => Some(Err(failure)),
                     OperationReply::Write(_)
                     | OperationReply::Read(_)
+                    | OperationReply::Promised(..)
                     | OperationReply::Reads(_) => Some(Err(Failure::Broken)),
                 };
             }
@@ -100,8 +115,10 @@ impl pending::Exchange for Exchange {
     fn stall(&mut self, position: u8) {
         match self {
             Self::Read(read) => read.tally.stall(position),
-            Self::Write(write) => write.tally.stall(),
-            Self::WriteBatch(batch) => batch.change(position, WriteTally::stall),
+            Self::Write(write) => write.tally.stall(position),
+            Self::WriteBatch(batch) => {
+                batch.change(position, |it| it.stall(split_place(position).1))
+            }
             Self::ReadBatch(batch) => batch.stall(position),
             Self::Updates(_) => {}
         }
@@ -233,6 +250,18 @@ impl WriteBatch {
     pub(super) fn record_reply(&mut self, place: u8, reply: WriteReply) {
         let (_, position) = split_place(place);
         self.change(place, |tally| tally.record_reply(position, reply));
+    }
+
+    /// Passes each proposal that a peer has accepted to `send`, with the position byte of this node's copy.
+    #[inline]
+    pub(super) fn release(&mut self, mut send: impl FnMut(u8, &WriteExchange)) {
+        for (index, write) in self.writes.iter_mut().enumerate() {
+            if let Some(position) = write.tally.release() {
+                self.open += usize::from(write.tally.outcome() == WriteOutcome::Open);
+                self.unanswered += 1;
+                send(batch_position(index, position), write);
+            }
+        }
     }
 
     /// Changes the tally of the write with this position byte.

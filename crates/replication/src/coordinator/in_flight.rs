@@ -11,7 +11,7 @@ use std::{
 use crate::{
     clock::{Clock, Monotonic},
     coordinator::{
-        exchange::{Exchange, ReadExchange, UpdateReplies, WriteExchange},
+        exchange::{Exchange, ReadExchange, UpdateReplies, WriteBatch, WriteExchange},
         explanation::{Hint, ReplicaRequest},
         pending::{PendingTable, Schedule, Token, WakeReason},
         quorum::OwnerSet,
@@ -181,6 +181,7 @@ impl InFlightRequests {
                 WriteReply::Newer { version, .. } | WriteReply::Promised { version, .. },
             ) => Some(*version),
             OperationReply::Read(reply) => reply.version(),
+            OperationReply::Promised(reply, _) => reply.version(),
             OperationReply::Reads(replies) => {
                 let ahead = replies.iter_mut().filter(|it| is_ahead(it.version()));
                 ahead.for_each(|it| *it = ReadReply::Failed(Failure::Ahead));
@@ -297,12 +298,9 @@ impl ExchangeHandle<'_> {
         })
     }
 
-    pub(super) fn write_batch<R>(
-        &self,
-        access: impl FnOnce(&mut [WriteExchange]) -> R,
-    ) -> Option<R> {
+    pub(super) fn write_batch<R>(&self, access: impl FnOnce(&mut WriteBatch) -> R) -> Option<R> {
         self.inspect(|exchange| match exchange {
-            Exchange::WriteBatch(batch) => Some(access(&mut batch.writes)),
+            Exchange::WriteBatch(batch) => Some(access(batch)),
             _ => None,
         })
     }

@@ -88,10 +88,7 @@ impl Coordinator {
                 substitute: patch.as_ref(),
                 ..attempt
             };
-            if !matches!(
-                self.accept_round(attempt, (resolved, Vec::new())).await,
-                Ok(RoundsOutcome::Done(_))
-            ) {
+            if self.accept_round(attempt, &resolved).await.is_err() {
                 return Ok(RoundsOutcome::NotStored);
             }
             self.metrics.intents_resolved.inc();
@@ -102,8 +99,8 @@ impl Coordinator {
         })
     }
 
-    /// Settles keys with old promises or intents, because their coordinators have probably failed. Runs until the node
-    /// stops.
+    /// Settles keys with old promises or intents, because their coordinators have probably failed, and completes fences.
+    /// Runs until the node stops.
     pub async fn settle_abandoned_keys(self: Arc<Self>) {
         loop {
             self.clock.tick(SETTLE_INTERVAL).await;
@@ -120,6 +117,7 @@ impl Coordinator {
                     break;
                 }
             }
+            self.complete_fences().await;
             for key in self.in_full_slots(self.store.promises_older_than(old, PROMISES_MAX)) {
                 if self.settle_in_background(&key).await {
                     self.metrics.promises_settled.inc();

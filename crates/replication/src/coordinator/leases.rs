@@ -15,7 +15,7 @@ use crate::{
         pending::Token,
         recorder::Recorder,
         request::{CommandResult, RequestError, RequestOptions},
-        rounds::{LEASE_PAUSE, PrepareResult, Tries},
+        rounds::{LEASE_PAUSE, PrepareResult},
     },
     key::Key,
     operation::{Kind, Lease, Operation, Projection},
@@ -120,6 +120,7 @@ impl Coordinator {
                 is_peek: false,
                 avoids_transactions: false,
                 ballot: None,
+                wants_receipts: false,
                 function: None,
                 lease: Some(Box::new(Lease {
                     is_released: true,
@@ -175,18 +176,15 @@ impl Leases<'_> {
             change: Change::Function(function),
             expiry: Expiry::Keep(None),
         };
-        let outcomes = if coordinator.may_update() {
-            let how = (Tries::UntilDeadline, self.lease.as_ref());
+        let outcome = if coordinator.may_update() {
             coordinator
-                .repeat_rounds(key, &[&update], options, how, None)
+                .update_directly(key, update, options, self.lease.as_ref(), None)
                 .await
         } else {
             Err(UpdateError::NotApplied(NotUpdated::OldMember))
         };
-        let done = |outcome| coordinator.done(outcome);
-        let result = outcomes
-            .and_then(|mut results| results.pop().transpose())
-            .map(|outcome| outcome.map(done).unwrap_or_default())
+        let result = outcome
+            .map(|it| coordinator.done(it))
             .map_err(RequestError::from);
         coordinator.count(Op::Update, &result, options);
         result

@@ -16,6 +16,9 @@
 //! - `single_owner`: reads and writes of keys that only this node owns.
 //! - `batch`: several reads or Sets that share one exchange.
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
+//!   `update_request`: decides by receipts which of them to apply. No I/O. `forwarding`: lets another node execute them.
+//! - `plain_write`: Sets and Deletes that take effect once. `notes`: decides a proposal that a peer has not answered.
+//! - `fences`: orders a write with an unknown outcome before this node's later requests.
 //! - `transaction`: atomic changes of several keys. `decisions`: their decision records. `intents`: requests that find an
 //!   intent. `turns`: orders the transactions of several nodes on a contended key.
 //! - `leases`: transactions that store their keys one by one, while a member runs an older release.
@@ -30,14 +33,18 @@ mod batch;
 mod decisions;
 mod exchange;
 pub mod explanation;
+mod fences;
+mod forwarding;
 mod hedge;
 mod hot_keys;
 mod in_flight;
 mod intents;
 mod large_values;
 mod leases;
+mod notes;
 mod out_of_memory;
 pub mod pending;
+mod plain_write;
 mod preference;
 mod read;
 mod read_batch;
@@ -52,6 +59,7 @@ mod tests;
 pub mod transaction;
 mod turns;
 mod update_queue;
+mod update_request;
 mod write;
 
 use std::{
@@ -88,9 +96,10 @@ use crate::{
     coordinator::{
         decisions::DecisionRecords,
         explanation::{Event, Stage},
+        fences::Fences,
         hedge::HedgeBudget,
         hot_keys::HotKeys,
-        quorum::{QuorumRequirement, QuorumRule},
+        quorum::{OwnerSet, QuorumRequirement, QuorumRule},
         read::ReadPlan,
         recorder::Recorder,
         request::Execution,
@@ -99,6 +108,7 @@ use crate::{
     },
     key::{Key, Slot},
     operation::{Lease, Projection, Substitute},
+    receipts::ReceiptList,
     ring::{
         slot::{Configuration, Quorums},
         slot_snapshot::Newcomers,
@@ -205,6 +215,7 @@ pub struct Coordinator {
     large_reads: Semaphore,
     draining: AtomicBool,
     queues: UpdateQueues,
+    fences: Fences,
     decision_records: DecisionRecords,
     turns: Turns,
     updates: UpdateLimits,
@@ -239,6 +250,10 @@ struct Attempt<'a> {
     lease: Option<&'a Lease>,
     /// Whether owners refuse a read if a transaction has recently changed the slot.
     avoids_transactions: bool,
+    /// The receipt list that an accept round stores.
+    receipts: Option<&'a Arc<ReceiptList>>,
+    /// For a write-back, the full owners that have returned its version to the read.
+    holders: OwnerSet,
 }
 
 impl<'a> Attempt<'a> {
@@ -258,6 +273,8 @@ impl<'a> Attempt<'a> {
             substitute: None,
             lease: None,
             avoids_transactions: false,
+            receipts: None,
+            holders: OwnerSet::NONE,
         }
     }
 }
@@ -272,6 +289,11 @@ struct Placement {
 }
 
 impl Placement {
+    fn position_of(&self, node: NodeId) -> Option<u8> {
+        let mut owners = (0..).zip(self.configuration.owners());
+        owners.find(|it| it.1.node_id == node).map(|it| it.0)
+    }
+
     /// Number of owners, at most [`quorum::OWNERS_MAX`].
     fn owner_count(&self) -> u8 {
         u8::try_from(self.configuration.owners().len()).unwrap_or(u8::MAX)
@@ -312,6 +334,7 @@ impl Coordinator {
             draining: AtomicBool::new(false),
             system_offset: AtomicI64::new(0),
             queues: UpdateQueues::default(),
+            fences: Fences::default(),
             decision_records: DecisionRecords::default(),
             turns: Turns::default(),
             updates,
@@ -367,10 +390,8 @@ impl Coordinator {
                     self.read(&key, plan, options, &recorder).await
                 }
                 Execution::Write(body, ttl) => {
-                    let ttl = self.effective_ttl(ttl);
-                    let record = self.new_record(body, ttl, self.clock.wall_millis());
-                    let write = (record, ttl);
-                    self.mutate(&key, write, options, &recorder).await
+                    let write = (body, self.effective_ttl(ttl));
+                    self.write(&key, write, options, &recorder).await
                 }
                 Execution::Update(what, ttl) => {
                     Box::pin(self.update(&key, *what, ttl, options, &recorder)).await
@@ -534,15 +555,22 @@ impl Coordinator {
             .is_supported_by_offline_members_too(&self.view.borrow())
     }
 
+    /// Whether all members support receipts, including those that are offline.
+    #[must_use]
+    pub fn supports_receipts(&self) -> bool {
+        crate::protocol::Feature::Receipts.is_supported_by_offline_members_too(&self.view.borrow())
+    }
+
+    /// Whether the rounds on a key have receipt lists. The only owner of a key needs none.
+    fn has_receipts(&self, placement: &Placement) -> bool {
+        placement.owner_count() > 1 && self.supports_receipts()
+    }
+
     /// This node's place among the owners of a key, from 0. `None` if it is no owner.
     #[must_use]
     pub fn owner_rank(&self, key: &Key) -> Option<usize> {
         let placement = self.placement(key).ok()?;
-        placement
-            .configuration
-            .owners()
-            .iter()
-            .position(|it| it.node_id == self.own)
+        placement.position_of(self.own).map(usize::from)
     }
 
     /// How many owners have stored a write at `QUORUM` when it is acknowledged.

@@ -3,15 +3,13 @@
 
 use crate::{
     clock::Monotonic,
-    coordinator::{Attempt, Coordinator, rounds::RoundsOutcome},
+    coordinator::Coordinator,
     operation::{Failure, OperationReply, ReadReply, RecordReply},
     protocol::Feature,
-    store::{Body, Record, Value},
-    update::{self, NotUpdated, Update, UpdateError, UpdateOutcome},
-    version::Version,
+    update::{NotUpdated, UpdateError, UpdateOutcome},
 };
 
-const OUT_OF_MEMORY: UpdateError = UpdateError::NotApplied(NotUpdated::OutOfMemory);
+pub(super) const OUT_OF_MEMORY: UpdateError = UpdateError::NotApplied(NotUpdated::OutOfMemory);
 /// Pause before a delete or an update is tried again while an owner's tombstones are at their limit.
 const TOMBSTONES_PAUSE: Monotonic = Monotonic::from_millis(20);
 
@@ -23,50 +21,6 @@ impl Coordinator {
             self.clock.sleep(TOMBSTONES_PAUSE).await;
         }
         has_time
-    }
-
-    /// Runs the accept round without the updates that need more room, after an owner has rejected their result.
-    ///
-    /// The round runs even if no update is left, so that the owners' promises end. Otherwise rejected updates would use
-    /// up `updates.promises_max`, and block the deletes that free memory.
-    pub(super) async fn accept_without_growth(
-        &self,
-        attempt: Attempt<'_>,
-        updates: &[&Update],
-        (current, newest): (Option<Record>, Option<Version>),
-        versions: &[Version],
-    ) -> RoundsOutcome {
-        let memory_of = |record: &Record| record.value().map_or(0, Value::memory_bytes);
-        let bytes_max = current.as_ref().map(memory_of);
-        let (mut is_rejected, mut is_changed) = (vec![false; updates.len()], false);
-        let admit = |index: usize, new: &Record| {
-            let fits = new.body == Body::Tombstone || Some(memory_of(new)) <= bytes_max;
-            is_rejected[index] = !fits;
-            is_changed |= fits;
-            fits
-        };
-        let (found, limit) = ((current.clone(), newest), self.updates.values);
-        let (mut record, outcomes) = update::apply_admitted(updates, found, versions, limit, admit);
-        if current.is_none() && !is_changed {
-            // A tombstone for each rejected key would only fill `tombstones.bytes_max`.
-            record = Record::ghost(record.version);
-        }
-        let patch = current.and_then(|base| self.patch(attempt, &base, &record));
-        let attempt = Attempt {
-            substitute: patch.as_ref(),
-            ..attempt
-        };
-        let mut results = match self.accept_round(attempt, (record, outcomes)).await {
-            Ok(RoundsOutcome::Done(results)) => results,
-            Ok(RoundsOutcome::OutOfMemory) => vec![Err(OUT_OF_MEMORY); updates.len()],
-            Ok(retry) if is_rejected.contains(&false) => return retry,
-            Ok(_) => vec![Err(OUT_OF_MEMORY); updates.len()],
-            Err(error) => vec![Err(error); updates.len()],
-        };
-        for (result, _) in results.iter_mut().zip(is_rejected).filter(|it| it.1) {
-            *result = Err(OUT_OF_MEMORY);
-        }
-        RoundsOutcome::Done(results)
     }
 
     /// Returns an owner's reply in a form that all members can decode.

@@ -24,7 +24,9 @@ use crate::{
         in_flight::ExchangeHandle,
         pending::{Schedule, WakeReason},
         preference::Preference,
-        quorum::{Newest, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome},
+        quorum::{
+            Newest, OwnerSet, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome,
+        },
         recorder::Recorder,
         request::{
             CommandResult, Consistency, Detail, Hit, RequestError, RequestOptions, Unavailable,
@@ -49,6 +51,8 @@ pub(super) struct ReadSummary {
     pub(super) newest: Newest,
     /// Number of owners that hold the newest version.
     pub(super) holders: u8,
+    /// The full owners among them. May be empty if all answers have that version.
+    full_holders: OwnerSet,
     answered: u8,
     is_degraded: bool,
     pub(super) may_be_evicted: bool,
@@ -70,6 +74,7 @@ impl ReadSummary {
             return Self {
                 newest,
                 holders,
+                full_holders: OwnerSet::NONE,
                 answered: holders,
                 is_degraded: false,
                 may_be_evicted: false,
@@ -84,12 +89,14 @@ impl ReadSummary {
     }
 
     fn without_record(tally: &ReadTally) -> Self {
+        let (version, answered) = (tally.newest_version(), tally.answered());
+        let holders = version.map_or(0, |it| tally.holders(it));
+        let disputed = version.filter(|_| holders < answered);
         Self {
             newest: Newest::Nothing,
-            holders: tally
-                .newest_version()
-                .map_or(0, |version| tally.holders(version)),
-            answered: tally.answered(),
+            holders,
+            full_holders: disputed.map_or(OwnerSet::NONE, |it| tally.full_holders(it)),
+            answered,
             is_degraded: tally.is_degraded(),
             may_be_evicted: tally.may_be_evicted(),
             mark_millis: tally.mark().map_or(0, |it| it.stamp.millis()),
@@ -148,7 +155,7 @@ impl ReadPlan<'_> {
 }
 
 /// The result of asking the owners once.
-enum QuorumResult {
+pub(super) enum QuorumResult {
     Answered(ReadSummary),
     Reconfigured,
     /// The key is in doubt: an update may have been left unfinished, so the owners do not serve their copies.
@@ -186,6 +193,9 @@ impl Coordinator {
                 done.is_near_transaction = self.store.has_recent_transaction(key);
             }
             return Ok(done);
+        }
+        if self.fences.has(key) && options.is_strict() && plan.settling == SettlePolicy::Allowed {
+            Box::pin(self.complete_fence(key, options)).await?;
         }
         self.hedges.earn(1);
         let (mut attempts, mut superseded, mut waits) = (0, 0, 0);
@@ -438,6 +448,11 @@ impl Coordinator {
             let reference = self.own_reference(&record);
             let attempt = Attempt {
                 substitute: reference.as_ref(),
+                holders: if version == done.version {
+                    replies.full_holders
+                } else {
+                    OwnerSet::NONE
+                },
                 // A fetch may have outlasted the deadline.
                 options: options.for_transfer(2 * record.payload_bytes()),
                 ..attempt
@@ -559,7 +574,7 @@ impl Coordinator {
         }
     }
 
-    async fn query_owners(
+    pub(super) async fn query_owners(
         &self,
         attempt: Attempt<'_>,
         projection: Projection,
@@ -590,6 +605,7 @@ impl Coordinator {
         let exchange = Exchange::Read(Box::new(ReadExchange {
             tally,
             hedge_due: false,
+            receipts: None,
             requests: attempt.recorder.begin_exchange(
                 attempt,
                 Purpose::Read,
@@ -766,6 +782,7 @@ impl Coordinator {
         let exchange = Exchange::Read(Box::new(ReadExchange {
             tally,
             hedge_due: false,
+            receipts: None,
             requests: attempt
                 .recorder
                 .begin_exchange(attempt, Purpose::Fetch, [holder]),
@@ -850,6 +867,7 @@ impl Coordinator {
                     && Feature::Console.is_supported_by_all(&self.view.borrow()),
                 avoids_transactions: attempt.avoids_transactions,
                 ballot: attempt.ballot.copied(),
+                wants_receipts: attempt.ballot.is_some_and(|it| it.is_ballot()),
                 function,
                 lease: attempt.lease.copied().map(Box::new),
             },

@@ -42,6 +42,11 @@ pub struct RequestOptions {
 }
 
 impl RequestOptions {
+    /// Whether the request needs at least a quorum, and accepts no degraded result.
+    pub(super) fn is_strict(self) -> bool {
+        self.consistency != Consistency::One && self.degrade == Degrade::Refuse
+    }
+
     /// The options of a request that needs a quorum and no explanation.
     #[must_use]
     pub const fn quorum(arrived: Monotonic, deadline: Monotonic) -> Self {
@@ -333,6 +338,14 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    /// Whether a write may have taken effect.
+    pub(super) const fn is_unknown(&self) -> bool {
+        matches!(
+            self,
+            Self::Unknown { .. } | Self::Unanswered | Self::WriteTimeout { .. }
+        )
+    }
+
     /// The machine-readable reason in the response.
     #[must_use]
     pub const fn reason(&self) -> &'static str {

@@ -18,29 +18,29 @@ use crate::{
         Attempt, Coordinator, PROMPT_RECORD, Placement,
         exchange::{Exchange, ReadExchange},
         explanation::Purpose,
+        out_of_memory::OUT_OF_MEMORY,
         pending::{Schedule, WakeReason},
         preference::Preference,
         quorum::{OnNewer, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome},
         read::{ReadPlan, ReadSummary, SettlePolicy},
         recorder::Recorder,
         request::{CommandResult, Consistency, Detail, RequestError, RequestOptions, Unavailable},
+        update_request::{Base, Computed, Growth, UNKNOWN, UpdateRequest},
     },
     key::Key,
-    operation::{Failure, Lease, Projection, QueuedUpdate},
+    operation::{Failure, Lease, Origin, Projection},
+    receipts::ReceiptList,
     store::{Body, Lookup, Record},
     telemetry::traces::SpanScope,
     transport::LinkState,
-    update::{self, NotUpdated, State, Update, UpdateError, UpdateOutcome},
+    update::{NotUpdated, State, Update, UpdateError, UpdateOutcome},
     version::Version,
 };
 
 /// Base of the exponential backoff between tries of an update. The second try follows the first at once, and the third
-/// follows after this pause. The pause doubles with each further try, at most `PAUSE_DOUBLINGS_MAX` times.
-///
-/// After a promise, an owner briefly reserves the key for the coordinator that got the promise. The longest pause
-/// outlasts this reservation, so that one of several competing coordinators gets all promises.
+/// follows after this pause, plus jitter. The pause doubles with each further try, at most `PAUSE_DOUBLINGS_MAX` times.
 const RETRY_PAUSE: Monotonic = Monotonic::from_millis(2);
-const PAUSE_DOUBLINGS_MAX: u32 = 7;
+const PAUSE_DOUBLINGS_MAX: u32 = 4;
 /// Pause before the next try if a transaction holds the lease of the key. The pause does not grow.
 ///
 /// After a node has released a lease, owners refuse it a new one for a few milliseconds, so that waiting updates can
@@ -57,27 +57,18 @@ pub(super) enum Tries {
     UntilDeadline,
 }
 
-/// Whether updates may need more memory than the present value.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Growth {
-    Allowed,
-    Refused,
-}
-
-/// The result of each update that took part in a pair of rounds.
-pub(super) type UpdateResults = Vec<Result<UpdateOutcome, UpdateError>>;
-
 /// The result of both rounds.
 pub(super) enum RoundsOutcome {
-    Done(UpdateResults),
-    /// Nothing was stored. An owner has no room for the new record.
+    /// The requests that took part have ended.
+    Done,
+    /// An owner has no room for the new record.
     OutOfMemory,
-    /// Nothing was stored. An owner holds or has promised a higher version, the slot's configuration has changed, or
-    /// the newest record could not be fetched or the new one written.
+    /// An owner holds or has promised a higher version, or the newest record could not be fetched or the new one written.
     NotStored,
-    /// Nothing was stored. Between the two rounds, owners promised a higher ballot to another update, or stored a newer
-    /// version.
+    /// Between the two rounds, owners promised a higher ballot to another update, or stored a newer version.
     Preempted,
+    /// The slot's configuration has changed, or too few owners are full.
+    Reconfigured,
     /// Nothing was stored. Another transaction holds the lease of the key.
     Leased,
     /// The key had an intent. The rounds have resolved it instead of applying the updates.
@@ -86,9 +77,18 @@ pub(super) enum RoundsOutcome {
     TombstonesFull,
 }
 
+/// An accept round that too few owners have confirmed.
+pub(super) struct NotAccepted {
+    /// How to continue.
+    next: Result<RoundsOutcome, UpdateError>,
+    /// Set if an owner may have stored the record.
+    unknown: Option<UpdateError>,
+}
+
 /// The result of the prepare round.
 pub(super) enum PrepareResult {
-    Promised(ReadSummary),
+    /// The answers, and the list for the accept round if the ballot has one.
+    Promised(ReadSummary, Option<ReceiptList>),
     /// An owner holds or has promised this version, which is not below the ballot.
     Refused(Version),
     /// The slot's configuration has changed, or too few owners are full.
@@ -102,58 +102,92 @@ pub(super) enum PrepareResult {
 }
 
 impl Coordinator {
-    /// Executes updates of one key, in order. If this returns [`UpdateError::NotApplied`], none of them was applied.
-    pub(super) async fn execute_updates(
+    /// Executes requests on one key, in order. Only with [`Tries::Once`] can they remain open.
+    pub(super) async fn execute_requests(
         &self,
         key: &Key,
-        queued: &[QueuedUpdate],
+        requests: &mut [UpdateRequest],
         limit: Tries,
         trace: Option<&Arc<SpanScope>>,
-    ) -> Result<UpdateResults, UpdateError> {
+    ) {
         let now = self.clock.monotonic();
-        let deadlines = queued.iter().map(|queued| queued.deadline);
-        let needs_all = queued.iter().any(|queued| queued.needs_all);
+        let queued = || requests.iter().flat_map(|it| &it.updates);
         let options = RequestOptions {
-            consistency: if needs_all {
+            consistency: if queued().any(|it| it.needs_all) {
                 Consistency::All
             } else {
                 Consistency::Quorum
             },
-            ..RequestOptions::quorum(now, deadlines.max().unwrap_or(now))
+            ..RequestOptions::quorum(now, queued().map(|it| it.deadline).max().unwrap_or(now))
         };
-        let updates: Vec<&Update> = queued.iter().map(|queued| &queued.update).collect();
-        if let Some(outcomes) = self.reject_by_reading(key, &updates, options, trace).await {
-            return Ok(outcomes.into_iter().map(Ok).collect());
-        }
-        self.repeat_rounds(key, &updates, options, (limit, None), trace)
+        let updates = Vec::from_iter(queued().map(|it| &it.update));
+        if !requests.iter().any(|it| it.needs_accept)
+            && let Some(outcomes) = self.reject_by_reading(key, &updates, options, trace).await
+        {
+            let mut outcomes = outcomes.into_iter().map(Ok);
+            for request in requests {
+                request.results = Some(outcomes.by_ref().take(request.updates.len()).collect());
+            }
+        } else if let Err(error) = self
+            .repeat_rounds(key, requests, options, (limit, None), trace)
             .await
+        {
+            requests.iter_mut().for_each(|it| it.fail(error));
+        }
     }
 
-    /// Tries both rounds until they have stored the result of the updates. `lease` is set for the update of a
-    /// transaction.
-    pub(super) async fn repeat_rounds(
+    /// Executes an update without the key's queue and without a receipt. `lease` is set for the update of a transaction.
+    pub(super) async fn update_directly(
         &self,
         key: &Key,
-        updates: &[&Update],
+        update: Update,
+        options: RequestOptions,
+        lease: Option<&Lease>,
+        trace: Option<&Arc<SpanScope>>,
+    ) -> Result<UpdateOutcome, UpdateError> {
+        let mut requests = [UpdateRequest {
+            updates: vec![options.queued(update)],
+            ..UpdateRequest::default()
+        }];
+        let ended = self
+            .repeat_rounds(
+                key,
+                &mut requests,
+                options,
+                (Tries::UntilDeadline, lease),
+                trace,
+            )
+            .await;
+        let [request] = requests;
+        let result = request.results.and_then(|mut it| it.pop());
+        result.unwrap_or_else(|| ended.and(Err(UNKNOWN)))
+    }
+
+    /// Tries both rounds until all requests have ended. An error applies to those that are still open.
+    async fn repeat_rounds(
+        &self,
+        key: &Key,
+        requests: &mut [UpdateRequest],
         options: RequestOptions,
         (limit, lease): (Tries, Option<&Lease>),
         trace: Option<&Arc<SpanScope>>,
-    ) -> Result<UpdateResults, UpdateError> {
+    ) -> Result<(), UpdateError> {
         let (mut tries, mut preempted, mut growth) = (0u32, 0, Growth::Allowed);
         loop {
-            let pause = match self
-                .try_rounds(key, updates, options, (lease, growth), trace)
-                .await?
-            {
-                RoundsOutcome::Done(outcomes) => return Ok(outcomes),
-                // The other record needs another ballot, because a version identifies exactly one value.
+            let outcome = self
+                .try_rounds(key, requests, options, (lease, growth), trace)
+                .await?;
+            if !requests.iter().any(UpdateRequest::is_open) {
+                return Ok(());
+            }
+            let pause = match outcome {
+                // Rounds without the updates that need more room end the promises, which would otherwise use up
+                // `updates.promises_max`. Their record needs another ballot, because a version identifies exactly one value.
                 RoundsOutcome::OutOfMemory if growth == Growth::Allowed => {
                     growth = Growth::Refused;
                     continue;
                 }
-                RoundsOutcome::OutOfMemory => {
-                    return Err(UpdateError::NotApplied(NotUpdated::OutOfMemory));
-                }
+                RoundsOutcome::OutOfMemory => return Err(OUT_OF_MEMORY),
                 RoundsOutcome::TombstonesFull => {
                     if !Box::pin(self.await_tombstone_room(options.deadline)).await {
                         return Err(UpdateError::NotApplied(NotUpdated::TombstonesFull));
@@ -167,18 +201,22 @@ impl Coordinator {
                     }
                     Some(LEASE_PAUSE)
                 }
-                RoundsOutcome::Resolved => None,
-                outcome @ (RoundsOutcome::NotStored | RoundsOutcome::Preempted) => {
+                RoundsOutcome::Resolved | RoundsOutcome::Reconfigured => None,
+                RoundsOutcome::Done | RoundsOutcome::NotStored | RoundsOutcome::Preempted => {
                     preempted += u32::from(matches!(outcome, RoundsOutcome::Preempted));
                     tries += 1;
-                    let doublings = tries.checked_sub(2);
-                    doublings.map(|it| RETRY_PAUSE * (1 << it.min(PAUSE_DOUBLINGS_MAX)))
+                    self.back_off(key, tries)
                 }
             };
             self.metrics.update_retries.inc();
             self.store
                 .end_reservation(key, self.process.load(Ordering::Acquire));
-            if limit == Tries::Once || preempted >= self.updates.tries_max {
+            let is_certain = requests.iter().all(|it| it.unknown.is_none());
+            if limit == Tries::Once {
+                self.end_reservations(key);
+                return Ok(());
+            }
+            if is_certain && preempted >= self.updates.tries_max {
                 self.end_reservations(key);
                 return Err(UpdateError::NotApplied(NotUpdated::Contended {
                     tries: preempted,
@@ -192,6 +230,18 @@ impl Coordinator {
                 return Err(UpdateError::NotApplied(NotUpdated::Late));
             }
         }
+    }
+
+    /// The pause after this many failed tries. Ends this node's reservations, so that a competitor can finish meanwhile.
+    fn back_off(&self, key: &Key, tries: u32) -> Option<Monotonic> {
+        let pause = RETRY_PAUSE * (1 << tries.checked_sub(2)?.min(PAUSE_DOUBLINGS_MAX));
+        self.end_reservations(key);
+        // Process ids are random.
+        let jitter = self
+            .process
+            .load(Ordering::Acquire)
+            .rotate_left(tries.wrapping_mul(7)) as u8;
+        Some(pause + pause * u32::from(jitter) / 256)
     }
 
     /// Avoids the two rounds if none of the updates would change anything, and returns their outcomes.
@@ -260,21 +310,21 @@ impl Coordinator {
     async fn try_rounds(
         &self,
         key: &Key,
-        updates: &[&Update],
+        requests: &mut [UpdateRequest],
         options: RequestOptions,
         (lease, growth): (Option<&Lease>, Growth),
         trace: Option<&Arc<SpanScope>>,
     ) -> Result<RoundsOutcome, UpdateError> {
         let placement = self.placement(key).map_err(not_applied)?;
         let requirement = self.prepare_requirement(&placement);
-        self.check_reachable(&placement, requirement, options)
+        let accepting = self.requirement(&placement, options, self.policy.write_quorum);
+        let reachable = std::cmp::max_by_key(requirement, accepting, |it| it.least);
+        self.check_reachable(&placement, reachable, options)
             .await
             .map_err(not_applied)?;
-        // Each update gets its own version, because its client may use the version as a fencing token or in a
-        // condition. Only the last version is stored.
-        let versions: Vec<Version> = updates.iter().map(|_| self.next_version()).collect();
+        let versions = self.versions_for(requests, &placement);
         let Some((first, ballot)) = versions.first().zip(versions.last()) else {
-            return Ok(RoundsOutcome::Done(Vec::new()));
+            return Ok(RoundsOutcome::Done);
         };
         let recorder = Recorder::of_round(self, trace);
         let attempt = Attempt {
@@ -282,11 +332,11 @@ impl Coordinator {
             lease,
             ..Attempt::new(&placement, key, options, &recorder)
         };
-        let newest = match self
+        let (newest, list) = match self
             .prepare_round(attempt, requirement, PROMPT_RECORD)
             .await?
         {
-            PrepareResult::Promised(answers) => answers.newest,
+            PrepareResult::Promised(answers, list) => (answers.newest, list),
             PrepareResult::Refused(by) => {
                 return self
                     .raise_clock_above(by)
@@ -297,7 +347,7 @@ impl Coordinator {
             PrepareResult::Reconfigured | PrepareResult::InDoubt => {
                 let changed = self.await_reconfiguration(&placement, 1, options, &recorder);
                 Box::pin(changed).await;
-                return Ok(RoundsOutcome::NotStored);
+                return Ok(RoundsOutcome::Reconfigured);
             }
         };
         let has_record = newest.version().is_some();
@@ -306,6 +356,11 @@ impl Coordinator {
             return Ok(RoundsOutcome::NotStored);
         }
         if let Some(intent) = fetched.record.as_ref().filter(|it| it.is_intent()) {
+            let list = list.map(Arc::new);
+            let attempt = Attempt {
+                receipts: list.as_ref(),
+                ..attempt
+            };
             return self.resolve_abandoned(attempt, intent).await;
         }
         // Versions serve as fencing tokens, so each update needs a higher version than the record that it replaces. The
@@ -322,24 +377,74 @@ impl Coordinator {
         }
         let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
         let newest = fetched.record.as_ref().map(|record| record.version);
-        let current = fetched.record.filter(|record| record.is_live(now_millis));
-        let base = current.clone();
-        if growth == Growth::Refused {
-            let accepted =
-                self.accept_without_growth(attempt, updates, (current, newest), &versions);
-            return Ok(Box::pin(accepted).await);
+        let base = Base {
+            current: fetched.record.filter(|record| record.is_live(now_millis)),
+            newest,
+            list,
+            versions: &versions,
+            limits: self.updates.values,
+            growth,
+        };
+        let outcome = self.accept_requests(attempt, requests, base).await;
+        drop(fetched.permit);
+        outcome
+    }
+
+    /// Returns a version for each open update, because its client may use the version as a fencing token or in a condition.
+    /// Only the last one is stored, and serves as the ballot.
+    fn versions_for(&self, requests: &mut [UpdateRequest], placement: &Placement) -> Vec<Version> {
+        let has_receipts = self.has_receipts(placement)
+            || requests.iter().any(|it| it.id.is_some()) && self.supports_receipts();
+        let mut versions = Vec::new();
+        for request in requests.iter_mut().filter(|it| it.is_open()) {
+            request.renew_id(|| has_receipts.then(|| self.next_version()));
+            versions.extend(request.updates.iter().map(|_| self.next_version()));
         }
-        let applied = update::apply_all(updates, (current, newest), &versions, self.updates.values);
-        let patch = base.and_then(|base| self.patch(attempt, &base, &applied.0));
+        if let Some(last) = versions.last_mut().filter(|_| has_receipts) {
+            *last = last.to_ballot();
+        }
+        versions
+    }
+
+    /// Computes the result of the requests, and runs the accept round.
+    ///
+    /// The round runs even if the value stays as it is. The newest record and list may be on one owner only, and must reach a
+    /// quorum before a client sees them.
+    async fn accept_requests(
+        &self,
+        attempt: Attempt<'_>,
+        requests: &mut [UpdateRequest],
+        base: Base<'_>,
+    ) -> Result<RoundsOutcome, UpdateError> {
+        let Computed {
+            record,
+            list,
+            results,
+        } = base.compute(requests);
+        if results.iter().all(Option::is_none) {
+            // A new version could fail the condition of a request that its origin now executes.
+            self.end_reservations(attempt.key);
+            return Ok(RoundsOutcome::Done);
+        }
+        let patch = base
+            .current
+            .and_then(|it| self.patch(attempt, &it, &record));
+        let list = list.map(Arc::new);
         let attempt = Attempt {
             substitute: patch.as_ref(),
+            receipts: list.as_ref(),
             ..attempt
         };
-        // The accept round runs even if no condition is met and the value stays as it is. The newest record may be on
-        // one owner only. It must reach a quorum, so that later reads return the value that this client has seen.
-        let outcomes = self.accept_round(attempt, applied).await;
-        drop(fetched.permit);
-        outcomes
+        let accepted = self.accept_round(attempt, &record).await;
+        for (request, results) in requests.iter_mut().zip(results) {
+            let Some(results) = results else { continue };
+            match accepted.as_ref().map_err(|it| it.unknown) {
+                Ok(stored) => request.succeed(results, *stored),
+                Err(Some(unknown)) => request.doubt_round(unknown, record.version, results),
+                Err(None) => {}
+            }
+        }
+        accepted.map_or_else(|it| it.next, |_| Ok(RoundsOutcome::Done))
     }
 
     /// The prepare round needs a cover: enough owners to intersect every write quorum and every other prepare round.
@@ -371,7 +476,7 @@ impl Coordinator {
         wanted: Projection,
     ) -> Result<PrepareResult, UpdateError> {
         if let Some(tally) = self.prepare_locally(attempt, requirement) {
-            return prepare_result(&tally, requirement, WakeReason::Actionable);
+            return prepare_result(&tally, None, WakeReason::Actionable);
         }
         let mut tally = ReadTally::new(requirement);
         for (position, owner) in
@@ -385,6 +490,7 @@ impl Coordinator {
         let exchange = Exchange::Read(Box::new(ReadExchange {
             tally,
             hedge_due: false,
+            receipts: None,
             requests: (attempt.recorder).begin_exchange(
                 attempt,
                 Purpose::Prepare,
@@ -423,53 +529,73 @@ impl Coordinator {
             self.send_read(&handle, attempt, position, wanted);
         }
         let woken = handle.wait().await;
-        let outcome = handle.read(|read| prepare_result(&read.tally, requirement, woken));
+        let outcome = handle.read(|read| {
+            let list = attempt.ballot.filter(|it| it.is_ballot()).map(|ballot| {
+                let none = ReceiptList::default();
+                let mut list = read
+                    .receipts
+                    .as_deref()
+                    .unwrap_or(&none)
+                    .inherit(*ballot, read.tally.newest_version());
+                list.prune();
+                list
+            });
+            prepare_result(&read.tally, list, woken)
+        });
         outcome.unwrap_or(Err(UpdateError::NotApplied(NotUpdated::Late)))
     }
 
-    /// Stores the new record with the ballot as its version. If that fails, the update is retried only if no owner can
-    /// have stored the record. Otherwise its outcome is unknown, because a retry could apply the change twice.
+    /// Stores the new record with the ballot as its version. Returns the number of owners that have confirmed it.
     pub(super) async fn accept_round(
         &self,
         attempt: Attempt<'_>,
-        (record, outcomes): (Record, Vec<UpdateOutcome>),
-    ) -> Result<RoundsOutcome, UpdateError> {
+        record: &Record,
+    ) -> Result<u8, NotAccepted> {
         let requirement =
             self.requirement(attempt.placement, attempt.options, self.policy.write_quorum);
-        let written = self.attempt_write(attempt, requirement, OnNewer::Final, &record);
-        let result = written.await.map_err(not_applied)?;
+        let on_newer = match attempt.receipts {
+            Some(_) => OnNewer::Confirm(Origin::Update),
+            None => OnNewer::Final,
+        };
+        let written = self.attempt_write(attempt, requirement, on_newer, record);
+        let result = written.await.map_err(|unavailable| NotAccepted {
+            next: Err(not_applied(unavailable)),
+            unknown: None,
+        })?;
         let (stored, needed) = (result.stored, requirement.required);
-        let stored = match result.outcome {
-            Some(WriteOutcome::Acknowledged) => stored,
+        let unknown = UpdateError::Unknown { stored, needed };
+        let next = match result.outcome {
+            Some(WriteOutcome::Acknowledged) => return Ok(stored),
             // `precedes_newer` must not run after `Reconfigured`, because its write-back would store the record on
             // owners in another configuration. There, another coordinator may already have settled the key without this
             // update.
             Some(WriteOutcome::Hopeless)
-                if stored > 0 && self.precedes_newer(attempt, &record).await =>
+                if (on_newer == OnNewer::Final || result.is_out_of_memory)
+                    && stored > 0
+                    && self.precedes_newer(attempt, record).await =>
             {
-                needed
+                return Ok(needed);
             }
-            Some(WriteOutcome::Superseded { by }) => {
-                return self
-                    .raise_clock_above(by)
-                    .map(|()| RoundsOutcome::Preempted);
+            Some(WriteOutcome::Superseded { by }) => self
+                .raise_clock_above(by)
+                .map(|()| RoundsOutcome::Preempted),
+            Some(WriteOutcome::Hopeless) if result.is_out_of_memory => {
+                Ok(RoundsOutcome::OutOfMemory)
             }
-            Some(WriteOutcome::Hopeless) if result.is_rejected() => {
-                return Ok(RoundsOutcome::OutOfMemory);
+            Some(WriteOutcome::Hopeless) if result.is_shed => Err(unknown),
+            Some(WriteOutcome::Reconfigured | WriteOutcome::Hopeless) => {
+                Ok(RoundsOutcome::NotStored)
             }
-            Some(WriteOutcome::Reconfigured | WriteOutcome::Hopeless) if !result.may_be_applied => {
-                return Ok(RoundsOutcome::NotStored);
-            }
-            Some(WriteOutcome::Reconfigured | WriteOutcome::Hopeless | WriteOutcome::Open)
-            | None => return Err(UpdateError::Unknown { stored, needed }),
+            Some(WriteOutcome::Open) | None => Err(unknown),
         };
-        let confirmed = |outcome| Ok(UpdateOutcome { stored, ..outcome });
-        Ok(RoundsOutcome::Done(
-            outcomes.into_iter().map(confirmed).collect(),
-        ))
+        Err(NotAccepted {
+            next,
+            unknown: result.may_be_applied.then_some(unknown),
+        })
     }
 
-    /// Sends the record of an update to the owners again (a *write-back*), after too few of them have stored it.
+    /// Sends the record of an update again as a *write-back*, after too few owners have stored it. Owners store a
+    /// write-back even above their limits.
     ///
     /// The update took effect, and this returns `true`, if each owner of a write quorum holds the record, or a newer
     /// record from a Set or Delete. In the second case, the update counts as applied just before that write.
@@ -514,15 +640,16 @@ impl Coordinator {
 
 fn prepare_result(
     tally: &ReadTally,
-    requirement: QuorumRequirement,
+    list: Option<ReceiptList>,
     woken: WakeReason,
 ) -> Result<PrepareResult, UpdateError> {
+    let requirement = tally.requirement();
     let outcome = match woken {
         WakeReason::Actionable => tally.outcome(),
         WakeReason::Expired => return Err(UpdateError::NotApplied(NotUpdated::Late)),
     };
     match (outcome, tally.refused_for()) {
-        (ReadOutcome::Answered, _) => Ok(PrepareResult::Promised(ReadSummary::of(tally))),
+        (ReadOutcome::Answered, _) => Ok(PrepareResult::Promised(ReadSummary::of(tally), list)),
         _ if tally.has_failed_by(Failure::Leased) => Ok(PrepareResult::Leased),
         _ if tally.has_failed_by(Failure::OutOfMemory) => Ok(PrepareResult::TombstonesFull),
         (_, Some(by)) => Ok(PrepareResult::Refused(by)),
@@ -531,7 +658,10 @@ fn prepare_result(
             Err(UpdateError::NotApplied(NotUpdated::PromisesFull))
         }
         (ReadOutcome::Reconfigured, None) => Ok(PrepareResult::Reconfigured),
-        _ if tally.has_failed_by(Failure::NotFull) => Ok(PrepareResult::Reconfigured),
+        // After a broken link, the next attempt checks whether a cover is still reachable.
+        _ if tally.has_failed_by(Failure::NotFull) || tally.has_failed_by(Failure::Broken) => {
+            Ok(PrepareResult::Reconfigured)
+        }
         (ReadOutcome::Hopeless | ReadOutcome::Open | ReadOutcome::QueryMore { .. }, None) => {
             Err(UpdateError::NoQuorum {
                 reachable: tally.answered(),
@@ -572,7 +702,9 @@ impl From<UpdateError> for RequestError {
     fn from(error: UpdateError) -> Self {
         match error {
             UpdateError::Unknown { stored, needed } => Self::Unknown { stored, needed },
-            UpdateError::Unanswered => Self::Unanswered,
+            UpdateError::Unanswered | UpdateError::Declined | UpdateError::AppliedBefore(_) => {
+                Self::Unanswered
+            }
             UpdateError::NoQuorum {
                 reachable,
                 owners,

@@ -383,7 +383,9 @@ impl Coordinator {
             ..
         } = attempt;
         let is_sole_owner = placement.configuration.sole_owner() == Some(self.own);
-        (is_sole_owner && !recorder.is_on()).then(|| LocalSlot {
+        let has_receipts =
+            attempt.receipts.is_some() || attempt.ballot.is_some_and(|it| it.is_ballot());
+        (is_sole_owner && !has_receipts && !recorder.is_on()).then(|| LocalSlot {
             slot: placement.slot,
             configuration: placement.configuration.id(),
             now: self.clock.now(),
@@ -404,6 +406,7 @@ impl Coordinator {
             is_peek: options.detail.is_peek(),
             avoids_transactions: false,
             ballot,
+            wants_receipts: false,
             function: None,
             lease: lease.copied().map(Box::new),
         };
@@ -423,6 +426,7 @@ impl Coordinator {
             record,
             origin,
             substitute: None,
+            receipts: None,
         };
         self.execute_locally(local, options, kind).map(to_write)
     }

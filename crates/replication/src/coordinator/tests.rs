@@ -667,6 +667,7 @@ async fn an_operation_whose_deadline_has_passed_is_not_applied() {
             record: record(&world.clock, 0, "late"),
             origin: crate::operation::Origin::Client,
             substitute: None,
+            receipts: None,
         },
     };
     let replica = &world.nodes[1].replica;

@@ -14,7 +14,7 @@ use shard_cache_membership::identity::NodeId;
 
 use crate::{
     clock::Monotonic,
-    coordinator::{Coordinator, pending::Token, update_queue::operation},
+    coordinator::{Coordinator, forwarding::operation, pending::Token},
     key::{Database, Key},
     operation::{Kind, TurnRequest},
     sync::{Mutex, lock},
@@ -131,7 +131,7 @@ impl Coordinator {
     pub async fn await_turn(&self, key: Key) -> Turn<'_> {
         let turn = Turn {
             coordinator: self,
-            owner: self.first_reachable(&key),
+            owner: self.first_reachable(&key, &[]),
             request: TurnRequest {
                 key,
                 reply_to: self.own,

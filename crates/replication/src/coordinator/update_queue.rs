@@ -24,33 +24,30 @@ use tokio::sync::oneshot;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator, count_owners,
+        Coordinator,
         exchange::Exchange,
         explanation::Stage,
         in_flight::ExchangeHandle,
-        pending::{Schedule, Token},
+        pending::Schedule,
         recorder::Recorder,
         request::{
             CommandResult, Consistency, Hit, RequestError, RequestOptions, Ttl, Unavailable,
             UpdateReply,
         },
         rounds::Tries,
+        update_request::UpdateRequest,
     },
-    key::{Key, Slot},
-    operation::{
-        Failure, ForwardedUpdates, Kind, Operation, OperationReply, QueuedUpdate, UpdateResults,
-    },
+    key::Key,
+    operation::QueuedUpdate,
     protocol::Feature,
-    ring::SlotConfiguration,
     store::Body,
     sync::{Mutex, lock},
     telemetry::traces::{Span, SpanKind, SpanScope},
-    transport::{Completions as _, LinkState},
     update::{
         Change, Condition, DecodeFunction, Expiry, NotUpdated, Update, UpdateError, UpdateOutcome,
         ValueLimits,
     },
-    value::FLAT_BYTES_MAX,
+    version::Version,
 };
 
 /// Limits for the updates that share one pair of rounds: their number, and the total bytes of their values.
@@ -68,14 +65,6 @@ const CONTENDED_KEYS: usize = 1024;
 const CONTENDED_FOR_MILLIS: u64 = 10_000;
 /// Pause before another attempt to settle a key if the outcome of the last one is unknown.
 const SETTLE_PAUSE: Monotonic = Monotonic::from_millis(10);
-/// Updates are not forwarded to an owner whose answers take longer, for example because they wait for a slow disk.
-const FORWARD_ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
-/// A node that waits for the results of forwarded updates checks its link to the owner at this interval.
-const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Deadline for returning results to the node that forwarded the updates.
-const REPORT_TIMEOUT: Monotonic = Monotonic::from_secs(5);
-
-type Result<T = UpdateOutcome> = std::result::Result<T, UpdateError>;
 
 /// Limits for atomic updates.
 #[derive(Clone, Copy, Debug)]
@@ -91,16 +80,16 @@ pub struct UpdateLimits {
 }
 
 /// Updates of one key that another node has forwarded in one message, or a single update from a client of this node.
-struct Group {
-    updates: Vec<QueuedUpdate>,
+pub(super) struct Group {
+    pub(super) request: UpdateRequest,
     /// The node that waits for the results, and the token by which that node matches them to its request.
-    reply_to: (NodeId, u64),
+    pub(super) reply_to: (NodeId, u64),
     /// Set if the request is sampled. It ends when the updates have been executed.
-    span: Option<Box<Span>>,
+    pub(super) span: Option<Box<Span>>,
 }
 
 /// The name of the span of a [`Group`].
-const SPAN_NAME: &str = "update.rounds";
+pub(super) const SPAN_NAME: &str = "update.rounds";
 
 /// The queued updates of all keys.
 pub(super) struct UpdateQueues {
@@ -129,15 +118,15 @@ struct Queue {
 
 impl UpdateQueues {
     /// Appends updates to the queue of their key. Returns whether the queue is new and needs a task.
-    fn push(&self, key: &Key, max: u32, group: Group) -> std::result::Result<bool, NotUpdated> {
+    fn push(&self, key: &Key, max: u32, group: Group) -> Result<bool, NotUpdated> {
         let mut queues = lock(&self.queues);
         let is_new = !queues.contains_key(key);
         let queue = queues.entry(key.clone()).or_default();
         // A new queue accepts a group of any size.
-        if !is_new && queue.updates + group.updates.len() > max as usize {
+        if !is_new && queue.updates + group.request.updates.len() > max as usize {
             return Err(NotUpdated::QueueFull { max });
         }
-        queue.updates += group.updates.len();
+        queue.updates += group.request.updates.len();
         queue.groups.push_back(group);
         let length = queue.updates;
         if let Some((_, waiter)) = queue.awaited.take_if(|(awaited, _)| length >= *awaited) {
@@ -163,15 +152,22 @@ impl UpdateQueues {
             return Vec::new();
         };
         let (mut updates, mut bytes) = (0, 0);
+        // An update that needs all owners must not fail those that need only a quorum.
+        let needs_all = |group: &Group| group.request.updates.iter().any(|it| it.needs_all);
+        let level = queue.groups.front().map(needs_all);
         let fits = |group: &Group| {
             let is_first = updates == 0;
-            updates += group.updates.len();
+            updates += group.request.updates.len();
             let values = group
+                .request
                 .updates
                 .iter()
                 .map(|queued| queued.update.payload_bytes());
             bytes += values.sum::<usize>();
-            is_first || (updates <= SHARED_UPDATES_MAX && bytes <= SHARED_BYTES_MAX)
+            is_first
+                || (updates <= SHARED_UPDATES_MAX
+                    && bytes <= SHARED_BYTES_MAX
+                    && level == Some(needs_all(group)))
         };
         let count = queue
             .groups
@@ -182,7 +178,7 @@ impl UpdateQueues {
         let groups: Vec<Group> = queue.groups.drain(..count).collect();
         queue.updates -= groups
             .iter()
-            .map(|group| group.updates.len())
+            .map(|group| group.request.updates.len())
             .sum::<usize>();
         if groups.is_empty() {
             queues.remove(key);
@@ -202,7 +198,9 @@ impl UpdateQueues {
             .iter()
             .position(|group| group.reply_to == reply_to);
         let group = position.and_then(|position| queue.groups.remove(position));
-        queue.updates -= group.as_ref().map_or(0, |group| group.updates.len());
+        queue.updates -= group
+            .as_ref()
+            .map_or(0, |group| group.request.updates.len());
         group.is_some()
     }
 
@@ -216,6 +214,12 @@ impl UpdateQueues {
     pub(super) fn is_contended(&self, key: &Key, now: Monotonic) -> bool {
         let last = self.contended_since(key).load(Ordering::Relaxed);
         last > 0 && millis(now) < last + CONTENDED_FOR_MILLIS
+    }
+
+    /// Whether a contended key has a queue, which plain writes then join.
+    #[inline]
+    pub(super) fn is_busy(&self, key: &Key, now: Monotonic) -> bool {
+        self.is_contended(key, now) && lock(&self.queues).contains_key(key)
     }
 
     fn contended_since(&self, key: &Key) -> &AtomicU64 {
@@ -236,6 +240,12 @@ impl Coordinator {
         self.queues.len() + self.turns.waiting()
     }
 
+    /// Whether this node is executing updates, including those that other nodes have forwarded.
+    #[must_use]
+    pub fn has_updates(&self) -> bool {
+        !lock(&self.queues.queues).is_empty()
+    }
+
     /// Executes an update and returns its result.
     pub(super) async fn update(
         &self,
@@ -244,7 +254,7 @@ impl Coordinator {
         ttl: Ttl,
         options: RequestOptions,
         recorder: &Recorder<'_>,
-    ) -> std::result::Result<CommandResult, RequestError> {
+    ) -> Result<CommandResult, RequestError> {
         // Records the owners, in case the client has asked for an explanation of how the request was executed. The
         // explanation omits the two rounds, because another node may execute them.
         let placement = self.placement(key)?;
@@ -266,19 +276,20 @@ impl Coordinator {
             change,
             expiry,
         };
-        let outcome = self.queue_update(key, update, options, recorder.trace());
+        let outcome = self.queue_update(key, options.queued(update), recorder.trace());
         Ok(self.done(outcome.await?))
     }
 
-    /// Stores a value or a tombstone through the queue of the key's updates.
+    /// Stores a value or a tombstone through the queue of the key's updates. `continues` is the version under which owners may
+    /// already have stored it.
     pub(super) async fn write_queued(
         &self,
         key: &Key,
-        body: Body,
-        ttl: Option<Duration>,
+        (body, ttl): (Body, Option<Duration>),
+        continues: Option<Version>,
         options: RequestOptions,
         recorder: &Recorder<'_>,
-    ) -> std::result::Result<CommandResult, RequestError> {
+    ) -> Result<UpdateOutcome, RequestError> {
         let update = Update {
             condition: Condition::Always,
             change: match body {
@@ -287,14 +298,20 @@ impl Coordinator {
             },
             expiry: Expiry::Replace(ttl),
         };
-        let outcome = self
-            .queue_update(key, update, options, recorder.trace())
-            .await?;
-        Ok(CommandResult {
-            hit: None,
-            updated: None,
-            ..self.done(outcome)
-        })
+        let queued = QueuedUpdate {
+            omits_before: true,
+            continues,
+            ..options.queued(update)
+        };
+        let deadline = queued.deadline;
+        let outcome = self.queue_update(key, queued, recorder.trace()).await?;
+        // Another task has stored this node's copy, so the request guard does not know that the reply needs it.
+        let left = || deadline.saturating_sub(self.clock.monotonic());
+        tokio::select! {
+            biased;
+            logged = self.wal.commit(outcome) => Ok(logged.into_inner()),
+            () = async { self.clock.sleep(left()).await } => Err(RequestError::WriteTimeout { stored: 0, needed: 1 }),
+        }
     }
 
     /// Settles a key: completes an update that a failed coordinator left unfinished. Returns the key's value.
@@ -302,9 +319,12 @@ impl Coordinator {
         &self,
         key: &Key,
         options: RequestOptions,
-    ) -> std::result::Result<CommandResult, RequestError> {
+    ) -> Result<CommandResult, RequestError> {
         loop {
-            match self.queue_update(key, Update::KEEP, options, None).await {
+            match self
+                .queue_update(key, options.queued(Update::KEEP), None)
+                .await
+            {
                 // Settling keeps the value, so it can be repeated.
                 Err(RequestError::Unknown { .. } | RequestError::Unanswered)
                     if self.clock.monotonic() < options.deadline =>
@@ -348,40 +368,41 @@ impl Coordinator {
         }
     }
 
+    /// Executes an update in its turn. If the future is dropped, the update may still be applied, and its key is fenced.
     pub(super) async fn queue_update(
         &self,
         key: &Key,
-        update: Update,
-        options: RequestOptions,
+        queued: QueuedUpdate,
         trace: Option<&Arc<SpanScope>>,
-    ) -> std::result::Result<UpdateOutcome, RequestError> {
+    ) -> Result<UpdateOutcome, RequestError> {
         if !self.may_update() {
             return Err(UpdateError::NotApplied(NotUpdated::OldMember).into());
         }
-        let options = options.for_transfer(update.payload_bytes());
-        let queued = QueuedUpdate {
-            update,
-            deadline: options.deadline,
-            needs_all: options.consistency == Consistency::All,
-        };
-        let handle = self.expect_results(options.deadline)?;
+        let changed = (!matches!(queued.update.change, Change::Keep)).then_some(key);
+        if changed.is_some() && self.fences.is_full() {
+            return Err(Unavailable::Overloaded.into());
+        }
+        let handle = self.expect_results(queued.deadline)?;
         let reply_to = (self.own, handle.token(0));
-        let updates = vec![queued];
-        let span = trace.map(|scope| scope.child(SPAN_NAME, SpanKind::Internal));
-        self.enqueue(
-            key,
-            Group {
-                updates,
-                reply_to,
-                span,
+        let group = Group {
+            request: UpdateRequest {
+                updates: vec![queued],
+                ..UpdateRequest::default()
             },
-        )?;
+            reply_to,
+            span: trace.map(|scope| scope.child(SPAN_NAME, SpanKind::Internal)),
+        };
+        self.enqueue(key, group).map_err(Unavailable::Update)?;
+        let mut guard = FenceGuard {
+            coordinator: self,
+            key: changed,
+        };
         handle.wait().await;
-        match handle.update_results().and_then(std::result::Result::ok) {
-            Some(mut results) => match results.pop() {
-                Some(result) => Ok(result?),
-                None => Err(RequestError::Unanswered),
-            },
+        let result = match handle.update_results().and_then(Result::ok) {
+            Some(mut results) => results
+                .pop()
+                .unwrap_or(Err(UpdateError::Unanswered))
+                .map_err(RequestError::from),
             None if self.queues.withdraw(key, reply_to) => {
                 Err(UpdateError::NotApplied(NotUpdated::Late).into())
             }
@@ -389,19 +410,23 @@ impl Coordinator {
                 stored: 0,
                 needed: 1,
             }),
-        }
+        };
+        guard
+            .key
+            .take_if(|_| !result.as_ref().is_err_and(RequestError::is_unknown));
+        result
     }
 
     /// Creates an entry in the table of in-flight requests. The results of the updates arrive at this entry.
     pub(super) fn expect_results(
         &self,
         deadline: Monotonic,
-    ) -> std::result::Result<ExchangeHandle<'_>, Unavailable> {
+    ) -> Result<ExchangeHandle<'_>, Unavailable> {
         let schedule = Schedule::until(deadline);
         self.in_flight.begin(Exchange::Updates(None), schedule)
     }
 
-    fn enqueue(&self, key: &Key, group: Group) -> std::result::Result<(), Unavailable> {
+    pub(super) fn enqueue(&self, key: &Key, group: Group) -> Result<(), NotUpdated> {
         let entered = self.queues.push(key, self.updates.queue_max, group);
         let is_new = entered.inspect_err(|_full| {
             self.metrics.updates_refused.inc();
@@ -422,62 +447,6 @@ impl Coordinator {
 
     pub(super) fn may_update(&self) -> bool {
         Feature::Updates.is_supported_by_all(&self.view.borrow())
-    }
-
-    /// Accepts updates that another node has forwarded, the results of updates that this node has forwarded, or a
-    /// request for a turn.
-    pub fn receive(&self, operation: Operation) -> OperationReply {
-        match operation.kind {
-            Kind::Updates(updates) => {
-                let ForwardedUpdates {
-                    key,
-                    reply_to,
-                    updates,
-                } = *updates;
-                let (count, reply_to) = (updates.len(), (reply_to, operation.token));
-                let Some(updates) = self.decode_functions(updates) else {
-                    let undone = UpdateError::NotApplied(NotUpdated::OldMember);
-                    self.report(reply_to, vec![Err(undone); count]);
-                    return OperationReply::Accepted;
-                };
-                let span =
-                    (operation.trace).and_then(|it| self.tracer.begin_operation(SPAN_NAME, &it));
-                if let Err(Unavailable::Update(full)) = self.enqueue(
-                    &key,
-                    Group {
-                        updates,
-                        reply_to,
-                        span,
-                    },
-                ) {
-                    self.report(reply_to, vec![Err(UpdateError::NotApplied(full)); count]);
-                }
-                OperationReply::Accepted
-            }
-            Kind::UpdateResults(results) => {
-                let UpdateResults { token, results } = *results;
-                self.in_flight
-                    .complete(token, OperationReply::UpdateResults(results));
-                OperationReply::Accepted
-            }
-            Kind::Turn(turn) => {
-                self.receive_turn(&turn, operation.token);
-                OperationReply::Accepted
-            }
-            Kind::Write { .. } | Kind::Read { .. } | Kind::Reads { .. } => {
-                OperationReply::Failed(Failure::Broken)
-            }
-        }
-    }
-
-    /// Decodes the functions among forwarded updates. `None` if this release does not know one of them.
-    fn decode_functions(&self, mut updates: Vec<QueuedUpdate>) -> Option<Vec<QueuedUpdate>> {
-        for queued in &mut updates {
-            if let Change::Encoded(function) = &queued.update.change {
-                queued.update.change = Change::Function((self.updates.decode_function)(function)?);
-            }
-        }
-        Some(updates)
     }
 
     /// Executes queued updates of a key until its queue is empty.
@@ -508,58 +477,56 @@ impl Coordinator {
         }
     }
 
+    /// Executes the groups of this node's clients as one request, and each forwarded group as another.
     async fn execute_groups(&self, key: &Key, mut groups: Vec<Group>) {
         let mut spans = Vec::from_iter(groups.iter_mut().filter_map(|it| it.span.take()));
         // The quorum span reports failures. Shared rounds appear only in the first trace.
         spans.iter_mut().for_each(|span| span.succeed());
         let trace = spans.first().map(|span| span.scope());
-        let is_forwarded = |group: &Group| group.reply_to.0 != self.own;
-        let has_function = |group: &Group| group.updates.iter().any(|it| it.update.is_function());
-        let is_large = |group: &Group| {
-            group
-                .updates
+        groups.sort_by_key(|it| !it.request.is_forwarded);
+        let destinations = Vec::from_iter(
+            groups
                 .iter()
-                .any(|it| it.update.payload_bytes() > FLAT_BYTES_MAX)
-        };
-        let is_bound_here = groups.iter().any(is_forwarded)
-            || groups.iter().any(is_large)
-            || groups.iter().any(has_function) && !self.supports_functions();
-        // Updates that were forwarded to this node are executed here, even if this node is not the first reachable
-        // owner, so that no update is forwarded twice. Functions are also executed here while a member runs an older
-        // release that does not support them. Large arguments do not fit into a message.
-        let first = if is_bound_here {
-            None
-        } else {
-            self.first_reachable(key)
-        };
-        let is_single = groups.len() == 1 && first.is_some();
-        let (destinations, updates): (Vec<_>, Vec<_>) = groups
-            .into_iter()
-            .map(|group| ((group.reply_to, group.updates.len()), group.updates))
-            .unzip();
-        let updates: Vec<QueuedUpdate> = updates.into_iter().flatten().collect();
-        let count = updates.len();
-        self.metrics.updates_served.inc_by(count as u64);
-        let mut results = None;
-        if is_single && !self.queues.is_contended(key, self.clock.monotonic()) {
-            results = self.execute_uncontended(key, &updates, trace).await;
-        }
-        if let (None, Some(owner)) = (&results, first) {
-            self.queues.note_contended(key, self.clock.monotonic());
-            results = self.forward(owner, key, &updates, trace).await;
-        }
-        let results = match results {
-            Some(results) => results,
-            None => {
-                let outcome = self.execute_updates(key, &updates, Tries::UntilDeadline, trace);
-                per_update(outcome.await, count)
+                .map(|it| (it.reply_to, it.request.updates.len())),
+        );
+        self.metrics
+            .updates_served
+            .inc_by(destinations.iter().map(|it| it.1 as u64).sum());
+        let mut requests: Vec<UpdateRequest> = Vec::with_capacity(1);
+        for Group { request, .. } in groups {
+            match requests.last_mut().filter(|it| !it.is_forwarded) {
+                Some(own) => own.updates.extend(request.updates),
+                None => requests.push(request),
             }
-        };
-        if self.wal.is_behind() && destinations.iter().any(|((node, _), _)| *node != self.own) {
+        }
+        let mut fence = None;
+        if let Some(own) = requests.last_mut().filter(|it| !it.is_forwarded) {
+            let has_receipts = self.placement(key).is_ok_and(|it| self.has_receipts(&it));
+            fence = self.fences.get(key);
+            (own.id, own.needs_accept) =
+                (has_receipts.then(|| self.next_version()), fence.is_some());
+        }
+        // Forwarded requests are executed here, so that none is forwarded twice.
+        if let [own] = &mut requests[..]
+            && !own.is_forwarded
+        {
+            self.delegate(key, own, trace).await;
+        }
+        if requests.iter().any(UpdateRequest::is_open) {
+            self.execute_requests(key, &mut requests, Tries::UntilDeadline, trace)
+                .await;
+        }
+        let own_results = requests.last().and_then(|it| it.results.as_ref());
+        if let Some(fence) = fence
+            && own_results.is_some_and(|it| it.iter().any(Result::is_ok))
+        {
+            self.fences.remove(key, fence);
+        }
+        if self.wal.is_behind() && requests.iter().any(|it| it.is_forwarded) {
             // This node may be part of the quorum, and the node that replies to the client waits only for its own disk.
             self.wal.sync().await;
         }
-        let mut results = results.into_iter();
+        let mut results = requests.into_iter().flat_map(|it| it.results).flatten();
         for (reply_to, count) in destinations {
             let mut results = Vec::from_iter(results.by_ref().take(count));
             if reply_to.0 != self.own {
@@ -569,165 +536,42 @@ impl Coordinator {
             self.report(reply_to, results);
         }
     }
+}
 
-    /// Tries once to execute updates of a key that is not contended. Returns `None` without changing anything if the
-    /// updates should be forwarded to the first reachable owner. This is the case if other updates compete with them,
-    /// or if they have a condition or a function and this node is not an owner.
-    async fn execute_uncontended(
-        &self,
-        key: &Key,
-        updates: &[QueuedUpdate],
-        trace: Option<&Arc<SpanScope>>,
-    ) -> Option<Vec<Result>> {
-        // Conditions and functions are cheaper on an owner. An owner can see in its own store that a condition is not
-        // met, whereas any other node needs both rounds for that. To execute a function, any other node must also fetch
-        // the value and send the new value back.
-        let is_owner = || {
-            let placement = self.placement(key).ok();
-            placement
-                .is_some_and(|placement| count_owners(&placement, |owner| owner == self.own) > 0)
-        };
-        let is_unconditional = |QueuedUpdate { update, .. }: &QueuedUpdate| {
-            update.condition == Condition::Always && !update.is_function()
-        };
-        if !updates.iter().all(is_unconditional) && !is_owner() {
-            return None;
-        }
-        match self.execute_updates(key, updates, Tries::Once, trace).await {
-            Err(UpdateError::NotApplied(NotUpdated::Contended { .. })) => None,
-            outcome => Some(per_update(outcome, updates.len())),
-        }
-    }
-
-    /// Returns the first reachable owner, or `None` if that is this node or no owner is reachable.
-    pub(super) fn first_reachable(&self, key: &Key) -> Option<NodeId> {
-        let placement = self.placement(key).ok()?;
-        let mut owners = placement
-            .configuration
-            .owners()
-            .iter()
-            .map(|owner| owner.node_id);
-        let answers_promptly = |owner| {
-            let health = self.transport.peer_health(owner, self.clock.monotonic());
-            health.reach == LinkState::Up && health.round_trip <= FORWARD_ROUND_TRIP_MAX
-        };
-        owners
-            .find(|owner| *owner == self.own || answers_promptly(*owner))
-            .filter(|owner| *owner != self.own)
-    }
-
-    /// Forwards updates to another node and waits for the results. If the node does not reply, their outcome is
-    /// unknown. Returns `None` if nothing was sent.
-    async fn forward(
-        &self,
-        owner: NodeId,
-        key: &Key,
-        updates: &[QueuedUpdate],
-        trace: Option<&Arc<SpanScope>>,
-    ) -> Option<Vec<Result>> {
-        let count = updates.len();
-        let deadline = updates.iter().map(|update| update.deadline).max();
-        let deadline = deadline.unwrap_or_default();
-        let Ok(handle) = self.expect_results(deadline) else {
-            return Some(vec![
-                Err(UpdateError::NotApplied(NotUpdated::Overloaded));
-                count
-            ]);
-        };
-        let updates = ForwardedUpdates {
-            key: key.clone(),
-            reply_to: self.own,
-            updates: updates.to_vec(),
-        };
-        let operation = Operation {
-            trace: trace.map(|scope| Box::new(scope.parent())),
-            ..operation(handle.token(0), deadline, Kind::Updates(Box::new(updates)))
-        };
-        if self
-            .transport
-            .submit(owner, operation, self.clock.now(), true)
-            .is_err()
-        {
-            handle.not_sent(0);
-        }
-        // After the owner has accepted the updates, the link no longer reports a failure for them.
-        tokio::select! {
-            biased;
-            _ = handle.wait() => {}
-            () = self.await_link_down(owner) => {}
-        }
-        match handle.update_results() {
-            Some(Ok(mut results)) if results.len() == count => {
-                for result in &mut results {
-                    if let Ok(
-                        outcome @ UpdateOutcome {
-                            staged: Some(_), ..
-                        },
-                    ) = result
-                        && let Err(error) =
-                            Box::pin(self.fetch_staged_part((key, owner, deadline), outcome)).await
-                    {
-                        *result = Err(error);
-                    }
-                }
-                Some(results)
-            }
-            Some(Err(Failure::NotSent)) => None,
-            Some(Ok(_) | Err(_)) | None => Some(vec![Err(UpdateError::Unanswered); count]),
-        }
-    }
-
-    async fn await_link_down(&self, peer: NodeId) {
-        loop {
-            self.clock.sleep(LINK_CHECK_INTERVAL).await;
-            if self.transport.reach(peer) == LinkState::Down {
-                return;
-            }
-        }
-    }
-
-    /// Sends the results of updates to the node that waits for them. If the message is lost, that node reports the
-    /// outcome as unknown.
-    pub(super) fn report(&self, (node, token): (NodeId, u64), mut results: Vec<Result>) {
-        if node == self.own {
-            self.in_flight
-                .complete(token, OperationReply::UpdateResults(results));
-            return;
-        }
-        self.make_compatible(&mut results);
-        let results = Kind::UpdateResults(Box::new(UpdateResults { token, results }));
-        let deadline = self.clock.monotonic() + REPORT_TIMEOUT;
-        let operation = operation(Token::NONE.raw(), deadline, results);
-        let now = self.clock.now();
-        if let Err(error) = self.transport.submit(node, operation, now, true) {
-            tracing::debug!(peer = %node, %error, "cannot return the results of updates to the node that forwarded them");
+impl RequestOptions {
+    /// An update with these options.
+    pub(super) fn queued(self, update: Update) -> QueuedUpdate {
+        QueuedUpdate {
+            deadline: self.for_transfer(update.payload_bytes()).deadline,
+            update,
+            needs_all: self.consistency == Consistency::All,
+            omits_before: false,
+            continues: None,
         }
     }
 }
 
-/// Returns one result for each of `count` updates that were executed together.
-fn per_update(outcome: Result<Vec<Result>>, count: usize) -> Vec<Result> {
-    outcome.unwrap_or_else(|error| vec![Err(error); count])
+/// Fences a key when it is dropped, unless `key` was cleared because the outcome of its update is known.
+struct FenceGuard<'a> {
+    coordinator: &'a Coordinator,
+    key: Option<&'a Key>,
+}
+
+impl Drop for FenceGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(key) = self.key
+            && self
+                .coordinator
+                .placement(key)
+                .is_ok_and(|it| self.coordinator.has_receipts(&it))
+        {
+            self.coordinator.fences.add(key);
+        }
+    }
 }
 
 fn millis(time: Monotonic) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// An operation for the coordinator of another node. The slot and configuration are not used.
-pub(super) const fn operation(token: u64, deadline: Monotonic, kind: Kind) -> Operation {
-    Operation {
-        token,
-        slot: Slot(0),
-        configuration: SlotConfiguration {
-            root: 0,
-            number: 0,
-            owners: 0,
-        },
-        deadline,
-        trace: None,
-        kind,
-    }
 }
 
 #[cfg(test)]
@@ -743,6 +587,8 @@ mod tests {
                 update: Update::KEEP,
                 deadline: Monotonic::ZERO,
                 needs_all: false,
+                continues: None,
+                omits_before: false,
             }];
             let reply_to = (NodeId(1), 0);
             queues
@@ -750,7 +596,10 @@ mod tests {
                     &key,
                     8,
                     Group {
-                        updates,
+                        request: UpdateRequest {
+                            updates,
+                            ..UpdateRequest::default()
+                        },
                         reply_to,
                         span: None,
                     },

@@ -2,15 +2,14 @@
 //! stored it. The remaining replies arrive in the background. For owners that have not stored the record, the
 //! coordinator keeps a *hint*: a copy of the record, which it delivers later.
 
-use std::time::Duration;
+use std::{ops::ControlFlow, time::Duration};
 
-#[cfg(feature = "planted-bugs")]
 use shard_cache_membership::identity::NodeId;
 
 #[cfg(feature = "planted-bugs")]
 use crate::planted;
 use crate::{
-    clock::Monotonic,
+    clock::{Monotonic, Now},
     coordinator::{
         Attempt, Coordinator, Placement,
         exchange::{Exchange, Hinting, WriteExchange},
@@ -18,14 +17,15 @@ use crate::{
         in_flight::ExchangeHandle,
         pending::{Schedule, WakeReason},
         preference::Preference,
-        quorum::{OnNewer, QuorumRequirement, WriteOutcome, WriteTally},
+        quorum::{OnNewer, OwnerSet, QuorumRequirement, WriteOutcome, WriteTally},
         recorder::Recorder,
         request::{CommandResult, RequestError, RequestOptions, Unavailable},
     },
     key::Key,
-    operation::{Failure, Kind, Operation, Substitute},
+    operation::{Failure, Kind, Operation, Origin, Substitute},
     store::{Body, Record},
-    update::NotUpdated,
+    transport::LinkState,
+    update::{NotUpdated, UpdateOutcome},
     version::Version,
 };
 
@@ -41,12 +41,16 @@ const RESTAMP_PAUSE: Monotonic = Monotonic::from_millis(5);
 pub(super) struct AttemptResult {
     pub(super) outcome: Option<WriteOutcome>,
     pub(super) stored: u8,
-    replaced: bool,
+    pub(super) replaced: bool,
     pub(super) may_be_applied: bool,
     is_degraded: bool,
     pub(super) is_out_of_memory: bool,
     /// Whether an owner has refused the write because a transaction holds the lease of the key.
     pub(super) is_leased: bool,
+    /// Whether an owner has dropped the value for lack of memory.
+    pub(super) is_shed: bool,
+    /// Set for a proposal that no peer is known to have accepted: the owners that certainly have not stored it.
+    pub(super) witnesses: Option<OwnerSet>,
 }
 
 impl AttemptResult {
@@ -111,12 +115,15 @@ impl AttemptResult {
             is_degraded: tally.is_degraded(),
             is_out_of_memory: tally.is_out_of_memory(),
             is_leased: tally.has_failed_by(Failure::Leased),
+            is_shed: tally.has_failed_by(Failure::Shed),
+            witnesses: tally.witnesses(),
         }
     }
 }
 
 impl Coordinator {
-    /// Stores a value with its time to live, or a tombstone. If the future is dropped, the write may still be applied.
+    /// Stores a value with its time to live, or a tombstone, and restamps it if an owner has a newer version. The write can
+    /// then take effect twice, so this is only for writes to which `plain_write` does not apply.
     pub(super) async fn mutate(
         &self,
         key: &Key,
@@ -172,9 +179,8 @@ impl Coordinator {
                     if restamps % (RESTAMPS_MAX + 1) == 0 {
                         // Boxed because it is rare: it would enlarge the future of every write.
                         let body = record.body.clone();
-                        let extended = options.for_transfer(record.payload_bytes());
                         let written =
-                            Box::pin(self.write_contended(key, body, ttl, extended, recorder));
+                            Box::pin(self.write_contended(key, body, ttl, options, recorder));
                         match written.await {
                             Ok(Some(done)) => {
                                 let found = found || done.found;
@@ -255,7 +261,11 @@ impl Coordinator {
             least: requirement.required,
             ..requirement
         };
-        let written = self.attempt_write(attempt, requirement, OnNewer::Satisfied, record);
+        let on_newer = match self.supports_receipts() {
+            true => OnNewer::Confirm(Origin::ValidRead),
+            false => OnNewer::Satisfied,
+        };
+        let written = self.attempt_write(attempt, requirement, on_newer, record);
         written.await.ok()?.outcome
     }
 
@@ -274,19 +284,11 @@ impl Coordinator {
             self.clock.sleep(RESTAMP_PAUSE).await;
             return Ok(None);
         }
-        match self.write_queued(key, body, ttl, options, recorder).await {
-            Ok(done) => {
-                // Another task has stored this node's copy, so the request guard does not know that the reply needs it.
-                let left = || options.deadline.saturating_sub(self.clock.monotonic());
-                let done = tokio::select! {
-                    biased;
-                    logged = self.wal.commit(done) => logged.into_inner(),
-                    () = async { self.clock.sleep(left()).await } => {
-                        return Err(RequestError::WriteTimeout { stored: 0, needed: 1 });
-                    }
-                };
-                Ok(Some(done))
-            }
+        match self
+            .write_queued(key, (body, ttl), None, options, recorder)
+            .await
+        {
+            Ok(outcome) => Ok(Some(written(&outcome))),
             Err(RequestError::Unknown { .. }) if self.clock.monotonic() < options.deadline => {
                 Ok(None)
             }
@@ -329,11 +331,10 @@ impl Coordinator {
         record: &Record,
     ) -> Result<AttemptResult, Unavailable> {
         let mut _logged = None;
-        if let Some(tree) = self
-            .staging
-            .large_tree(record)
-            .filter(|_| attempt.substitute.is_none() || on_newer == OnNewer::Restamp)
-        {
+        if let Some(tree) = self.staging.large_tree(record).filter(|_| {
+            attempt.substitute.is_none()
+                || matches!(on_newer.origin(), Origin::Client | Origin::Valid)
+        }) {
             attempt.options = attempt.options.for_transfer(tree.bytes());
             if self.wal.is_enabled() {
                 _logged = Box::pin(self.log_ahead(attempt, tree)).await;
@@ -349,21 +350,23 @@ impl Coordinator {
         if let Some(tally) = self.write_attempt_locally(attempt, (requirement, on_newer), record) {
             return Ok(AttemptResult::of(&tally, Some(tally.outcome())));
         }
-        let (purpose, stage) = match on_newer {
-            OnNewer::Restamp | OnNewer::Final => (Purpose::Write, Stage::Quorum),
-            OnNewer::Satisfied => (Purpose::WriteBack, Stage::WriteBack),
+        let is_write_back = matches!(on_newer.origin(), Origin::Read | Origin::ValidRead);
+        let (purpose, stage) = match is_write_back {
+            true => (Purpose::WriteBack, Stage::WriteBack),
+            false => (Purpose::Write, Stage::Quorum),
         };
+        let mut tally = self.write_tally(placement, requirement, on_newer);
+        tally.count_holders(attempt.holders);
         let exchange = Exchange::Write(WriteExchange {
-            tally: WriteTally::new(requirement, on_newer),
+            tally,
             key: key.clone(),
             record: record.clone(),
             slot: placement.slot,
             configuration: placement.configuration.clone(),
-            hinting: match on_newer {
-                // An owner that misses an intent gets a hint for the value that replaces it.
-                OnNewer::Final if record.is_intent() => Hinting::Disabled,
-                OnNewer::Restamp | OnNewer::Final => Hinting::Enabled,
-                OnNewer::Satisfied => Hinting::Disabled,
+            // An owner that misses an intent gets a hint for the value that replaces it.
+            hinting: match is_write_back || record.is_intent() {
+                true => Hinting::Disabled,
+                false => Hinting::Enabled,
             },
             requests: recorder.begin_exchange(attempt, purpose, 0..requirement.owners),
         });
@@ -371,11 +374,42 @@ impl Coordinator {
         let handle = self.in_flight.begin(exchange, schedule)?;
         recorder.enter(stage);
         self.send_write(&handle, attempt, requirement, on_newer, record);
-        let woken = handle.wait().await;
-        let result = handle.write(|write| AttemptResult::reached(write, requirement, woken));
+        let result = loop {
+            let woken = handle.wait().await;
+            let step = handle.write(|write| match write.tally.release() {
+                Some(position) => ControlFlow::Continue(position),
+                None => ControlFlow::Break(AttemptResult::reached(write, requirement, woken)),
+            });
+            let Some(ControlFlow::Continue(position)) = step else {
+                break step.and_then(ControlFlow::break_value);
+            };
+            self.submit_write(
+                &handle,
+                attempt,
+                (Origin::Valid, record),
+                (position, self.own),
+                (true, self.clock.now()),
+            );
+        };
         recorder.finish_exchange(handle);
         Ok(result
             .unwrap_or_else(|| AttemptResult::of(&WriteTally::new(requirement, on_newer), None)))
+    }
+
+    #[inline]
+    pub(super) fn write_tally(
+        &self,
+        placement: &Placement,
+        requirement: QuorumRequirement,
+        on_newer: OnNewer,
+    ) -> WriteTally {
+        match (on_newer == OnNewer::Propose)
+            .then(|| placement.position_of(self.own))
+            .flatten()
+        {
+            Some(position) => WriteTally::of_proposal(requirement, position),
+            None => WriteTally::new(requirement, on_newer),
+        }
     }
 
     /// Sends the record to peers first, so that they work while this node stores its own copy. Copies that the quorum
@@ -388,46 +422,25 @@ impl Coordinator {
         on_newer: OnNewer,
         record: &Record,
     ) {
-        let Attempt {
-            placement,
-            key,
-            options,
-            ..
-        } = attempt;
-        let now = self.clock.now();
-        let peer_health = |peer| self.transport.peer_health(peer, now.monotonic);
-        let preference = Preference::new(placement, self.own, peer_health);
-        let awaited = preference.prompt_copies(requirement);
-        // Only with a reference to another node does this node lack the value.
-        let is_foreign =
-            |it: &Substitute| matches!(it, Substitute::Reference(source) if *source != self.own);
-        let submit = |position: u8, node_id| {
-            #[cfg(feature = "planted-bugs")]
-            if on_newer == OnNewer::Restamp && self.is_left_out(placement, node_id) {
-                handle.not_sent(position);
-                return;
+        let (placement, now) = (attempt.placement, self.clock.now());
+        let peer_health = |peer| {
+            let health = self.transport.peer_health(peer, now.monotonic);
+            if health.reach == LinkState::Stalled
+                && let Some(position) = placement.position_of(peer)
+            {
+                handle.write(|it| it.tally.stall(position));
             }
-            let operation = Operation {
-                token: handle.token(position),
-                slot: placement.slot,
-                configuration: placement.configuration.id(),
-                deadline: options.deadline,
-                trace: handle.trace(position),
-                kind: Kind::Write {
-                    key: key.clone(),
-                    record: record.clone(),
-                    origin: on_newer.origin(),
-                    substitute: attempt
-                        .substitute
-                        .filter(|it| node_id != self.own || is_foreign(it))
-                        .cloned(),
-                },
-            };
-            let is_awaited = awaited.contains(position);
-            let sent = self.transport.submit(node_id, operation, now, is_awaited);
-            if sent.is_err() {
-                handle.not_sent(position);
-            }
+            health
+        };
+        let awaited = Preference::new(placement, self.own, peer_health).prompt_copies(requirement);
+        let submit = |position, node_id| {
+            self.submit_write(
+                handle,
+                attempt,
+                (on_newer.origin(), record),
+                (position, node_id),
+                (awaited.contains(position), now),
+            )
         };
         let mut own_position = None;
         for (position, owner) in (0u8..).zip(placement.configuration.owners()) {
@@ -437,8 +450,50 @@ impl Coordinator {
                 submit(position, owner.node_id);
             }
         }
-        if let Some(position) = own_position {
+        if let Some(position) = own_position.filter(|_| on_newer != OnNewer::Propose) {
             submit(position, self.own);
+        }
+    }
+
+    fn submit_write(
+        &self,
+        handle: &ExchangeHandle<'_>,
+        attempt: Attempt<'_>,
+        (origin, record): (Origin, &Record),
+        (position, node_id): (u8, NodeId),
+        (is_awaited, now): (bool, Now),
+    ) {
+        let placement = attempt.placement;
+        #[cfg(feature = "planted-bugs")]
+        if origin == Origin::Client && self.is_left_out(placement, node_id) {
+            return handle.not_sent(position);
+        }
+        // Only with a reference to another node does this node lack the value.
+        let is_foreign =
+            |it: &Substitute| matches!(it, Substitute::Reference(source) if *source != self.own);
+        let operation = Operation {
+            token: handle.token(position),
+            slot: placement.slot,
+            configuration: placement.configuration.id(),
+            deadline: attempt.options.deadline,
+            trace: handle.trace(position),
+            kind: Kind::Write {
+                key: attempt.key.clone(),
+                record: record.clone(),
+                origin,
+                substitute: attempt
+                    .substitute
+                    .filter(|it| node_id != self.own || is_foreign(it))
+                    .cloned(),
+                receipts: attempt.receipts.cloned(),
+            },
+        };
+        if self
+            .transport
+            .submit(node_id, operation, now, is_awaited)
+            .is_err()
+        {
+            handle.not_sent(position);
         }
     }
 
@@ -479,6 +534,16 @@ fn with_planted_bugs(requirement: QuorumRequirement) -> QuorumRequirement {
         }
     } else {
         requirement
+    }
+}
+
+/// The result of a plain write that was executed as an update.
+pub(super) fn written(outcome: &UpdateOutcome) -> CommandResult {
+    CommandResult {
+        found: outcome.found,
+        version: Some(outcome.version),
+        stored: outcome.stored,
+        ..CommandResult::default()
     }
 }
 

@@ -175,7 +175,7 @@ impl SlotCopy {
         key: &Key,
         version: Version,
     ) -> Result<Option<Record>, CallError> {
-        let verdict = context.store.verdict(key, version, None);
+        let verdict = context.store.verdict(key, version);
         if let Some(Applied::Same | Applied::Newer { .. } | Applied::Refused) = verdict {
             return Ok(None);
         }

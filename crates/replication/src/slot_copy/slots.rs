@@ -271,6 +271,7 @@ impl Slots {
         // that the pull names.
         for reply in replies.iter_mut().filter(|reply| reply.is_answered) {
             reply.summary = self.store.slot_summary(reply.slot);
+            reply.horizon = self.store.horizon(reply.slot);
         }
         (own, replies)
     }
@@ -470,6 +471,9 @@ impl Slots {
             #[cfg(feature = "planted-bugs")]
             let is_merged = is_merged || planted::Bug::EmptyIsFull.is_planted();
             if is_merged {
+                if let Some(horizon) = reply.horizon {
+                    self.store.raise_horizon(reply.slot, horizon);
+                }
                 table.take_reply(peer, reply);
             } else {
                 differing.push((peer, reply));

@@ -15,7 +15,7 @@ pub(super) struct Label {
 impl Label {
     pub(super) const fn of(operation: &Operation) -> Self {
         let op = match operation.kind {
-            Kind::Read { .. } | Kind::Reads { .. } => ReplicaOp::Read,
+            Kind::Read { .. } | Kind::Reads { .. } | Kind::NoteQuery(_) => ReplicaOp::Read,
             Kind::Write { .. } => ReplicaOp::Write,
             Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => ReplicaOp::Updates,
         };
@@ -44,6 +44,7 @@ impl Label {
             }
             OperationReply::Read(reply) => outcome_of_read(reply),
             OperationReply::Write(WriteReply::Stored { .. })
+            | OperationReply::Promised(..)
             | OperationReply::Accepted
             | OperationReply::UpdateResults(_) => ReplicaOutcome::Ok,
             OperationReply::Write(WriteReply::Newer { .. } | WriteReply::Promised { .. }) => {

@@ -139,6 +139,7 @@ pub fn encode_replies(
             answered: reply.is_answered,
             settled: reply.is_settled,
             summary: reply.summary,
+            horizon: reply.horizon.map(encode_ballot),
             former_boots: reply.former_boots.iter().map(|it| it.0).collect(),
         }
     });
@@ -183,6 +184,7 @@ pub(crate) fn decode_replies(
             is_answered: reply.answered,
             is_settled: reply.settled,
             summary: reply.summary,
+            horizon: reply.horizon.map(super::wire::decode_ballot),
             former_boots: reply.former_boots.into_iter().map(BootId).collect(),
         })
     });

@@ -2,6 +2,7 @@
 
 mod operations;
 mod read_replies;
+mod receipts;
 mod references;
 mod remnants;
 mod updates;
@@ -10,8 +11,10 @@ pub use operations::{Batch, decode_batch, put_accepts_trees, put_operation, read
 pub use references::{decode_references, encode_references, flattened, sendable_reply};
 pub(super) use remnants::{decode_counts, decode_database, encode_counts};
 pub use remnants::{decode_flushed, decode_remnants, encode_flushed, encode_remnants};
+pub(crate) use updates::{decode_replies, encode_replies};
 
 use bytes::Bytes;
+use prost::Message as _;
 use shard_cache_proto::peer;
 
 use super::CallError;
@@ -118,6 +121,12 @@ pub fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             reply.record = Some(encode_version(version));
             Outcome::Newer
         }
+        OperationReply::Promised(read, list) => {
+            return peer::Reply {
+                receipts: Some(Box::new(receipts::encode(&list))),
+                ..encode_reply(token, OperationReply::Read(*read))
+            };
+        }
         OperationReply::Reads(replies) => {
             reply.reads = Some(Box::new(read_replies::encode(replies)));
             Outcome::Ok
@@ -172,12 +181,20 @@ pub fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
 pub fn payload_bytes(reply: &peer::Reply) -> usize {
     let others = reply.reads.iter().flat_map(|reads| &reads.others);
     let value_bytes = reply.record.as_ref().map_or(0, |it| it.value.len());
-    value_bytes + reply.function_reply.len() + others.map(payload_bytes).sum::<usize>()
+    let list_bytes = reply.receipts.as_ref().map_or(0, |it| it.encoded_len());
+    value_bytes + list_bytes + reply.function_reply.len() + others.map(payload_bytes).sum::<usize>()
 }
 
 /// Decodes a reply. `OK` without a record answers a write, and `OK` with a record answers a read.
-pub fn decode_reply(reply: peer::Reply) -> Result<(u64, OperationReply), Malformed> {
+pub fn decode_reply(mut reply: peer::Reply) -> Result<(u64, OperationReply), Malformed> {
     use peer::reply::Outcome;
+    if let Some(list) = reply.receipts.take() {
+        let (token, read) = decode_reply(reply)?;
+        return Ok((
+            token,
+            OperationReply::Promised(Box::new(read.into_read()), receipts::decode(&list)),
+        ));
+    }
     if let Some(replies) = reply.reads {
         let replies = read_replies::decode(*replies)?;
         return Ok((reply.token, OperationReply::Reads(replies)));

@@ -163,6 +163,10 @@ metrics! {
     /// Atomic updates that this node completed or cancelled in the background, because their coordinator had left them
     /// unfinished.
     promises_settled: Counter,
+    /// Forwarded batches of updates that this node repeated elsewhere, because their executor failed or declined them.
+    forwards_repeated: Counter,
+    /// Sets and Deletes that this node executed as atomic updates, because their key was contended or fenced.
+    writes_queued: Counter,
     /// Intents that this node resolved for another transaction, whose coordinator had left them behind.
     intents_resolved: Counter,
     /// Keys that this node deleted because the decision record of their unfinished transaction was lost.

@@ -76,6 +76,13 @@ figures! {
         pub intents: u64 => gauge,
         /// Atomic updates and Redis transactions at this node that wait for earlier ones on the same key.
         pub updates_waiting: u64 => gauge,
+        /// Keys on which a write of this node has an unknown outcome that is not final yet. At 65536, the node rejects writes.
+        pub fences: u64 => gauge,
+        /// Memory of the receipts that let nodes repeat updates. The limit is 1/64 of `server.cache.max_memory`, at least 4 MiB.
+        pub receipt_bytes: u64 => gauge,
+        /// How long this node keeps receipts: 4 s, or less at their limit. Below 1 s, the failure of a node can leave outcomes
+        /// unknown.
+        pub receipt_window_seconds: f64 => gauge,
 
         /// Members that this node considers alive, including itself.
         pub members_alive: u64,

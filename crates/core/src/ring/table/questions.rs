@@ -94,6 +94,8 @@ pub struct Reply {
     /// It is computed after the other fields, so that it includes every write that the node has acknowledged in a lower
     /// configuration.
     pub summary: u64,
+    /// In the answer to a pull, the version up to which the node may have forgotten receipt lists of the slot.
+    pub horizon: Option<crate::version::Version>,
     /// The boot ids whose successor the replying node is. Empty unless `is_answered`.
     pub former_boots: Vec<BootId>,
 }
@@ -311,7 +313,7 @@ impl SlotTable {
         }
     }
 
-    /// Replies to a question. The caller has to set `summary`. A pull is answered only if this node is in the
+    /// Replies to a question. The caller has to set `summary` and `horizon`. A pull is answered only in the
     /// configuration that the pull names (rule 9).
     pub fn reply(&mut self, question: &Question) -> Option<Reply> {
         let own = self.own;
@@ -329,6 +331,7 @@ impl SlotTable {
             is_answered: false,
             is_settled: false,
             summary: 0,
+            horizon: None,
             former_boots: Vec::new(),
         };
         let Some(state) = &mut cell.state else {

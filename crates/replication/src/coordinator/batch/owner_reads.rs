@@ -103,6 +103,7 @@ fn single(
         ballot: None,
         function: None,
         lease: None,
+        wants_receipts: false,
     };
     dispatch.operation(number, (read.slot, read.configuration), kind)
 }

@@ -122,6 +122,9 @@ impl Coordinator {
             keys.len() <= BATCH_KEYS_MAX,
             "more keys than a token can number"
         );
+        if self.fences.has_any(keys) {
+            return vec![None; keys.len()];
+        }
         let mut query = Query {
             keys,
             projection,

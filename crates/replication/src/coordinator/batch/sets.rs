@@ -12,13 +12,14 @@ use crate::{
         exchange::{Exchange, Hinting, WriteBatch, WriteExchange, batch_position},
         in_flight::ExchangeHandle,
         pending::{Schedule, WakeReason},
-        quorum::{OnNewer, QuorumRequirement, WriteOutcome, WriteTally},
+        plain_write::{PlainWrite, Progress, Step},
+        quorum::{OnNewer, QuorumRequirement, WriteOutcome},
         recorder::Recorder,
-        request::{CommandResult, RequestError, RequestOptions, Ttl, Unavailable},
+        request::{CommandResult, Consistency, RequestError, RequestOptions, Ttl, Unavailable},
         write::{AttemptResult, unacknowledged},
     },
     key::Key,
-    operation::{Kind, Origin},
+    operation::{Kind, Origin, Projection},
     store::{Body, Record, Value},
     telemetry::{Op, OperationOutcome},
     version::Version,
@@ -38,10 +39,16 @@ pub struct Set {
     pub ttl: Ttl,
 }
 
+/// Some Sets of a batch, with one bit for each index.
+type Selection = u32;
+const _: () = assert!(BATCH_KEYS_MAX <= Selection::BITS as usize);
+
 /// The result of the first attempt of a Set.
 enum FirstAttempt {
     Ended(Result<CommandResult, RequestError>),
-    /// The Set must be retried.
+    /// The Set continues by the rules of `plain_write`.
+    Continued(Box<(PlainWrite, Result<Step, RequestError>)>),
+    /// The Set must be retried, and may be restamped.
     Retry {
         record: Box<Record>,
         /// Set if the retry is needed because an owner holds a newer version. This is that version.
@@ -52,6 +59,33 @@ enum FirstAttempt {
 }
 
 impl FirstAttempt {
+    /// The result of a Set that takes effect once.
+    #[inline]
+    fn of_plain(write: &mut WriteExchange) -> Self {
+        let requirement = write.tally.requirement();
+        // The batch may have waited only for the owners of other keys, so its deadline does not count.
+        let result = AttemptResult::reached(write, requirement, WakeReason::Actionable);
+        if result.outcome == Some(WriteOutcome::Acknowledged) {
+            return Self::Ended(Ok(result.done(write.record.version)));
+        }
+        let mut progress = Progress::default();
+        let step = progress.after(&result, requirement, false);
+        let placement = Placement {
+            slot: write.slot,
+            configuration: write.configuration.clone(),
+            newcomers: Default::default(),
+        };
+        Self::Continued(Box::new((
+            PlainWrite {
+                record: write.record.clone(),
+                ttl: None,
+                placement,
+                progress,
+            },
+            step,
+        )))
+    }
+
     fn of(write: &mut WriteExchange, woken: WakeReason) -> Self {
         let requirement = write.tally.requirement();
         let result = AttemptResult::reached(write, requirement, woken);
@@ -124,33 +158,32 @@ impl Coordinator {
         for set in &sets {
             self.hot_keys.note(&set.key, options.deadline, &*self.clock);
         }
-        let attempts: Vec<_> = match self.begin_batch(&sets, options) {
-            Some(handle) => {
-                let woken = handle.wait().await;
-                let attempts = handle.write_batch(|writes| {
-                    let writes = writes.iter_mut();
-                    writes.map(|it| FirstAttempt::of(it, woken)).collect()
-                });
-                attempts.unwrap_or_default()
+        let read = match self.writes_once(options) {
+            true => Some(self.read_versions_of(&sets, options).await),
+            false => None,
+        };
+        let (attempts, sent) = match self.begin_batch(&sets, read, options) {
+            Some((handle, sent)) => (
+                self.await_batch(&handle, read.is_some(), options).await,
+                sent,
+            ),
+            None => {
+                self.pause_batching();
+                (Vec::new(), 0)
             }
-            None => Vec::new(),
         };
         if attempts.len() == sets.len() && attempts.iter().all(FirstAttempt::is_done) {
             let taken = self.clock.monotonic().saturating_sub(options.arrived);
             self.count_many(Op::Set, OperationOutcome::Ok, attempts.len() as u64, taken);
             let ended = attempts.into_iter().filter_map(|attempt| match attempt {
                 FirstAttempt::Ended(result) => Some(result),
-                FirstAttempt::Retry { .. } => None,
+                FirstAttempt::Continued(_) | FirstAttempt::Retry { .. } => None,
             });
             return ended.collect();
         }
-        if attempts.is_empty() {
-            self.pause_batching();
-        }
-        let attempts = attempts
-            .into_iter()
-            .map(Some)
-            .chain(std::iter::repeat_with(|| None));
+        let mut attempts = attempts.into_iter();
+        let attempts =
+            (0..sets.len()).map(|index| (sent >> index & 1 == 1).then(|| attempts.next())?);
         let rest = sets.into_iter().zip(attempts);
         // Boxed, so that this rare path does not enlarge the future of every batch.
         let results = Box::pin(join_all(
@@ -163,6 +196,69 @@ impl Coordinator {
         results
     }
 
+    /// Advances the clock past the versions of the keys that this node cannot propose. Returns the Sets for which that has
+    /// succeeded.
+    async fn read_versions_of(&self, sets: &[Set], options: RequestOptions) -> Selection {
+        let (indexes, keys): (Vec<usize>, Vec<Key>) = {
+            let snapshot = self.map.snapshot.load();
+            snapshot.prefetch_owners(sets.iter().map(|set| snapshot.slot(&set.key)));
+            let has_proposals = self.policy.cover_of(self.policy.replication_factor) == 2;
+            let needs_read =
+                |set: &Set| !(has_proposals && snapshot.is_full(snapshot.slot(&set.key)));
+            let others = sets.iter().enumerate().filter(|it| needs_read(it.1));
+            others.map(|(index, set)| (index, set.key.clone())).unzip()
+        };
+        if keys.is_empty() {
+            return 0;
+        }
+        let options = RequestOptions {
+            consistency: Consistency::Quorum,
+            ..options
+        };
+        let results = Box::pin(self.read_together(&keys, Projection::Version, options)).await;
+        let (mut read, mut newest) = (0, None);
+        for (index, result) in indexes.into_iter().zip(results) {
+            if let Some(Ok(done)) = result {
+                (read, newest) = (read | 1 << index, newest.max(done.version));
+            }
+        }
+        self.version_above(newest.unwrap_or_default())
+            .map_or(0, |_| read)
+    }
+
+    /// Waits for the owners, and stores this node's copies of the proposals that a peer has accepted.
+    async fn await_batch(
+        &self,
+        handle: &ExchangeHandle<'_>,
+        is_plain: bool,
+        options: RequestOptions,
+    ) -> Vec<FirstAttempt> {
+        loop {
+            let (woken, mut own) = (handle.wait().await, None);
+            let attempts = handle.write_batch(|batch| {
+                let count = batch.writes.len();
+                batch.release(|place, write| {
+                    let dispatch =
+                        own.get_or_insert_with(|| Dispatch::new(self, count, options.deadline));
+                    let kind = write_of(&write.key, &write.record, Origin::Valid);
+                    let operation =
+                        dispatch.operation(place, (write.slot, write.configuration.id()), kind);
+                    dispatch.add(self.own, true, operation);
+                });
+                let writes = batch.writes.iter_mut();
+                match (&own, is_plain) {
+                    (Some(_), _) => Vec::new(),
+                    (None, true) => writes.map(FirstAttempt::of_plain).collect(),
+                    (None, false) => writes.map(|it| FirstAttempt::of(it, woken)).collect(),
+                }
+            });
+            match own {
+                Some(dispatch) => dispatch.send(handle),
+                None => return attempts.unwrap_or_default(),
+            }
+        }
+    }
+
     fn pause_batching(&self) {
         let until = (self.clock.monotonic() + BATCHING_PAUSE).as_millis();
         let until = u64::try_from(until).unwrap_or(u64::MAX);
@@ -171,7 +267,7 @@ impl Coordinator {
     }
 
     /// Completes a Set of a batch, and records its metrics. Executes the Set on its own if it needs a retry, or if
-    /// `attempt` is `None`, which means that the batch was not sent.
+    /// `attempt` is `None`, which means that it was not sent with the batch.
     async fn finish_set(
         &self,
         set: Set,
@@ -180,6 +276,12 @@ impl Coordinator {
     ) -> Result<CommandResult, RequestError> {
         let result = match attempt {
             Some(FirstAttempt::Ended(result)) => result,
+            Some(FirstAttempt::Continued(continued)) => {
+                let (mut write, step) = *continued;
+                write.ttl = self.effective_ttl(set.ttl);
+                self.finish_plain(&set.key, &mut write, step, options, &Recorder::off(self))
+                    .await
+            }
             Some(FirstAttempt::Retry {
                 mut record,
                 newer,
@@ -209,10 +311,9 @@ impl Coordinator {
                 })
             }
             None => {
-                let body = Body::Value(set.value.clone());
-                let ttl = self.effective_ttl(set.ttl);
-                let record = self.new_record(body, ttl, self.clock.wall_millis());
-                self.set_single(&set, record, options).await
+                let write = (Body::Value(set.value), self.effective_ttl(set.ttl));
+                self.write(&set.key, write, options, &Recorder::off(self))
+                    .await
             }
         };
         self.count(Op::Set, &result, options);
@@ -231,13 +332,21 @@ impl Coordinator {
             .await
     }
 
-    /// Sends all records to their owners. If a slot has no owners yet or too few reachable ones, sends nothing and
-    /// returns `None`.
-    fn begin_batch(&self, sets: &[Set], options: RequestOptions) -> Option<ExchangeHandle<'_>> {
+    /// Sends records to their owners, and returns which. If a slot has no owners yet or too few reachable ones, sends nothing
+    /// and returns `None`. `read` has the Sets whose versions were read, and is `None` if Sets may be restamped.
+    fn begin_batch(
+        &self,
+        sets: &[Set],
+        read: Option<Selection>,
+        options: RequestOptions,
+    ) -> Option<(ExchangeHandle<'_>, Selection)> {
+        let mut sent = 0;
         let mut dispatch = Dispatch::new(self, sets.len(), options.deadline);
         let mut writes = Vec::with_capacity(sets.len());
         let snapshot = self.map.snapshot.load();
-        snapshot.prefetch_owners(sets.iter().map(|set| snapshot.slot(&set.key)));
+        if read.is_none() {
+            snapshot.prefetch_owners(sets.iter().map(|set| snapshot.slot(&set.key)));
+        }
         for (index, set) in sets.iter().enumerate() {
             let slot = snapshot.slot(&set.key);
             let (id, configuration) = snapshot.identified_configuration(slot)?;
@@ -246,6 +355,18 @@ impl Coordinator {
                 configuration: configuration.clone(),
                 newcomers: snapshot.newcomers(slot),
             };
+            let on_newer = match read {
+                None => OnNewer::Restamp,
+                Some(_) if self.must_queue(&set.key, options) => continue,
+                Some(read) if read >> index & 1 == 1 => OnNewer::Confirm(Origin::Valid),
+                Some(_)
+                    if set.value.flat().is_some() && self.may_propose(&snapshot, &placement) =>
+                {
+                    OnNewer::Propose
+                }
+                Some(_) => continue,
+            };
+            sent |= 1 << index;
             let requirement = self.write_requirement(&placement, options);
             let preference = dispatch.preference(&placement);
             if preference.reachable < requirement.least {
@@ -257,18 +378,16 @@ impl Coordinator {
             let record =
                 self.new_record(body, self.effective_ttl(set.ttl), dispatch.now.wall_millis);
             for (position, owner) in (0u8..).zip(placement.configuration.owners()) {
-                let write = Kind::Write {
-                    key: set.key.clone(),
-                    record: record.clone(),
-                    origin: Origin::Client,
-                    substitute: None,
-                };
+                if on_newer == OnNewer::Propose && owner.node_id == self.own {
+                    continue;
+                }
+                let write = write_of(&set.key, &record, on_newer.origin());
                 let operation =
-                    dispatch.operation(batch_position(index, position), (slot, id), write);
+                    dispatch.operation(batch_position(writes.len(), position), (slot, id), write);
                 dispatch.add(owner.node_id, awaited.contains(position), operation);
             }
             writes.push(WriteExchange {
-                tally: WriteTally::new(requirement, OnNewer::Restamp),
+                tally: self.write_tally(&placement, requirement, on_newer),
                 key: set.key.clone(),
                 record,
                 slot,
@@ -281,6 +400,17 @@ impl Coordinator {
         let schedule = Schedule::until(options.deadline);
         let handle = self.in_flight.begin(exchange, schedule).ok()?;
         dispatch.send(&handle);
-        Some(handle)
+        Some((handle, sent))
+    }
+}
+
+#[inline]
+fn write_of(key: &Key, record: &Record, origin: Origin) -> Kind {
+    Kind::Write {
+        key: key.clone(),
+        record: record.clone(),
+        origin,
+        substitute: None,
+        receipts: None,
     }
 }

@@ -175,6 +175,7 @@ async fn an_owner_in_another_configuration_stores_writes_but_no_update() {
                 record: record(&world.clock, 0, "value"),
                 origin,
                 substitute: None,
+                receipts: None,
             },
         };
         let reply = node.replica.handle(&operation, world.clock.now());
@@ -250,7 +251,7 @@ async fn assert_unanswered_before_deadline(behaviour: Behaviour, timeout_millis:
     let world = TestCluster::new();
     (1..3).for_each(|node| world.set_behaviour(node, behaviour));
     let mut keys = (0..).map(|number| crate::test_nodes::key(&format!("key-{number}")));
-    let key = keys.find(|it| world.coordinator.first_reachable(it).is_some());
+    let key = keys.find(|it| world.coordinator.first_reachable(it, &[]).is_some());
     let key = key.expect("a peer is the first owner of some key");
     world.clock.sleep(Duration::from_millis(1)).await;
     (world.coordinator.queues).note_contended(&key, world.clock.monotonic());

@@ -7,11 +7,12 @@ use crate::{
     coordinator::{
         Attempt, PROMPT_RECORD, Placement, RequestOptions, Unavailable,
         quorum::{Newest, OnNewer, WriteOutcome},
-        rounds::{LEASE_PAUSE, PrepareResult, Tries},
+        rounds::{LEASE_PAUSE, PrepareResult},
     },
     intent::{Intent, Outcome, Outline, TransactionId},
     key::Key,
     operation::{Lease, Projection, Substitute},
+    receipts::ReceiptList,
     store::Record,
     update::{NotUpdated, Update, UpdateError},
     version::Version,
@@ -40,6 +41,8 @@ pub(super) struct Answer {
     /// Whether a write quorum holds the newest version.
     pub(super) is_on_quorum: bool,
     pub(super) may_be_evicted: bool,
+    /// The receipt list that the accept round passes on.
+    receipts: Option<Arc<ReceiptList>>,
 }
 
 /// A promise of a cover of a key's owners, with the newest record that they have.
@@ -120,7 +123,10 @@ impl Transaction<'_> {
                 .await)
                 .map_err(not_sent)?;
             let is_prepare = matches!(round, Round::Prepare | Round::PrepareDecision);
-            let ballot = is_prepare.then(|| coordinator.next_version());
+            let ballot = is_prepare.then(|| match coordinator.has_receipts(&placement) {
+                true => coordinator.next_version().to_ballot(),
+                false => coordinator.next_version(),
+            });
             let attempt = Attempt {
                 ballot: ballot.as_ref(),
                 lease: lease.as_ref(),
@@ -130,12 +136,13 @@ impl Transaction<'_> {
                 .prepare_round(attempt, requirement, wanted)
                 .await?
             {
-                PrepareResult::Promised(answers) => {
+                PrepareResult::Promised(answers, receipts) => {
                     let is_spread =
                         !coordinator.must_write_back(&placement, answers.holders, options);
                     return Ok(Answer {
                         ballot: ballot.unwrap_or_default(),
                         round,
+                        receipts: receipts.map(Arc::new),
                         is_on_quorum: is_spread || answers.newest.version().is_none(),
                         may_be_evicted: answers.may_be_evicted,
                         newest: answers.newest,
@@ -203,12 +210,11 @@ impl Transaction<'_> {
 
     /// Settles a key under the transaction's lease. This resolves its intent by the decision record, if it has one.
     pub(super) async fn settle(&self, key: &Key) -> Result<(), Setback> {
-        let how = (Tries::UntilDeadline, Some(&self.lease));
-        match Box::pin(self.coordinator.repeat_rounds(
+        match Box::pin(self.coordinator.update_directly(
             key,
-            &[&Update::KEEP],
+            Update::KEEP,
             self.round_options(),
-            how,
+            Some(&self.lease),
             self.trace.as_ref(),
         ))
         .await
@@ -248,12 +254,13 @@ impl Transaction<'_> {
         let recorder = self.round_recorder();
         let attempt = Attempt {
             substitute: substitute.as_ref(),
+            receipts: promise.receipts.as_ref(),
             ..Attempt::new(&promise.placement, key, options, &recorder)
         };
         let requirement =
             coordinator.requirement(&promise.placement, options, coordinator.policy.write_quorum);
         let written = coordinator
-            .attempt_write(attempt, requirement, OnNewer::Final, record)
+            .attempt_write(attempt, requirement, OnNewer::Abort, record)
             .await;
         let result = written.map_err(|unavailable| Setback::Failed(unavailable.into()))?;
         match result.outcome {

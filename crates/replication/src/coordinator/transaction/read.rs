@@ -76,6 +76,12 @@ impl Transaction<'_> {
     /// # Errors
     /// [`Setback`]
     pub async fn read(&mut self, keys: &[(Key, Need, Locking)]) -> Result<Vec<KeyRead>, Setback> {
+        for (key, _, locking) in keys {
+            if *locking != Locking::None && self.coordinator.fences.has(key) {
+                let fence = self.coordinator.complete_fence(key, self.round_options());
+                Box::pin(fence).await.map_err(Setback::Failed)?;
+            }
+        }
         let locked = keys.iter().filter(|it| it.2 != Locking::None);
         self.leased.extend(locked.map(|it| it.0.clone()));
         let bytes = |index: &usize| READ_BYTES * usize::from(keys[*index].1 != Need::Presence);

@@ -56,6 +56,7 @@ fn operation(token: u64, key_bytes: usize) -> Operation {
             ballot: None,
             function: None,
             lease: None,
+            wants_receipts: false,
         },
     }
 }
@@ -583,6 +584,7 @@ fn patch_write(token: u64) -> Operation {
             record,
             origin: Origin::Update,
             substitute: Some(Arc::new(Substitute::Patch(patch))),
+            receipts: None,
         },
         ..operation(token, 0)
     }

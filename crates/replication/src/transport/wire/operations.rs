@@ -12,7 +12,7 @@ use prost::{DecodeError, Message, encoding};
 use shard_cache_membership::identity::NodeId;
 use shard_cache_proto::peer;
 
-use super::{Malformed, budget_micros, decode_record, encode_record, expected, updates};
+use super::{Malformed, budget_micros, decode_record, encode_record, expected, receipts, updates};
 use crate::{
     clock::Monotonic,
     key::{Key, Slot},
@@ -37,6 +37,10 @@ const OLDER_PATCH: u8 = 10;
 const LARGE_WRITE: u8 = 11;
 const TURN: u8 = 12;
 const READS: u8 = 13;
+const NOTE_QUERY: u8 = 14;
+/// Values of `Write.rule`.
+const PROPOSAL: u64 = peer::write::Rule::Proposal as u64;
+const VALID: u64 = peer::write::Rule::Valid as u64;
 /// Typical size of a `KeyRead`, in bytes.
 const KEY_READ_BYTES: usize = 48;
 /// Typical size of a small operation, in bytes.
@@ -145,6 +149,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             record,
             origin,
             substitute,
+            receipts,
         } => {
             let substitute = substitute.as_deref();
             let kind = match (substitute, record.value()) {
@@ -171,8 +176,11 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             let mut of_record = Head::<48>::new();
             of_record.length(2, of_value.bytes().len() + record.value.len());
             of_record.append(&of_value);
-            let mut end = Head::<24>::new();
-            end.varint(3, u64::from(origin == Origin::Read));
+            let mut end = Head::<32>::new();
+            end.varint(
+                3,
+                u64::from(matches!(origin, Origin::Read | Origin::ValidRead)),
+            );
             end.varint(4, u64::from(origin == Origin::Update));
             match substitute {
                 Some(Substitute::Patch(patch) | Substitute::BarePatch(patch)) => {
@@ -185,10 +193,17 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
                 Some(Substitute::OlderPatch) => end.version(5, Version::default()),
                 None => {}
             }
+            match origin {
+                Origin::Proposal => end.varint(7, PROPOSAL),
+                Origin::Valid | Origin::ValidRead => end.varint(7, VALID),
+                Origin::Client | Origin::Read | Origin::Update => {}
+            }
+            let list = receipts.map_or_else(Vec::new, |it| receipts::encode(&it).encode_to_vec());
+            end.length_unless_empty(8, list.len());
             put_parts(
                 kind,
                 &key,
-                &[of_record.bytes(), &record.value, end.bytes()],
+                &[of_record.bytes(), &record.value, end.bytes(), &list],
                 out,
             );
         }
@@ -199,6 +214,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             is_peek,
             avoids_transactions,
             ballot,
+            wants_receipts,
             function,
             lease,
         } => {
@@ -221,6 +237,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             last.varint(9, u64::from(is_peek));
             last.varint(10, lease.map_or(0, |it| it.holder.millis.into()));
             last.varint(11, u64::from(avoids_transactions));
+            last.varint(12, u64::from(wants_receipts));
             put_parts(7, &key, &[end.bytes(), function, last.bytes()], out);
         }
         Kind::Reads {
@@ -238,6 +255,11 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
         Kind::Updates(updates) => {
             let message = updates::encode(*updates, now);
             begin(8, message.encoded_len(), out);
+            message.encode_raw(out);
+        }
+        Kind::NoteQuery(query) => {
+            let message = receipts::encode_query(&query);
+            begin(NOTE_QUERY, message.encoded_len(), out);
             message.encode_raw(out);
         }
         Kind::Turn(turn) => {
@@ -321,6 +343,8 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
         Kind::Turn(Box::new(updates::decode_turn(turn.decode()?)))
     } else if let Some(reads) = fields.message(READS)? {
         read_reads(reads)?
+    } else if let Some(query) = fields.message(NOTE_QUERY)? {
+        Kind::NoteQuery(Box::new(receipts::decode_query(query.decode()?)))
     } else {
         return Err(Malformed::NoKind);
     };
@@ -347,13 +371,21 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
 fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
     let key = fields.bytes(1)?;
     let mut record = fields.message(2)?.ok_or(Malformed::NoRecord)?;
-    let origin = match (fields.varint(3)? > 0, fields.varint(4)? > 0) {
-        (false, false) => Origin::Client,
-        (true, _) => Origin::Read,
-        (false, true) => Origin::Update,
-    };
+    let (is_write_back, is_update) = (fields.varint(3)? > 0, fields.varint(4)? > 0);
     let base = fields.version(5)?;
     let source = fields.optional_fixed(6)?;
+    let origin = match (is_write_back, is_update, fields.varint(7)?) {
+        (false, false, PROPOSAL) => Origin::Proposal,
+        (false, false, VALID) => Origin::Valid,
+        (false, false, _) => Origin::Client,
+        (true, _, VALID) => Origin::ValidRead,
+        (true, ..) => Origin::Read,
+        (false, true, _) => Origin::Update,
+    };
+    let receipts = match fields.message(8)? {
+        Some(list) => Some(receipts::decode(&list.decode()?)),
+        None => None,
+    };
     fields.end()?;
     let mut message = peer::Record {
         stamp: record.fixed(1)?,
@@ -378,6 +410,7 @@ fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
         record: decode_record(message)?,
         origin,
         substitute: substitute.map(Arc::new),
+        receipts,
     })
 }
 
@@ -392,6 +425,7 @@ fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         .map(|it| Box::new(it.frame.slice_ref(it.rest)));
     let is_peek = fields.varint(9)? > 0;
     let (millis, avoids_transactions) = (fields.varint(10)? as u32, fields.varint(11)? > 0);
+    let wants_receipts = fields.varint(12)? > 0;
     fields.end()?;
     Ok(Kind::Read {
         key: Key::new(key),
@@ -400,6 +434,7 @@ fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         is_peek,
         avoids_transactions,
         ballot,
+        wants_receipts,
         function,
         lease: holder.map(|id| {
             Box::new(Lease {

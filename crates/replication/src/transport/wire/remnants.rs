@@ -1,11 +1,12 @@
 //! Encodes *remnants*, which are what slot copies contain besides records: database flushes, ghosts, floors, marks,
-//! cutoffs and promises. `docs/glossary.md` defines the last five.
+//! cutoffs, promises, receipt lists and horizons. `docs/glossary.md` defines them.
 
 use shard_cache_proto::peer::{
     self,
-    pull_slots_response::{Omitted, Promise, Trace},
+    pull_slots_response::{Omitted, PlacedReceipts, Promise, Trace},
 };
 
+use super::receipts;
 use crate::{
     key::{Database, Key, Slot},
     store::{AccessCount, Remnants},
@@ -36,6 +37,13 @@ pub fn encode_remnants(remnants: &Remnants) -> peer::PullSlotsResponse {
         omitted: remnants.listed.clone().map(|places| Omitted { places }),
         promises: promises.collect(),
         promised: of_slots(&remnants.promised),
+        receipts: (remnants.receipts.iter())
+            .map(|(place, list)| PlacedReceipts {
+                place: *place,
+                list: Some(receipts::encode(list)),
+            })
+            .collect(),
+        horizons: of_slots(&remnants.horizons),
         flushed: encode_flushed(&remnants.flushed),
         popular: (!remnants.counts.is_empty()).then(|| encode_counts(&remnants.counts)),
         ..Default::default()
@@ -113,6 +121,10 @@ pub fn decode_remnants(response: &peer::PullSlotsResponse) -> Remnants {
         listed: response.omitted.as_ref().map(|it| it.places.clone()),
         promises: promises.collect(),
         promised: of_slots(&response.promised),
+        receipts: (response.receipts.iter())
+            .filter_map(|it| Some((it.place, receipts::decode(it.list.as_ref()?))))
+            .collect(),
+        horizons: of_slots(&response.horizons),
         flushed: decode_flushed(&response.flushed),
         counts: response
             .popular

@@ -73,7 +73,8 @@ fn any_kind() -> impl Strategy<Value = Kind> {
             key,
             record,
             origin,
-            substitute: None
+            substitute: None,
+            receipts: None,
         }),
         reads.prop_map(|(reads, avoids_transactions)| Kind::Reads {
             reads,
@@ -94,6 +95,7 @@ fn any_kind() -> impl Strategy<Value = Kind> {
                 },
                 is_released: is_explained
             })),
+            wants_receipts: false,
         }),
     ]
 }
@@ -325,6 +327,7 @@ fn read() -> Operation {
             ballot: None,
             function: None,
             lease: None,
+            wants_receipts: false,
         },
     }
 }
@@ -360,12 +363,14 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
             },
             is_released: true,
         })),
+        wants_receipts: false,
     };
     let write_kind = |substitute: Option<Substitute>| Kind::Write {
         key: key.clone(),
         record: record.clone(),
         origin: Origin::Update,
         substitute: substitute.map(Into::into),
+        receipts: None,
     };
     let patch = crate::patch::Patch {
         base: version,
@@ -383,6 +388,7 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         lease_millis: 200,
         avoids_transactions: true,
         function: Bytes::from_static(b"function"),
+        wants_receipts: false,
     };
     let wire_write = peer::Write {
         key: key.bytes().clone(),
@@ -391,6 +397,8 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         update: true,
         base: None,
         source: None,
+        receipts: None,
+        rule: 0,
     };
     let wire_patch = peer::Write {
         record: Some(peer::Record {

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use prost::Message as _;
 use shard_cache_membership::identity::NodeId;
 use shard_cache_proto::peer::{
     self,
@@ -29,6 +31,8 @@ pub(super) fn encode(updates: ForwardedUpdates, now: Monotonic) -> peer::Updates
     peer::Updates {
         key: updates.key.bytes().clone(),
         asker: updates.reply_to.0,
+        id: updates.id.map(encode_ballot),
+        needs_accept: updates.needs_accept,
         updates: queued.map(|queued| encode_update(queued, now)).collect(),
     }
 }
@@ -41,6 +45,8 @@ pub(super) fn decode(
     Ok(ForwardedUpdates {
         key: Key::new(updates.key),
         reply_to: NodeId(updates.asker),
+        id: updates.id.map(decode_ballot),
+        needs_accept: updates.needs_accept,
         updates: encoded
             .map(|update| decode_update(update, now))
             .collect::<Result<_, _>>()?,
@@ -60,7 +66,8 @@ fn encode_update(queued: QueuedUpdate, now: Monotonic) -> peer::Update {
     peer::Update {
         budget_micros: budget_micros(queued.deadline, now),
         all: queued.needs_all,
-        omits_before: change == Change::Remove,
+        omits_before: queued.omits_before || change == Change::Remove,
+        continues: queued.continues.map(encode_ballot),
         condition: match condition {
             Condition::Always => None,
             Condition::Absent => Some(WireCondition::Absent(true)),
@@ -117,6 +124,8 @@ fn decode_update(update: peer::Update, now: Monotonic) -> Result<QueuedUpdate, M
         },
         deadline: now.saturating_add(Duration::from_micros(update.budget_micros)),
         needs_all: update.all,
+        omits_before: update.omits_before,
+        continues: update.continues.map(decode_ballot),
     })
 }
 
@@ -151,6 +160,18 @@ pub(super) fn decode_results(updated: peer::Updated) -> Result<UpdateResults, Ma
         token: updated.token,
         results: results.collect::<Result<_, _>>()?,
     })
+}
+
+/// Encodes the results of a request for its receipt.
+pub(crate) fn encode_replies(results: Vec<Result<UpdateOutcome, UpdateError>>) -> Bytes {
+    encode_results(UpdateResults { token: 0, results })
+        .encode_to_vec()
+        .into()
+}
+
+pub(crate) fn decode_replies(replies: Bytes) -> Option<Vec<Result<UpdateOutcome, UpdateError>>> {
+    let decoded = decode_results(peer::Updated::decode(replies).ok()?);
+    Some(decoded.ok()?.results)
 }
 
 fn encode_result(result: Result<UpdateOutcome, UpdateError>) -> WireResult {
@@ -188,6 +209,11 @@ fn encode_result(result: Result<UpdateOutcome, UpdateError>) -> WireResult {
         }
         // No update is forwarded twice, so this result stays on its node.
         Err(UpdateError::Unanswered) => Outcome::Unknown,
+        Err(UpdateError::Declined) => Outcome::Declined,
+        Err(UpdateError::AppliedBefore(ballot)) => {
+            encoded.version = Some(encode_ballot(ballot));
+            Outcome::AppliedBefore
+        }
         Err(UpdateError::NoQuorum {
             reachable,
             owners,
@@ -236,6 +262,11 @@ fn decode_result(result: WireResult) -> Result<Result<UpdateOutcome, UpdateError
             max: usize::try_from(number).unwrap_or_default(),
         }),
         Outcome::Unknown => return Ok(Err(UpdateError::Unknown { stored, needed })),
+        Outcome::Declined => return Ok(Err(UpdateError::Declined)),
+        Outcome::AppliedBefore => {
+            let ballot = result.version.map(decode_ballot).unwrap_or_default();
+            return Ok(Err(UpdateError::AppliedBefore(ballot)));
+        }
         Outcome::NoQuorum => {
             return Ok(Err(UpdateError::NoQuorum {
                 reachable: stored,
@@ -343,11 +374,15 @@ mod tests {
             },
             deadline: Duration::from_millis(40),
             needs_all: expiry == Expiry::Replace(None),
+            continues: None,
+            omits_before: false,
         });
         let updates = ForwardedUpdates {
             key: Key::new(Bytes::from_static(b"key")),
             reply_to: NodeId(5),
             updates: queued.collect(),
+            id: None,
+            needs_accept: false,
         };
         let kind = Kind::Updates(Box::new(updates));
         assert_eq!(
