@@ -9,6 +9,9 @@
 //! A write takes effect at most once, with the version in its reply. Only a plain set or delete that does not require a
 //! quorum may take effect several times before its reply. So may all plain writes without `Promises::writes_apply_once`.
 //!
+//! A concurrent update can skip a plain write, and another plain write can overwrite both. The first write then precedes the
+//! second although its version is below the update's. No operation may see it.
+//!
 //! **Excused**: the value may be missing at any time after a possible eviction or expiry. If too many owners lose their
 //! memory (such as two of three), the check skips the time until all slots are settled again. If two independently
 //! formed rings meet, the nodes of the younger ring discard their data, so the check also skips the time that they

@@ -71,6 +71,8 @@ struct State {
     /// Whether the last operation was an optional write. The search does not overwrite it at once, because omitting it has
     /// the same result. This avoids trying all subsets of such writes.
     is_unobserved: bool,
+    /// Whether the last operation was a plain write with a version below the register's. A plain write must follow at once.
+    is_overtaken: bool,
 }
 
 impl State {
@@ -88,6 +90,7 @@ impl State {
             register,
             done: all,
             is_unobserved: false,
+            is_overtaken: false,
         }
     }
 }
@@ -117,6 +120,7 @@ pub(super) fn search(
         register: first,
         done: Vec::new(),
         is_unobserved: false,
+        is_overtaken: false,
     }];
     for (at_ns, moment, index) in moments {
         match moment {
@@ -165,7 +169,9 @@ impl Search<'_> {
         let mut seen: HashSet<State, FixedState> = HashSet::default();
         let mut found: BTreeSet<State> = BTreeSet::new();
         while let Some(mut state) = open.pop() {
-            if let Ok(position) = state.done.binary_search(&index) {
+            if !state.is_overtaken
+                && let Ok(position) = state.done.binary_search(&index)
+            {
                 state.done.remove(position);
                 found.insert(state);
                 continue;
@@ -190,6 +196,9 @@ impl Search<'_> {
                 .min_by_key(|it| self.spans[*it].gone_ns);
             for next in pending.filter(|it| !is_delete(it)).chain(delete) {
                 self.take(&state, next, &mut open);
+            }
+            if state.is_overtaken {
+                continue;
             }
             if may_vanish && self.spans[index].is_miss() {
                 // Also keeps the state with the value. The owners that answered may have evicted or expired it, while
@@ -218,22 +227,29 @@ impl Search<'_> {
             may_repeat,
             ..
         } = self.spans[next];
-        if state.is_unobserved && operation.request.is_plain_write() {
+        let is_plain = operation.request.is_plain_write();
+        if state.is_unobserved && is_plain || state.is_overtaken && !is_plain {
             return;
         }
         if may_repeat || over_ns.is_none() {
             let after = state.register.after_unknown(operation);
             open.extend(
                 after
-                    .filter(|it| *it != state.register)
+                    .filter(|it| *it != state.register || state.is_overtaken)
                     .map(|register| State {
-                        is_unobserved: span.is_optional_write(),
+                        is_unobserved: span.is_optional_write() && !state.is_overtaken,
                         ..state.then(register, (!may_repeat).then_some(next))
                     }),
             );
         }
         if let (Some(_), Some(answered)) = (over_ns, operation.answered()) {
             let after = state.register.after(operation, answered);
+            if after.is_none() && is_plain && !may_repeat {
+                open.push(State {
+                    is_overtaken: true,
+                    ..state.then(state.register.clone(), Some(next))
+                });
+            }
             open.extend(after.map(|register| state.then(register, Some(next))));
         }
     }
