@@ -27,6 +27,7 @@ use crate::{
 
 mod batch;
 mod explained;
+mod once;
 mod single_owner;
 mod traced;
 mod updates;

@@ -1,0 +1,232 @@
+//! Tests of the rules by which each write takes effect once: receipts, fences, proposals and notes.
+
+use super::*;
+use crate::{
+    coordinator::{rounds::Tries, update_request::UpdateRequest},
+    operation::Origin,
+    protocol,
+    store::Applied,
+    update::{Expiry, Update, UpdateError, UpdateOutcome},
+};
+
+impl TestCluster {
+    fn with_receipts() -> Self {
+        let world = Self::new();
+        world.peers.set_protocol(protocol::NEWEST);
+        world
+    }
+
+    /// A version of another node, `millis` after the present.
+    fn foreign(&self, millis: u64) -> Version {
+        Version::new(Stamp::new(self.clock.wall_millis() + millis, 0), 99)
+    }
+
+    fn version_on(&self, node: usize) -> Option<Version> {
+        self.nodes[node].store.newest_version(&key())
+    }
+
+    /// Executes a request that another node has forwarded.
+    async fn execute(&self, id: Version, change: Change) -> Result<UpdateOutcome, UpdateError> {
+        let update = Update {
+            condition: Condition::Always,
+            change,
+            expiry: Expiry::Keep(None),
+        };
+        let mut requests = [UpdateRequest {
+            updates: vec![self.options(500).queued(update)],
+            id: Some(id),
+            is_forwarded: true,
+            needs_accept: true,
+            ..UpdateRequest::default()
+        }];
+        self.coordinator.version_above(id);
+        self.run(self.coordinator.execute_requests(
+            &key(),
+            &mut requests,
+            Tries::UntilDeadline,
+            None,
+        ))
+        .await;
+        requests[0].results.take().expect("it has ended").remove(0)
+    }
+
+    /// Sets the key to "mine". Node 2 stores the proposal and fails, and node 1 never gets it. Before the origin continues,
+    /// `meanwhile` gets the record.
+    async fn set_unanswered(&self, meanwhile: impl FnOnce(Record)) {
+        self.set_behaviour(1, Behaviour::Unreachable);
+        self.set_behaviour(2, Behaviour::Late);
+        let failure = async {
+            let Lookup::Hit(record) = self.held(2) else {
+                panic!("the peer has the proposal")
+            };
+            assert_eq!(self.version_on(0), None, "the origin withholds its copy");
+            meanwhile(record);
+            self.set_behaviour(1, Behaviour::Answers);
+            self.set_behaviour(2, Behaviour::Unreachable);
+            let (token, _) = crate::sync::lock(&self.peers.late).remove(0);
+            self.in_flight
+                .complete(token, OperationReply::Failed(Failure::Broken));
+        };
+        let set = self.ask(set_to("mine"), self.options(500));
+        futures_util::future::join(set, failure)
+            .await
+            .0
+            .result
+            .expect("two owners suffice");
+    }
+
+    fn put_other(&self, node: usize) {
+        self.put(
+            node,
+            Record::of_content(self.foreign(100), Some((text("other"), None))),
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_request_gets_its_first_reply_even_after_a_set() {
+    let world = TestCluster::with_receipts();
+    let id = world.foreign(0);
+    for _ in 0..2 {
+        assert_eq!(
+            world.execute(id, Change::Add(1)).await.unwrap().number,
+            Some(1)
+        );
+    }
+    world.set("10").await.unwrap();
+    assert_eq!(
+        world.execute(id, Change::Add(1)).await.unwrap().number,
+        Some(1)
+    );
+    assert_eq!(world.value().await, "10");
+}
+
+#[tokio::test]
+async fn a_request_is_declined_after_a_later_one_of_its_origin() {
+    let world = TestCluster::with_receipts();
+    let (first, second) = (world.foreign(0), world.foreign(1));
+    world
+        .execute(second, Change::Set(text("paid")))
+        .await
+        .unwrap();
+    assert_eq!(
+        world.execute(first, Change::Set(text("pending"))).await,
+        Err(UpdateError::Declined)
+    );
+    assert_eq!(world.value().await, "paid");
+}
+
+#[tokio::test]
+async fn a_request_is_declined_after_the_owners_have_forgotten_it() {
+    let world = TestCluster::with_receipts();
+    let id = world.foreign(0);
+    world.execute(id, Change::Add(1)).await.unwrap();
+    world.set("10").await.unwrap();
+    world.clock.sleep(Duration::from_secs(5)).await;
+    for node in &world.nodes {
+        node.store.expire(world.clock.wall_millis(), 100);
+        assert_eq!(node.store.receipts_level(0).0, 0);
+    }
+    assert_eq!(
+        world.execute(id, Change::Add(1)).await,
+        Err(UpdateError::Declined)
+    );
+    assert_eq!(world.value().await, "10");
+}
+
+#[tokio::test]
+async fn a_request_with_large_replies_is_declined_without_a_new_version() {
+    let world = TestCluster::with_receipts();
+    let (version, large) = (
+        world.foreign(0),
+        Value::string(vec![0; 70_000].into(), Form::Bytes),
+    );
+    (0..3).for_each(|node| {
+        world.put(
+            node,
+            Record::of_content(version, Some((large.clone(), None))),
+        )
+    });
+    assert_eq!(
+        world.execute(world.foreign(1), Change::Delete).await,
+        Err(UpdateError::Declined)
+    );
+    assert_eq!(world.version_on(0), Some(version));
+}
+
+#[tokio::test]
+async fn a_proposal_below_an_acknowledged_write_is_restamped() {
+    let world = TestCluster::with_receipts();
+    (1..3).for_each(|node| world.put_other(node));
+    world.set("mine").await.unwrap();
+    assert_eq!(world.value().await, "mine");
+    assert_eq!(world.nodes[0].metrics.writes_queued.get(), 0);
+}
+
+#[tokio::test]
+async fn an_unanswered_proposal_is_applied_if_nothing_has_overwritten_it() {
+    let world = TestCluster::with_receipts();
+    world.set_unanswered(drop).await;
+    assert_eq!(world.value().await, "mine");
+}
+
+/// The other write may have been acknowledged before the proposal began.
+#[tokio::test]
+async fn an_unanswered_proposal_without_a_note_is_applied_above_a_higher_write() {
+    let world = TestCluster::with_receipts();
+    world.set_unanswered(|_| world.put_other(1)).await;
+    assert_eq!(world.value().await, "mine");
+}
+
+#[tokio::test]
+async fn an_unanswered_proposal_that_a_reader_has_seen_is_not_applied_again() {
+    let world = TestCluster::with_receipts();
+    let read_and_overwrite = |record| {
+        let write_back = (Origin::ValidRead, None);
+        world.nodes[1]
+            .store
+            .receive(&key(), &record, write_back, world.clock.wall_millis());
+        world.put_other(1);
+    };
+    world.set_unanswered(read_and_overwrite).await;
+    assert_eq!(world.value().await, "other");
+}
+
+#[tokio::test]
+async fn a_failed_set_does_not_appear_after_a_later_read_at_its_node() {
+    let world = TestCluster::with_receipts();
+    world.set_behaviour(1, Behaviour::Unreachable);
+    world.set_behaviour(2, Behaviour::Late);
+    assert!(world.set("late").await.unwrap_err().is_unknown());
+    for (reachable, unreachable) in [(1, 2), (2, 1)] {
+        world.set_behaviour(reachable, Behaviour::Answers);
+        world.set_behaviour(unreachable, Behaviour::Unreachable);
+        assert!(!world.get().await.unwrap().found);
+    }
+    assert_eq!(world.coordinator.fences(), 0);
+}
+
+#[test]
+fn an_owner_confirms_an_overwritten_write_unless_an_update_may_have_skipped_it() {
+    let world = TestCluster::with_receipts();
+    let (store, now_millis) = (&world.nodes[1].store, world.clock.wall_millis());
+    store
+        .promise_to(
+            None,
+            &key(),
+            (world.foreign(2).to_ballot(), true),
+            now_millis,
+        )
+        .unwrap();
+    world.put_other(1);
+    let write = |millis| {
+        store.receive(
+            &key(),
+            &Record::of_content(world.foreign(millis), None),
+            (Origin::Valid, None),
+            now_millis,
+        )
+    };
+    assert!(matches!(write(1), Applied::Promised { .. }));
+    assert!(matches!(write(3), Applied::Newer { .. }));
+}
