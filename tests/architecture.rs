@@ -46,13 +46,14 @@ time:
 trace:
 subscription: pattern
 version: sync
+receipts: version
 slot_set: key
 intent: key patch tree value version
-store: collections intent key planted slot_set sync tree value version
-ring: key protocol slot_set time
+store: collections intent key planted receipts slot_set sync tree value version
+ring: key protocol slot_set time version
 update: collections store tree value version
 patch: tree value version
-operation: key patch ring store time trace update version
+operation: key patch receipts ring store time trace update version
 survey: key ring store version
 quorum: named operation ring store version
 

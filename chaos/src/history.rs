@@ -21,7 +21,7 @@ pub(crate) use shard_cache_checker::history::{
 };
 use shard_cache_checker::history::{Clocks, Cluster, Header, History as Recorded};
 
-use crate::hot_keys::Increments;
+use crate::increments::Increments;
 
 /// Text that precedes the name of the run in `Header::replay`.
 const RUN_OF: &str = "chaos run ";

@@ -5,13 +5,17 @@ use std::{net::SocketAddr, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
 use shard_cache_client::{CallOptions, Update};
 use shard_cache_launcher::http;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::{bank::Connection, history::Note, session::Session};
+use crate::{
+    bank::Connection,
+    history::Note,
+    increments::{Failure, Increments},
+    session::Session,
+};
 
 const PAUSE: Duration = Duration::from_millis(20);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,23 +41,6 @@ const COMMANDS: [Command; 6] = [
     Command::Transaction,
     Command::Queue,
 ];
-
-/// A request that was refused or has an unknown outcome.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Failure {
-    pub(crate) node: usize,
-    pub(crate) begun_us: u64,
-    pub(crate) ended_us: u64,
-    /// The request and its error.
-    pub(crate) what: String,
-}
-
-/// The results of one client.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Increments {
-    pub(crate) sums: Vec<i64>,
-    pub(crate) failures: Vec<Failure>,
-}
 
 pub(crate) struct HotKeys<'a> {
     session: Session,

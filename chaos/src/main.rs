@@ -30,6 +30,7 @@ mod fault;
 mod figures;
 mod history;
 mod hot_keys;
+mod increments;
 mod load;
 mod nodes;
 mod one_fault;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     history::{FaultMark, FaultState, History, Outcome},
-    hot_keys::Failure,
+    increments::Failure,
     verdict::Verdict,
 };
 
@@ -97,7 +97,7 @@ fn is_excused(faults: &[&FaultMark], failure: &Failure) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hot_keys::Increments;
+    use crate::increments::Increments;
 
     fn is_violated(sums: &[i64], node: usize, begun_us: u64) -> bool {
         let faults = [("kill node1", 100), ("node2 paused", 200), ("split", 300)];

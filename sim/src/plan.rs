@@ -15,8 +15,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as 
 
 use crate::{
     fault::{Fault, FaultKind, RepeatedLoss},
-    one_fault,
-    options::{Options, Topology},
+    options::{Options, Topology, option_rng},
     span::Span,
 };
 
@@ -71,7 +70,7 @@ pub fn of(options: &Options) -> Vec<Fault> {
         return given.plan.clone();
     }
     if options.has_one_fault {
-        return one_fault::plan(options);
+        return one_at_a_time(options);
     }
     if options.has_turnover {
         return Vec::new();
@@ -97,6 +96,50 @@ pub fn of(options: &Options) -> Vec<Fault> {
         plan.extend(drawing.all());
     }
     plan.sort_by_key(|fault: &Fault| fault.at);
+    plan
+}
+
+/// The faults of a run that judges G13. It omits the kinds that cannot affect a single node.
+fn one_at_a_time(options: &Options) -> Vec<Fault> {
+    let rng = &mut option_rng(options.seed, *b"one_plan");
+    let (mut members, nodes) = (options.first_nodes(), options.topology.nodes);
+    let kinds = Vec::from_iter(
+        options
+            .faults
+            .iter()
+            .filter(|it| it.concerns(nodes).contains(&1)),
+    );
+    let (mut plan, mut at) = (Vec::new(), options.calm);
+    while at < options.duration
+        && let Some(&&kind) = kinds.choose(rng)
+    {
+        let node = rng.random_range(0..members);
+        // The longest faults outlast `ring_down_grace`.
+        let longest = if rng.random_ratio(1, 5) {
+            40_000
+        } else {
+            5_000
+        };
+        let lasts = millis(rng, 20, longest);
+        let join = |at, node| Fault::new(at, FaultKind::Join, vec![node], Duration::ZERO);
+        match kind {
+            FaultKind::Join if members < nodes => {
+                plan.push(join(at, members));
+                members += 1;
+            }
+            FaultKind::Join | FaultKind::Leave => {
+                plan.push(Fault::new(at, FaultKind::Leave, vec![node], Duration::ZERO));
+                plan.push(join(at + lasts, node));
+            }
+            _ => plan.push(Fault {
+                draws: (kind == FaultKind::Stutter || kind.needs_disks())
+                    .then(|| rng.random::<u32>().into()),
+                ..Fault::new(at, kind, vec![node], lasts)
+            }),
+        }
+        at += lasts + options.calm + millis(rng, 100, 2_000);
+    }
+    plan.retain(|it| it.at.0 < options.duration);
     plan
 }
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use shard_cache_node::resp::{InProcessClient, Port};
 
-use crate::{cluster::Cluster, redis::Reply};
+use crate::{cluster::Cluster, redis_reply::Reply};
 
 /// Reports show this many words of a command, and this many bytes of each.
 const WORDS_MAX: usize = 8;

@@ -9,7 +9,7 @@ use crate::{
     client_request::{ClientRequest, EMPTY_ID, VALUE_BYTES_MIN, key_name},
     cluster::Cluster,
     history::{Consistency, Degrade, Event, Operation, Outcome, Request, TimeToLive, ValueId},
-    one_fault,
+    masking,
     options::{Load, Options},
     port,
     world::{Nanos, nanos},
@@ -214,7 +214,7 @@ pub(crate) fn times(rng: &mut SmallRng, options: &Options) -> (Option<Duration>,
         let has_deadline = !options.has_only_default_requests() && rng.random_ratio(1, 4);
         return (
             has_deadline.then_some(Duration::from_nanos(budget)),
-            one_fault::PATIENCE,
+            masking::PATIENCE,
         );
     }
     let patience = if rng.random_ratio(1, FICKLE) {

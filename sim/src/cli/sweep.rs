@@ -25,7 +25,7 @@ use super::{
 use crate::{
     fault::FaultKind,
     history::{Event, History},
-    one_fault::Cause,
+    masking::Cause,
     paths,
     report::Summary,
     run,

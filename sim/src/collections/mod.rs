@@ -17,8 +17,8 @@ use crate::{
     cluster::Cluster,
     history::{Event, Invariant},
     options::option_rng,
-    redis::{MAY_BE_APPLIED, Reply},
     redis_client::RedisClient,
+    redis_reply::{MAY_BE_APPLIED, Reply},
     world::Nanos,
 };
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rand::{rngs::SmallRng, seq::IndexedRandom as _};
 use shard_cache_node::resp::Port;
 
-use crate::{cluster::Cluster, redis::Reply, redis_client::RedisClient};
+use crate::{cluster::Cluster, redis_client::RedisClient, redis_reply::Reply};
 
 /// Number of the Redis database that the connections select.
 const DATABASE: &str = "10";

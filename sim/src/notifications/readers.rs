@@ -17,7 +17,7 @@ use super::{
 use crate::{
     history::{Event, Invariant},
     plan::millis,
-    redis::Reply,
+    redis_reply::Reply,
     world::{Nanos, nanos},
 };
 

@@ -17,9 +17,9 @@ use super::{
 };
 use crate::{
     keyspace::is_ample,
-    one_fault::WAIT_MAX,
+    masking::WAIT_MAX,
     plan::millis,
-    redis::Reply,
+    redis_reply::Reply,
     world::{Nanos, nanos},
 };
 

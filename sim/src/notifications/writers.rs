@@ -14,7 +14,7 @@ use super::{
     judge::Observation,
     key_name,
 };
-use crate::{plan::millis, redis::Reply, world::Nanos};
+use crate::{plan::millis, redis_reply::Reply, world::Nanos};
 
 /// Values and increments are random numbers below this limit, so that they identify their write.
 const NUMBER_LIMIT: i64 = 1 << 48;

@@ -2,22 +2,12 @@
 //!
 //! A node is *faulty* from the start of its fault until all nodes are safe to stop again.
 //!
-//! - `options`: the cluster, the load and the faults of a seed
+//! - `options`: the cluster and the load of a seed
 //! - `pacing`: when a fault may begin, and when it is over
-//! - `judge`: follows each command, and describes those that failed or were late
+//!
+//! `crate::masking` follows each command, and `crate::plan` draws the faults.
 
-mod judge;
 mod options;
 mod pacing;
 
-use std::time::Duration;
-
-pub use self::judge::Cause;
-pub(crate) use self::{
-    judge::{Judge, WAIT_MAX},
-    options::plan,
-    pacing::alone,
-};
-
-/// How long a client waits for a reply. It exceeds [`WAIT_MAX`], so that reports show how late a reply was.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) use self::pacing::alone;

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use rand::{RngExt as _, seq::IndexedRandom as _};
+use rand::RngExt as _;
 use shard_cache_node::config::Config;
 
 use crate::{
-    fault::{Fault, FaultKind},
+    fault::FaultKind,
     options::{Load, Network, Options, Topology, option_rng},
-    plan::millis,
     span::Span,
     updates,
 };
@@ -82,48 +81,4 @@ impl Options {
             given: None,
         }
     }
-}
-
-/// The faults of a run. It omits the kinds that cannot affect a single node.
-pub(crate) fn plan(options: &Options) -> Vec<Fault> {
-    let rng = &mut option_rng(options.seed, *b"one_plan");
-    let (mut members, nodes) = (options.first_nodes(), options.topology.nodes);
-    let kinds = Vec::from_iter(
-        options
-            .faults
-            .iter()
-            .filter(|it| it.concerns(nodes).contains(&1)),
-    );
-    let (mut plan, mut at) = (Vec::new(), options.calm);
-    while at < options.duration
-        && let Some(&&kind) = kinds.choose(rng)
-    {
-        let node = rng.random_range(0..members);
-        // The longest faults outlast `ring_down_grace`.
-        let longest = if rng.random_ratio(1, 5) {
-            40_000
-        } else {
-            5_000
-        };
-        let lasts = millis(rng, 20, longest);
-        let join = |at, node| Fault::new(at, FaultKind::Join, vec![node], Duration::ZERO);
-        match kind {
-            FaultKind::Join if members < nodes => {
-                plan.push(join(at, members));
-                members += 1;
-            }
-            FaultKind::Join | FaultKind::Leave => {
-                plan.push(Fault::new(at, FaultKind::Leave, vec![node], Duration::ZERO));
-                plan.push(join(at + lasts, node));
-            }
-            _ => plan.push(Fault {
-                draws: (kind == FaultKind::Stutter || kind.needs_disks())
-                    .then(|| rng.random::<u32>().into()),
-                ..Fault::new(at, kind, vec![node], lasts)
-            }),
-        }
-        at += lasts + options.calm + millis(rng, 100, 2_000);
-    }
-    plan.retain(|it| it.at.0 < options.duration);
-    plan
 }

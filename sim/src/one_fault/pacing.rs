@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::PATIENCE;
 use crate::{
     cluster::Cluster,
     fault::{Fault, FaultKind},
     history::Event,
+    masking::PATIENCE,
     world::nanos,
 };
 

@@ -13,8 +13,8 @@ use super::{
 use crate::{
     cluster::Cluster,
     plant::PlantedBug,
-    redis::{MAY_BE_APPLIED, Reply},
     redis_client::RedisClient,
+    redis_reply::{MAY_BE_APPLIED, Reply},
 };
 
 /// A client disconnects if its request takes longer.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     Applied,
-    entry::Probe,
+    entry::{Position, Probe},
     shard::{Shard, VersionOrder, Warmth},
 };
 #[cfg(feature = "planted-bugs")]
@@ -132,5 +132,27 @@ pub(super) fn rejection(
             VersionOrder::Sunk(_) | VersionOrder::GivenUp,
             Source::Background | Source::Handoff { .. },
         ) => Some(Applied::Refused),
+    }
+}
+
+impl Shard {
+    /// Keeps what a stored or confirmed record means for the list and the notes of its key.
+    #[inline]
+    pub(super) fn remember(
+        &mut self,
+        position: Position,
+        version: Version,
+        (source, now_millis): (Source<'_>, u64),
+    ) {
+        match source {
+            Source::Client | Source::Replacement { .. } => {}
+            Source::Update(None) => self.raise_horizon(position.slot(), version),
+            Source::Update(Some(list)) | Source::WriteBack(Some(list)) => {
+                self.accept_list(position, list, now_millis)
+            }
+            Source::WriteBack(None) | Source::Background | Source::Handoff { .. } => {
+                self.remember_copy(position, version, now_millis);
+            }
+        }
     }
 }

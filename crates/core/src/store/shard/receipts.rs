@@ -11,7 +11,6 @@ use super::{Position, Shard, digest};
 use crate::{
     key::Slot,
     receipts::{Note, ReceiptList, is_recent},
-    store::source::Source,
     version::Version,
 };
 
@@ -74,33 +73,23 @@ impl ReceiptTable {
 }
 
 impl Shard {
-    /// Keeps what a stored or confirmed record means for the list and the notes of its key.
-    #[inline]
-    pub(in crate::store) fn remember(
+    pub(in crate::store) fn accept_list(
         &mut self,
         position: Position,
-        version: Version,
-        (source, now_millis): (Source<'_>, u64),
+        list: &Arc<ReceiptList>,
+        now_millis: u64,
     ) {
-        match source {
-            Source::Client | Source::Replacement { .. } => {}
-            Source::Update(None) => self.raise_horizon(position.slot(), version),
-            Source::Update(Some(list)) | Source::WriteBack(Some(list)) => {
-                self.accept_list(position, list, now_millis)
-            }
-            Source::WriteBack(None) | Source::Background | Source::Handoff { .. } => {
-                self.remember_copy(position, version, now_millis);
-            }
-        }
-    }
-
-    fn accept_list(&mut self, position: Position, list: &Arc<ReceiptList>, now_millis: u64) {
         (list.plain_writes()).for_each(|it| self.receipts.note(it, now_millis));
         self.keep_list(position, Arc::clone(list));
     }
 
     /// The copy of an update's record has no list, so the key's list becomes unknown up to its ballot.
-    pub(super) fn remember_copy(&mut self, position: Position, version: Version, now_millis: u64) {
+    pub(in crate::store) fn remember_copy(
+        &mut self,
+        position: Position,
+        version: Version,
+        now_millis: u64,
+    ) {
         if !version.is_ballot() {
             self.receipts.note(version, now_millis);
         } else if is_recent(version, now_millis) {

@@ -12,6 +12,8 @@ use crate::{
 
 /// Longest time for which a command may wait for its reply.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a client waits for a reply. It exceeds [`WAIT_MAX`], so that reports show how late a reply was.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The violations with the same kind of fault, command and error.
 #[derive(Clone, Debug, Serialize)]
@@ -74,7 +76,7 @@ impl Judge {
         }
     }
 
-    pub(super) fn begin_fault(&mut self, fault: &Fault) {
+    pub(crate) fn begin_fault(&mut self, fault: &Fault) {
         self.periods.push(Period {
             fault: fault.clone(),
             began: self.world.now(),
@@ -82,18 +84,18 @@ impl Judge {
         });
     }
 
-    pub(super) fn end_fault(&mut self) {
+    pub(crate) fn end_fault(&mut self) {
         if let Some(period) = self.periods.last_mut() {
             period.ended = Some(self.world.now());
         }
     }
 
-    pub(super) fn has_fault(&self) -> bool {
+    pub(crate) fn has_fault(&self) -> bool {
         self.periods.last().is_some_and(|it| it.ended.is_none())
     }
 
     /// Number of commands that await their replies and are not overdue.
-    pub(super) fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         let now = self.world.now();
         self.open.values().filter(|it| it.due > now).count()
     }
