@@ -184,13 +184,56 @@ impl Notifications {
                 wake.notified().await;
                 continue;
             };
-            let response = context.transport.notify(node, request).await;
+            let response = tokio::select! {
+                biased;
+                response = context.transport.notify(node, request) => response,
+                () = self.await_restart(node) => {
+                    self.abandon_call(node, &wake, &call);
+                    continue;
+                }
+            };
             if let Err(error) = &response {
                 tracing::debug!(%error, peer = %node, "failed to deliver notices");
             }
             if !self.end_call(node, &wake, call, response.ok()) {
                 context.clock.sleep(RETRY_PAUSE).await;
             }
+        }
+    }
+
+    /// Waits until a peer has another process. If its machine has failed, a call to the former one would hang until its timeout.
+    async fn await_restart(&self, node: NodeId) {
+        let process = || {
+            let boot = self.context.view.borrow().member(node).map(|it| it.boot_id);
+            (
+                boot,
+                self.state()
+                    .peers
+                    .get(&node)
+                    .and_then(|it| Some(it.theirs?.boot)),
+            )
+        };
+        let (boot, known) = process();
+        loop {
+            self.context.clock.sleep(TICK).await;
+            let now = process();
+            if now.0 != boot || known.is_some() && now.1 != known {
+                return;
+            }
+        }
+    }
+
+    /// Ends a call to a former process of a peer. The notices that wait behind it go to the new process.
+    fn abandon_call(&self, node: NodeId, wake: &Arc<Notify>, call: &Call) {
+        self.context.metrics.messages_dropped.inc_by(call.messages);
+        let state = &mut *self.state();
+        if let Some(peer) = state
+            .peers
+            .get_mut(&node)
+            .filter(|it| Arc::ptr_eq(&it.wake, wake))
+        {
+            peer.calling_since = None;
+            self.begin_session(state, node);
         }
     }
 
