@@ -259,15 +259,18 @@ sim-scale: ## Simulate membership with a thousand nodes (NODES=250), and update 
 sim-traffic: ## Simulate clusters of up to 200 complete nodes, and update the table in sim/traffic.md
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- traffic --write sim/traffic.md
 
-sim-mutants: ## Plant known bugs in simulated nodes and in the model of disks, and check that each is detected
+sim-mutants: ## Plant known bugs in simulated nodes and in the models of disks and writes, and check that each is detected
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- mutants --seeds 200 --jobs 2
 	$(MODEL) --mutants --disks --seeds 400000
+	$(WRITE_MODEL)
 
 MODEL = $(CARGO) run --quiet --profile sim --locked --package slot-model --
-model: ## Model-check the reconfiguration of one slot: random schedules, all short schedules, and planted bugs
+WRITE_MODEL = $(CARGO) run --quiet --profile sim --locked --package slot-model --bin write-model
+model: ## Model-check the reconfiguration of one slot and the writes of one key, also with planted bugs
 	$(MODEL) --seeds 200000
 	$(MODEL) --exhaustive --depth 7
 	$(MODEL) --mutants --seeds 400000
+	$(WRITE_MODEL)
 
 bench: ## Run microbenchmarks of the hot path (criterion), and measure the bytes per entry
 	$(CARGO) bench --locked --package shard-cache --features criterion --bench hot_path

@@ -71,6 +71,9 @@ const CASES: &[Case] = &[
     drawn(PlantedBug::BootKept, 62, 30, &[Kill, Pause, Slow, Isolate]),
     case(PlantedBug::PromiseForgotten, 0, 30),
     case(PlantedBug::UpdateRepeated, 0, 30),
+    drawn(PlantedBug::ReceiptIgnored, 0, 30, &[]),
+    drawn(PlantedBug::PlainForgotten, 0, 30, &[]),
+    drawn(PlantedBug::ConfirmedPastPromise, 0, 30, &[]),
     case(PlantedBug::PromisesNotCopied, 17, 30),
     case(PlantedBug::OvertakenServed, 5, 60),
     case(PlantedBug::DoubtServed, 5, 30),
@@ -165,6 +168,7 @@ pub fn options(plant: PlantedBug) -> Option<Options> {
         false => Options::of_seed(case.seed, duration),
     };
     (options.load.transactions, options.topology.lease_percent) = (0, None);
+    options.load.collections = 0;
     if !plant.needs_references() {
         (options.topology.inline_bytes, options.load.appends) = (None, 0);
     }

@@ -7,7 +7,7 @@ use crate::{
     fault::{Fault, FaultKind},
     history::Event,
     masking::PATIENCE,
-    world::nanos,
+    world::{RETRANSMISSION_MAX, nanos},
 };
 
 /// Time limit after the end of a fault until all nodes are safe to stop.
@@ -32,6 +32,10 @@ pub(crate) async fn alone(cluster: &Cluster, fault: &Fault, injection: impl Futu
     }
     cluster.judge().begin_fault(fault);
     injection.await;
+    // The node's connections stay silent until TCP retransmits.
+    if fault.kind == FaultKind::Isolate {
+        world.sleep(RETRANSMISSION_MAX).await;
+    }
     let give_up = world.now() + nanos(SAFE_TIMEOUT);
     while let Some(reason) = reason_against_stop(cluster).await {
         if world.now() >= give_up {

@@ -97,6 +97,12 @@ pub enum PlantedBug {
     DoubtStored,
     /// The node repeats an update with an unknown outcome, so that it may be applied twice.
     UpdateRepeated,
+    /// A receipt list travels without its receipts, so that a repeated request is applied again.
+    ReceiptIgnored,
+    /// A receipt list travels without its last plain write, so that this write is applied again.
+    PlainForgotten,
+    /// An owner confirms an accept round although it has promised a higher ballot.
+    ConfirmedPastPromise,
     /// The node forgets which keys a Redis client watches, so EXEC succeeds although they have changed.
     WatchForgotten,
     /// EXEC returns null because a watched key has changed, but executes the transaction.
@@ -210,6 +216,9 @@ impl PlantedBug {
             | Self::DoubtServed
             | Self::DoubtStored
             | Self::UpdateRepeated
+            | Self::ReceiptIgnored
+            | Self::PlainForgotten
+            | Self::ConfirmedPastPromise
             | Self::WrongBase
             | Self::StagedCounted
             | Self::FetchStored

@@ -57,6 +57,7 @@ pub(crate) fn handle_batch(
         if let Some(change) = changes.remove(&reply.token) {
             change(parts, reply);
         }
+        reply.receipts.iter_mut().for_each(|it| it.tamper(plant));
         if reply.outcome() == Outcome::Miss {
             reply.record.take_if(|record| match record.kind() {
                 peer::record::Kind::Ghost => plant == PlantedBug::GhostIgnored,
@@ -105,6 +106,7 @@ fn tamper(
             tamper_large_write(plant, parts, root, write)
         }
         Kind::Write(write) | Kind::Patch(write) | Kind::LargeWrite(write) => {
+            write.receipts.iter_mut().for_each(|it| it.tamper(plant));
             let record = write.record.as_mut()?;
             // If the sender is not the coordinator that issued the record's version, the write is a repair, such as the
             // write-back of a read.
@@ -242,6 +244,9 @@ fn change_of_write(plant: PlantedBug, slot: Slot, write: &peer::Write) -> Option
         PlantedBug::OvertakenServed if write.write_back => on(&[Outcome::Promised], |_, reply| {
             reply.set_outcome(Outcome::Newer);
         }),
+        PlantedBug::ConfirmedPastPromise if write.update => on(&[Outcome::Promised], |_, reply| {
+            reply.set_outcome(Outcome::Newer);
+        }),
         PlantedBug::DoubtStored => on(&[Outcome::Promised], move |parts, reply| {
             if is_stored(parts) {
                 reply.set_outcome(Outcome::Ok);
@@ -322,6 +327,16 @@ impl Tamper for peer::DrainRequest {}
 impl Tamper for peer::DrainResponse {}
 impl Tamper for peer::ReportRequest {}
 impl Tamper for peer::ReportResponse {}
+
+impl Tamper for peer::ReceiptList {
+    fn tamper(&mut self, plant: PlantedBug) {
+        match plant {
+            PlantedBug::ReceiptIgnored => self.receipts.clear(),
+            PlantedBug::PlainForgotten => self.plain = None,
+            _ => {}
+        }
+    }
+}
 
 impl Tamper for peer::PushPullRequest {
     fn tamper(&mut self, plant: PlantedBug) {

@@ -42,6 +42,7 @@ use std::{
 
 use rand::{SeedableRng as _, rngs::SmallRng};
 
+pub(crate) use self::network::RETRANSMISSION_MAX;
 use clock::{SimClock, SimSleep};
 use connections::Connections;
 use events::{Event, Events, Timers};

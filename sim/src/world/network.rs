@@ -13,6 +13,9 @@ use super::{HostId, Nanos, nanos};
 
 /// Delay that the first retransmission adds to a lost segment. It doubles with each further loss.
 const RETRANSMISSION: Nanos = 200_000_000;
+/// Longest time after the end of a cut until its segments are sent again.
+pub(crate) const RETRANSMISSION_MAX: std::time::Duration =
+    std::time::Duration::from_nanos(RETRANSMISSION * 4);
 /// Maximum extra delay of a reordered datagram.
 const REORDER_MAX: Nanos = 30_000_000;
 const PER_MILLION: u32 = 1_000_000;

@@ -50,6 +50,15 @@ fn an_update_of_unknown_outcome_takes_effect_once_or_never() {
 }
 
 #[test]
+fn a_set_that_an_update_has_skipped_must_be_overwritten_unseen() {
+    let skipped = "0 put a@1; 10-90 set b@2; 20 append c@3 length=1; 30 get a@3 on=ac;";
+    kept(format!("{skipped} 50 set d@4; 100 get d@4"));
+    breaks(Linearizable, format!("{skipped} 100 get a@3 on=ac"));
+    breaks(Linearizable, format!("{skipped} 100 set d@4"));
+    breaks(Linearizable, format!("{skipped} 40 get b@2; 50 set d@4"));
+}
+
+#[test]
 fn an_update_that_failed_has_no_effect() {
     kept("0 put a@1; 10 append b failed; 20 get a@1 on=a");
     breaks(
