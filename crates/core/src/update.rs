@@ -246,7 +246,11 @@ pub enum UpdateError {
     /// Between nodes: this node has not applied the request, and another one must execute it.
     Declined,
     /// Between nodes: the origin has applied the request itself with this ballot, and has its results.
-    AppliedBefore(Version),
+    AppliedBefore {
+        ballot: Version,
+        /// Number of owners that have accepted the receipt.
+        stored: u8,
+    },
     /// Not applied: too few owners were reachable.
     NoQuorum {
         reachable: u8,

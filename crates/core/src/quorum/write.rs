@@ -70,7 +70,7 @@ impl OnNewer {
     }
 
     /// Whether the coordinator can safely continue without the answer of a late owner.
-    const fn skips_late_owners(self) -> bool {
+    pub const fn skips_late_owners(self) -> bool {
         matches!(self, Self::Propose | Self::Confirm(_) | Self::Abort)
     }
 }
@@ -90,7 +90,7 @@ pub struct WriteTally {
     stored: OwnerSet,
     /// The owners in `stored` on which the record replaced a live value.
     replaced: OwnerSet,
-    /// The owners whose links have stalled.
+    /// The owners that are late.
     stalled: OwnerSet,
     /// For a proposal, the coordinator's position.
     proposer: u8,
@@ -354,6 +354,11 @@ impl WriteTally {
 
     const fn withholds(&self, position: u8) -> bool {
         self.is_withheld && position == self.proposer
+    }
+
+    /// Records that all owners without an answer are late.
+    pub fn stall_all(&mut self) {
+        self.stalled = (0..self.requirement.owners).collect();
     }
 
     /// Records that the owner at `position` is late.

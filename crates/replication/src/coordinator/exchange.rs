@@ -128,7 +128,13 @@ impl pending::Exchange for Exchange {
         match self {
             Self::Read(read) => read.hedge_due = true,
             Self::ReadBatch(batch) => batch.hedge_due = true,
-            Self::Write(_) | Self::WriteBatch(_) | Self::Updates(_) => {}
+            Self::Write(write) => write.tally.stall_all(),
+            Self::WriteBatch(batch) => {
+                for index in 0..batch.writes.len() {
+                    batch.change(batch_position(index, 0), WriteTally::stall_all);
+                }
+            }
+            Self::Updates(_) => {}
         }
     }
 

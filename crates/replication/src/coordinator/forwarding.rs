@@ -25,7 +25,7 @@ use crate::{
     receipts::is_recent,
     ring::{RingMember, SlotConfiguration},
     telemetry::traces::SpanScope,
-    transport::{Completions as _, LinkState},
+    transport::{Completions as _, LinkState, PeerHealth},
     update::{Change, Condition, NotUpdated, UpdateError, UpdateOutcome},
     value::FLAT_BYTES_MAX,
     version::Version,
@@ -33,6 +33,8 @@ use crate::{
 
 /// Updates are not forwarded to an owner whose answers take longer, for example because they wait for a slow disk.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+/// An executor has failed if it has not answered for this long, and for twice its usual time.
+const SILENCE_MAX: Duration = Duration::from_millis(100);
 /// A node that waits for the results of forwarded updates checks its link to the executor at this interval.
 const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The origin repeats a request elsewhere after half of its remaining time, within these limits.
@@ -95,7 +97,7 @@ impl Coordinator {
             let health = self
                 .transport
                 .peer_health(owner.node_id, self.clock.monotonic());
-            health.reach == LinkState::Up
+            is_responsive(health)
                 && health.round_trip <= ROUND_TRIP_MAX
                 && !excluded.contains(&owner.node_id)
                 && !self.joins_or_leaves(owner)
@@ -103,6 +105,23 @@ impl Coordinator {
         let mut owners = placement.configuration.owners().iter();
         let first = owners.find(|it| it.node_id == self.own || can_execute(it))?;
         Some(first.node_id).filter(|it| *it != self.own)
+    }
+
+    /// Whether another owner of the key is late. Probes the owners, so that a later call can tell.
+    pub(super) fn has_silent_owner(&self, key: &Key) -> bool {
+        let is_silent = |peer| {
+            self.probe(peer);
+            !is_responsive(self.transport.peer_health(peer, self.clock.monotonic()))
+        };
+        self.placement(key).is_ok_and(|placement| {
+            let mut owners = placement.configuration.owners().iter();
+            owners.any(|it| it.node_id != self.own && is_silent(it.node_id))
+        })
+    }
+
+    /// Sends an empty operation, because a link notices silence only by an unanswered one.
+    fn probe(&self, peer: NodeId) {
+        self.report((peer, Token::NONE.raw()), Vec::new());
     }
 
     fn joins_or_leaves(&self, owner: &RingMember) -> bool {
@@ -179,25 +198,23 @@ impl Coordinator {
                         *result = Err(error);
                     }
                 }
-                request.take_answer(results, self.acknowledging_owners());
+                request.take_answer(results);
             }
             Some(Err(Failure::NotSent | Failure::NotFull)) => {}
             Some(Ok(_) | Err(_)) | None => request.doubt(UpdateError::Unanswered),
         }
     }
 
-    /// Waits until the link to a peer is down, or with `counts_stalls` until it has stalled.
-    pub(super) async fn await_failure(&self, peer: NodeId, counts_stalls: bool) {
+    /// Waits until the link to a peer is down, or with `counts_silence` until the peer is late.
+    pub(super) async fn await_failure(&self, peer: NodeId, counts_silence: bool) {
         loop {
             self.clock.sleep(LINK_CHECK_INTERVAL).await;
-            match self.transport.reach(peer) {
-                LinkState::Down => return,
-                LinkState::Stalled if counts_stalls => return,
-                // A link notices a stall only by an unanswered operation.
-                LinkState::Up if counts_stalls => {
-                    self.report((peer, Token::NONE.raw()), Vec::new())
-                }
-                LinkState::Up | LinkState::Stalled => {}
+            let health = self.transport.peer_health(peer, self.clock.monotonic());
+            if health.reach == LinkState::Down || counts_silence && !is_responsive(health) {
+                return;
+            }
+            if counts_silence {
+                self.probe(peer);
             }
         }
     }
@@ -293,6 +310,11 @@ impl Coordinator {
             tracing::debug!(peer = %node, %error, "cannot return the results of updates to the node that forwarded them");
         }
     }
+}
+
+fn is_responsive(health: PeerHealth) -> bool {
+    let usual = health.late_after.unwrap_or_default();
+    health.reach == LinkState::Up && health.round_trip <= SILENCE_MAX.max(2 * usual)
 }
 
 /// An operation for the coordinator of another node. The slot and configuration are not used.

@@ -30,6 +30,9 @@ const PROMPT_COPIES_MIN: u8 = 2;
 /// The round-trip time of a peer counts this many times if an operation for it needs a message of its own.
 const MESSAGE_PENALTY: u32 = 4;
 
+/// The least time for which a round that one owner has refused waits for the others.
+const PATIENCE_MIN: Duration = Duration::from_millis(30);
+
 impl Preference {
     /// Ranks the owners: the node `own` first, then owners with a working link (shortest round-trip time first), then
     /// owners whose link has stalled, then unreachable ones. Peers that get a message anyway have an advantage.
@@ -98,6 +101,12 @@ impl Preference {
     /// Delay after which the reply of the owner at `position` is late. `None` if too few replies have been measured.
     pub(super) fn late_after(&self, position: u8) -> Option<Duration> {
         *self.late_after.get(usize::from(position))?
+    }
+
+    /// How long a round that one owner has refused waits for the others before it is repeated.
+    pub(super) fn patience(&self) -> Duration {
+        let slowest = self.late_after[..self.owners].iter().flatten().max();
+        PATIENCE_MIN + 2 * slowest.copied().unwrap_or_default()
     }
 
     /// Returns the next `count` owners that have not been asked, and marks them as asked.

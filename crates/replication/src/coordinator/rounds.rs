@@ -497,7 +497,13 @@ impl Coordinator {
                 0..requirement.owners,
             ),
         }));
-        let schedule = Schedule::until(attempt.options.deadline);
+        let now = self.clock.now();
+        let peer_health = |peer| self.transport.peer_health(peer, now.monotonic);
+        let preference = Preference::new(attempt.placement, self.own, peer_health);
+        let schedule = Schedule {
+            deadline: attempt.options.deadline,
+            hedge_at: Some(now.monotonic + preference.patience()),
+        };
         let begun = self.in_flight.begin(exchange, schedule);
         let handle = begun.map_err(not_applied)?;
         let is_own = |position: &u8| {
@@ -515,9 +521,6 @@ impl Coordinator {
         };
         // If the connection to a peer is busy, it may delay a request that the quorum probably does not need, to send
         // it in a batch. Requests for a lease are not delayed, so that all owners grant it to the same transaction.
-        let now = self.clock.now();
-        let peer_health = |peer| self.transport.peer_health(peer, now.monotonic);
-        let preference = Preference::new(attempt.placement, self.own, peer_health);
         let awaited = preference.prompt_copies(requirement);
         for position in peers {
             let asks_for_lease =
@@ -528,7 +531,13 @@ impl Coordinator {
         for position in own {
             self.send_read(&handle, attempt, position, wanted);
         }
-        let woken = handle.wait().await;
+        let mut woken = handle.wait().await;
+        let is_late = |read: &mut ReadExchange| {
+            std::mem::take(&mut read.hedge_due).then(|| read.tally.stall_all_open())
+        };
+        if handle.read(is_late).flatten().is_some() {
+            woken = handle.wait().await;
+        }
         let outcome = handle.read(|read| {
             let list = attempt.ballot.filter(|it| it.is_ballot()).map(|ballot| {
                 let none = ReceiptList::default();
@@ -702,7 +711,7 @@ impl From<UpdateError> for RequestError {
     fn from(error: UpdateError) -> Self {
         match error {
             UpdateError::Unknown { stored, needed } => Self::Unknown { stored, needed },
-            UpdateError::Unanswered | UpdateError::Declined | UpdateError::AppliedBefore(_) => {
+            UpdateError::Unanswered | UpdateError::Declined | UpdateError::AppliedBefore { .. } => {
                 Self::Unanswered
             }
             UpdateError::NoQuorum {

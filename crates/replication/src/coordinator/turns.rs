@@ -142,7 +142,11 @@ impl Coordinator {
         if let Ok(handle) = self.expect_results(self.clock.monotonic() + TURN_MAX)
             && turn.send(handle.token(0))
         {
-            handle.wait().await;
+            tokio::select! {
+                biased;
+                _ = handle.wait() => {}
+                () = self.await_failure(turn.owner.unwrap_or(self.own), true), if turn.owner.is_some() => {}
+            }
         }
         turn
     }

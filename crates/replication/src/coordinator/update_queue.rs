@@ -35,7 +35,7 @@ use crate::{
             UpdateReply,
         },
         rounds::Tries,
-        update_request::UpdateRequest,
+        update_request::{UNKNOWN, UpdateRequest},
     },
     key::Key,
     operation::QueuedUpdate,
@@ -65,6 +65,9 @@ const CONTENDED_KEYS: usize = 1024;
 const CONTENDED_FOR_MILLIS: u64 = 10_000;
 /// Pause before another attempt to settle a key if the outcome of the last one is unknown.
 const SETTLE_PAUSE: Monotonic = Monotonic::from_millis(10);
+
+/// Interval at which updates that need all owners check whether they hold up others.
+const BLOCKAGE_INTERVAL: Monotonic = Monotonic::from_millis(10);
 
 /// Limits for atomic updates.
 #[derive(Clone, Copy, Debug)]
@@ -202,6 +205,12 @@ impl UpdateQueues {
             .as_ref()
             .map_or(0, |group| group.request.updates.len());
         group.is_some()
+    }
+
+    fn has_quorum_updates(&self, key: &Key) -> bool {
+        let queues = lock(&self.queues);
+        let mut groups = queues.get(key).into_iter().flat_map(|it| &it.groups);
+        groups.any(|it| it.request.updates.iter().any(|it| !it.needs_all))
     }
 
     /// Marks the key as contended: several clients are writing it.
@@ -477,6 +486,31 @@ impl Coordinator {
         }
     }
 
+    async fn execute_or_delegate(
+        &self,
+        key: &Key,
+        requests: &mut [UpdateRequest],
+        trace: Option<&Arc<SpanScope>>,
+    ) {
+        // Forwarded requests are executed here, so that none is forwarded twice.
+        if let [own] = requests
+            && !own.is_forwarded
+        {
+            self.delegate(key, own, trace).await;
+        }
+        if requests.iter().any(UpdateRequest::is_open) {
+            self.execute_requests(key, requests, Tries::UntilDeadline, trace)
+                .await;
+        }
+    }
+
+    /// Waits until an owner of the key is late while updates that do not need it are queued.
+    async fn await_blockage(&self, key: &Key) {
+        while !(self.queues.has_quorum_updates(key) && self.has_silent_owner(key)) {
+            self.clock.sleep(BLOCKAGE_INTERVAL).await;
+        }
+    }
+
     /// Executes the groups of this node's clients as one request, and each forwarded group as another.
     async fn execute_groups(&self, key: &Key, mut groups: Vec<Group>) {
         let mut spans = Vec::from_iter(groups.iter_mut().filter_map(|it| it.span.take()));
@@ -506,15 +540,14 @@ impl Coordinator {
             (own.id, own.needs_accept) =
                 (has_receipts.then(|| self.next_version()), fence.is_some());
         }
-        // Forwarded requests are executed here, so that none is forwarded twice.
-        if let [own] = &mut requests[..]
-            && !own.is_forwarded
-        {
-            self.delegate(key, own, trace).await;
-        }
-        if requests.iter().any(UpdateRequest::is_open) {
-            self.execute_requests(key, &mut requests, Tries::UntilDeadline, trace)
-                .await;
+        let needs_all = requests
+            .iter()
+            .flat_map(|it| &it.updates)
+            .any(|it| it.needs_all);
+        tokio::select! {
+            biased;
+            () = self.execute_or_delegate(key, &mut requests, trace) => {}
+            () = self.await_blockage(key), if needs_all => requests.iter_mut().for_each(|it| it.fail(UNKNOWN)),
         }
         let own_results = requests.last().and_then(|it| it.results.as_ref());
         if let Some(fence) = fence

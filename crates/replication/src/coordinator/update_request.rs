@@ -89,7 +89,7 @@ impl UpdateRequest {
 
     /// Ends the request after `stored` owners have accepted its receipt.
     pub(super) fn succeed(&mut self, mut results: UpdateResults, stored: u8) {
-        if let (Some(Err(UpdateError::AppliedBefore(ballot))), false) =
+        if let (Some(Err(UpdateError::AppliedBefore { ballot, .. })), false) =
             (results.first(), self.is_forwarded)
         {
             match self.attempts.iter().position(|it| it.0 == *ballot) {
@@ -97,17 +97,23 @@ impl UpdateRequest {
                 None => return self.fail(UNKNOWN),
             }
         }
-        (results.iter_mut().flatten()).for_each(|it| it.stored = it.stored.max(stored));
+        for result in &mut results {
+            if let Ok(UpdateOutcome { stored: count, .. })
+            | Err(UpdateError::AppliedBefore { stored: count, .. }) = result
+            {
+                *count = stored;
+            }
+        }
         self.results = Some(results);
     }
 
     /// Takes the answer of another executor. The request stays open if a further executor may do better.
-    pub(super) fn take_answer(&mut self, results: UpdateResults, quorum: u8) {
-        let is_accepted =
-            |it: &Result<_, _>| matches!(it, Ok(_) | Err(UpdateError::AppliedBefore(_)));
+    pub(super) fn take_answer(&mut self, results: UpdateResults) {
         let mut errors = results.iter().filter_map(|it| it.as_ref().err().copied());
-        if results.iter().any(is_accepted) {
-            self.succeed(results, quorum);
+        if let Some(&Err(UpdateError::AppliedBefore { stored, .. })) = results.first() {
+            self.succeed(results, stored);
+        } else if results.iter().any(Result::is_ok) {
+            self.results = Some(results);
         } else if let Some(unknown) = errors
             .clone()
             .find(|it| matches!(it, UpdateError::Unknown { .. }))
@@ -130,7 +136,10 @@ impl UpdateRequest {
             RequestState::Outdated => self.decline(),
             RequestState::Applied(receipt) if !self.is_empty() => {
                 let stored = receipt.replies.clone().and_then(wire::decode_replies);
-                let at_origin = Err(UpdateError::AppliedBefore(receipt.ballot));
+                let at_origin = Err(UpdateError::AppliedBefore {
+                    ballot: receipt.ballot,
+                    stored: 0,
+                });
                 Step::Repeat(stored.unwrap_or_else(|| vec![at_origin; self.updates.len()]))
             }
             RequestState::New | RequestState::Applied(_) => {

@@ -26,6 +26,7 @@ use crate::{
     store::{Body, Record},
     transport::LinkState,
     update::{NotUpdated, UpdateOutcome},
+    value::FLAT_BYTES_MAX,
     version::Version,
 };
 
@@ -340,40 +341,10 @@ impl Coordinator {
                 _logged = Box::pin(self.log_ahead(attempt, tree)).await;
             }
         }
-        let Attempt {
-            placement,
-            key,
-            options,
-            recorder,
-            ..
-        } = attempt;
         if let Some(tally) = self.write_attempt_locally(attempt, (requirement, on_newer), record) {
             return Ok(AttemptResult::of(&tally, Some(tally.outcome())));
         }
-        let is_write_back = matches!(on_newer.origin(), Origin::Read | Origin::ValidRead);
-        let (purpose, stage) = match is_write_back {
-            true => (Purpose::WriteBack, Stage::WriteBack),
-            false => (Purpose::Write, Stage::Quorum),
-        };
-        let mut tally = self.write_tally(placement, requirement, on_newer);
-        tally.count_holders(attempt.holders);
-        let exchange = Exchange::Write(WriteExchange {
-            tally,
-            key: key.clone(),
-            record: record.clone(),
-            slot: placement.slot,
-            configuration: placement.configuration.clone(),
-            // An owner that misses an intent gets a hint for the value that replaces it.
-            hinting: match is_write_back || record.is_intent() {
-                true => Hinting::Disabled,
-                false => Hinting::Enabled,
-            },
-            requests: recorder.begin_exchange(attempt, purpose, 0..requirement.owners),
-        });
-        let schedule = Schedule::until(options.deadline);
-        let handle = self.in_flight.begin(exchange, schedule)?;
-        recorder.enter(stage);
-        self.send_write(&handle, attempt, requirement, on_newer, record);
+        let handle = self.begin_write(attempt, (requirement, on_newer), record)?;
         let result = loop {
             let woken = handle.wait().await;
             let step = handle.write(|write| match write.tally.release() {
@@ -391,7 +362,7 @@ impl Coordinator {
                 (true, self.clock.now()),
             );
         };
-        recorder.finish_exchange(handle);
+        attempt.recorder.finish_exchange(handle);
         Ok(result
             .unwrap_or_else(|| AttemptResult::of(&WriteTally::new(requirement, on_newer), None)))
     }
@@ -414,28 +385,61 @@ impl Coordinator {
 
     /// Sends the record to peers first, so that they work while this node stores its own copy. Copies that the quorum
     /// probably does not need may be delayed and sent in a batch.
-    fn send_write(
+    fn begin_write(
         &self,
-        handle: &ExchangeHandle<'_>,
         attempt: Attempt<'_>,
-        requirement: QuorumRequirement,
-        on_newer: OnNewer,
+        (requirement, on_newer): (QuorumRequirement, OnNewer),
         record: &Record,
-    ) {
-        let (placement, now) = (attempt.placement, self.clock.now());
-        let peer_health = |peer| {
+    ) -> Result<ExchangeHandle<'_>, Unavailable> {
+        let Attempt {
+            placement,
+            key,
+            options,
+            recorder,
+            ..
+        } = attempt;
+        let is_write_back = matches!(on_newer.origin(), Origin::Read | Origin::ValidRead);
+        let (purpose, stage) = match is_write_back {
+            true => (Purpose::WriteBack, Stage::WriteBack),
+            false => (Purpose::Write, Stage::Quorum),
+        };
+        let mut tally = self.write_tally(placement, requirement, on_newer);
+        tally.count_holders(attempt.holders);
+        let now = self.clock.now();
+        let preference = Preference::new(placement, self.own, |peer| {
             let health = self.transport.peer_health(peer, now.monotonic);
             if health.reach == LinkState::Stalled
                 && let Some(position) = placement.position_of(peer)
             {
-                handle.write(|it| it.tally.stall(position));
+                tally.stall(position);
             }
             health
+        });
+        let exchange = Exchange::Write(WriteExchange {
+            tally,
+            key: key.clone(),
+            record: record.clone(),
+            slot: placement.slot,
+            configuration: placement.configuration.clone(),
+            // An owner that misses an intent gets a hint for the value that replaces it.
+            hinting: match is_write_back || record.is_intent() {
+                true => Hinting::Disabled,
+                false => Hinting::Enabled,
+            },
+            requests: recorder.begin_exchange(attempt, purpose, 0..requirement.owners),
+        });
+        // Owners may have to fetch a large value before they answer.
+        let is_prompt = on_newer.skips_late_owners() && record.payload_bytes() <= FLAT_BYTES_MAX;
+        let schedule = Schedule {
+            deadline: options.deadline,
+            hedge_at: is_prompt.then(|| now.monotonic + preference.patience()),
         };
-        let awaited = Preference::new(placement, self.own, peer_health).prompt_copies(requirement);
+        let handle = self.in_flight.begin(exchange, schedule)?;
+        recorder.enter(stage);
+        let awaited = preference.prompt_copies(requirement);
         let submit = |position, node_id| {
             self.submit_write(
-                handle,
+                &handle,
                 attempt,
                 (on_newer.origin(), record),
                 (position, node_id),
@@ -453,6 +457,7 @@ impl Coordinator {
         if let Some(position) = own_position.filter(|_| on_newer != OnNewer::Propose) {
             submit(position, self.own);
         }
+        Ok(handle)
     }
 
     fn submit_write(

@@ -10,7 +10,10 @@ use super::{
     run::{Group, Results},
 };
 use crate::{
-    coordinator::{CommandResult, Coordinator, Turn, transaction::TransactionOptions},
+    coordinator::{
+        CommandResult, Coordinator, Turn,
+        transaction::{self, TransactionOptions},
+    },
     resp::{
         execute::requests::{Requests, refused},
         push::pubsub,
@@ -101,12 +104,16 @@ impl Requests {
         let end = guard.clock.monotonic() + RETRY_TIME;
         let (mut attempts, mut conflicts, mut is_starving) = (0, 0, false);
         while attempts < ATTEMPTS_MIN || guard.clock.monotonic() < end {
+            let began = guard.clock.monotonic();
             match self
                 .attempt(&group, &mut plan, (conflicts, is_starving), turn)
                 .await
             {
                 Err(Unfinished::Leased) => {}
-                Err(Unfinished::Conflict) => conflicts += 1,
+                Err(Unfinished::Conflict) => {
+                    let taken = guard.clock.monotonic().saturating_sub(began);
+                    conflicts += u32::from(transaction::Transaction::is_slow(taken, conflicts));
+                }
                 results => return results,
             }
             guard.metrics.update_retries.inc();

@@ -118,7 +118,7 @@ impl Shard {
             table.list_bytes = table.list_bytes + list.memory_bytes() - held.memory_bytes();
             *held = list;
         }
-        while self.receipts.bytes() > self.receipts.budget_bytes && !self.receipts.ages.is_empty() {
+        while self.receipts.bytes() > self.receipts.budget_bytes && self.receipts.ages.len() > 1 {
             let dropped = self.forget_oldest_list().unwrap_or_default();
             self.receipts.dropped_early = self.receipts.dropped_early.max(dropped);
         }

@@ -31,6 +31,9 @@ use crate::{
 /// other Sets of the batch.
 const BATCHING_PAUSE: Duration = Duration::from_secs(1);
 
+/// How long a Set that one owner has refused waits for the others before it continues on its own.
+const BATCH_PATIENCE: Duration = Duration::from_millis(100);
+
 /// A Set request.
 #[derive(Clone, Debug)]
 pub struct Set {
@@ -397,7 +400,10 @@ impl Coordinator {
             });
         }
         let exchange = Exchange::WriteBatch(WriteBatch::new(writes));
-        let schedule = Schedule::until(options.deadline);
+        let schedule = Schedule {
+            deadline: options.deadline,
+            hedge_at: read.map(|_| dispatch.now.monotonic + BATCH_PATIENCE),
+        };
         let handle = self.in_flight.begin(exchange, schedule).ok()?;
         dispatch.send(&handle);
         Some((handle, sent))

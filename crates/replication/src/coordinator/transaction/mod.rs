@@ -31,7 +31,8 @@ use crate::{
 };
 
 /// How long the leases of a first attempt last after its last request to an owner, in milliseconds. This is also how long a
-/// failed coordinator blocks its keys. It doubles after each attempt that has lost a key, up to `LEASE_DOUBLINGS_MAX` times.
+/// failed coordinator blocks its keys. It doubles after each slow attempt that has lost a key, up to
+/// `LEASE_DOUBLINGS_MAX` times.
 const LEASE_MILLIS: u32 = 200;
 const LEASE_DOUBLINGS_MAX: u32 = 5;
 /// Limits for the keys that a transaction works on concurrently: their number, and the bytes that it sends for them.
@@ -47,7 +48,7 @@ pub struct TransactionOptions {
     pub timeout: Duration,
     /// Applies to reads without a lease.
     pub degrade: Degrade,
-    /// Number of earlier attempts that had leases and still ended with [`Setback::Conflict`].
+    /// Number of earlier attempts that were [slow](Transaction::is_slow) and ended with [`Setback::Conflict`].
     pub conflicts: u32,
     /// Whether to keep the leases and wait if another transaction holds one. Two such transactions can block each other
     /// until their timeout, so the caller must have the turn of [`Coordinator::starvation_key`].
@@ -187,7 +188,7 @@ impl Coordinator {
     ) -> Transaction<'_> {
         let holder = Holder {
             id: self.next_version(),
-            millis: LEASE_MILLIS << options.conflicts.min(LEASE_DOUBLINGS_MAX),
+            millis: lease_millis(options.conflicts),
         };
         Transaction {
             coordinator: self,
@@ -204,7 +205,17 @@ impl Coordinator {
     }
 }
 
+fn lease_millis(conflicts: u32) -> u32 {
+    LEASE_MILLIS << conflicts.min(LEASE_DOUBLINGS_MAX)
+}
+
 impl Transaction<'_> {
+    /// Whether an attempt after this many conflicts has taken so long that longer leases could help.
+    #[must_use]
+    pub fn is_slow(taken: Duration, conflicts: u32) -> bool {
+        taken.as_millis() >= (lease_millis(conflicts) / 2).into()
+    }
+
     pub fn release_leases(&mut self) {
         for key in self.leased.drain(..) {
             self.coordinator.release(&key, self.lease);

@@ -210,7 +210,8 @@ fn encode_result(result: Result<UpdateOutcome, UpdateError>) -> WireResult {
         // No update is forwarded twice, so this result stays on its node.
         Err(UpdateError::Unanswered) => Outcome::Unknown,
         Err(UpdateError::Declined) => Outcome::Declined,
-        Err(UpdateError::AppliedBefore(ballot)) => {
+        Err(UpdateError::AppliedBefore { ballot, stored }) => {
+            encoded.stored = stored.into();
             encoded.version = Some(encode_ballot(ballot));
             Outcome::AppliedBefore
         }
@@ -265,7 +266,7 @@ fn decode_result(result: WireResult) -> Result<Result<UpdateOutcome, UpdateError
         Outcome::Declined => return Ok(Err(UpdateError::Declined)),
         Outcome::AppliedBefore => {
             let ballot = result.version.map(decode_ballot).unwrap_or_default();
-            return Ok(Err(UpdateError::AppliedBefore(ballot)));
+            return Ok(Err(UpdateError::AppliedBefore { ballot, stored }));
         }
         Outcome::NoQuorum => {
             return Ok(Err(UpdateError::NoQuorum {
