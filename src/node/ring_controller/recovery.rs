@@ -31,6 +31,9 @@ const ASKED_MAX: usize = 4;
 /// The versions that a power loss takes from a log are at most this much later than the last time in it. A peer may still
 /// have them, so a successor waits until its clock is past them.
 const LOST_VERSIONS_MILLIS: u64 = 3000;
+/// A log has no receipts. A node stays away for this long after its last write, so that requests which its stop has interrupted
+/// end with the receipts of the other owners.
+const OPEN_REQUESTS_MILLIS: u64 = 1000;
 
 pub(super) struct Waiting {
     loaded: Loaded,
@@ -151,6 +154,9 @@ impl RingController {
             )),
             not_before_millis: match is_successor || is_interrupted {
                 true => logged_millis + LOST_VERSIONS_MILLIS,
+                false if ring.roster.lives().count() > 1 => {
+                    loaded.newest.millis() + OPEN_REQUESTS_MILLIS
+                }
                 false => 0,
             },
             loaded,

@@ -39,7 +39,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(100);
 const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The origin repeats a request elsewhere after half of its remaining time, within these limits.
 const PATIENCE_MIN: Duration = Duration::from_millis(200);
-const PATIENCE_MAX: Duration = Duration::from_secs(1);
+const PATIENCE_MAX: Duration = Duration::from_millis(400);
 /// Deadline for returning results to the node that forwarded the updates.
 const REPORT_TIMEOUT: Monotonic = Monotonic::from_secs(5);
 
@@ -274,7 +274,7 @@ impl Coordinator {
     /// Whether this node takes a forwarded request. It also advances its clock, because all ballots must exceed the id.
     fn may_execute(&self, id: Version, origin: NodeId) -> bool {
         !self.draining.load(Ordering::SeqCst)
-            && self.transport.reach(origin) != LinkState::Down
+            && is_responsive(self.transport.peer_health(origin, self.clock.monotonic()))
             && self
                 .version_above(id)
                 .is_some_and(|now| is_recent(id, now.stamp.millis()))

@@ -46,6 +46,8 @@ const PAUSE_DOUBLINGS_MAX: u32 = 4;
 /// After a node has released a lease, owners refuse it a new one for a few milliseconds, so that waiting updates can
 /// run. A longer pause would miss that time.
 pub(super) const LEASE_PAUSE: Monotonic = Monotonic::from_millis(1);
+/// See [`Coordinator::give_way`].
+const GIVE_WAY_PAUSE: Monotonic = Monotonic::from_millis(8);
 /// Timeout of settling a key in the background.
 pub(super) const SETTLE_TIMEOUT: Monotonic = Monotonic::from_millis(500);
 
@@ -199,7 +201,7 @@ impl Coordinator {
                     if self.has_unavailable_owner(key) {
                         self.end_reservations(key);
                     }
-                    Some(LEASE_PAUSE)
+                    Some(lease.map_or(LEASE_PAUSE, |it| self.give_way(key, *it)))
                 }
                 RoundsOutcome::Resolved | RoundsOutcome::Reconfigured => None,
                 RoundsOutcome::Done | RoundsOutcome::NotStored | RoundsOutcome::Preempted => {
@@ -232,16 +234,28 @@ impl Coordinator {
         }
     }
 
+    /// The pause of a transaction that cannot give up, after an owner has refused its lease. Without a third owner, two
+    /// transactions can each have the lease at one owner. This one then releases it, and pauses for a random time.
+    pub(super) fn give_way(&self, key: &Key, lease: Lease) -> Monotonic {
+        if !self.has_silent_owner(key) {
+            return LEASE_PAUSE;
+        }
+        self.release(key, lease);
+        self.with_jitter(GIVE_WAY_PAUSE, self.clock.monotonic().subsec_millis())
+    }
+
     /// The pause after this many failed tries. Ends this node's reservations, so that a competitor can finish meanwhile.
     fn back_off(&self, key: &Key, tries: u32) -> Option<Monotonic> {
         let pause = RETRY_PAUSE * (1 << tries.checked_sub(2)?.min(PAUSE_DOUBLINGS_MAX));
         self.end_reservations(key);
+        Some(self.with_jitter(pause, tries))
+    }
+
+    /// Lengthens a pause by up to its own length. The share differs by process and by `draw`.
+    fn with_jitter(&self, pause: Monotonic, draw: u32) -> Monotonic {
         // Process ids are random.
-        let jitter = self
-            .process
-            .load(Ordering::Acquire)
-            .rotate_left(tries.wrapping_mul(7)) as u8;
-        Some(pause + pause * u32::from(jitter) / 256)
+        let jitter = (self.process.load(Ordering::Acquire)).rotate_left(draw.wrapping_mul(7)) as u8;
+        pause + pause * u32::from(jitter) / 256
     }
 
     /// Avoids the two rounds if none of the updates would change anything, and returns their outcomes.

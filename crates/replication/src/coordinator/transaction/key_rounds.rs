@@ -153,7 +153,10 @@ impl Transaction<'_> {
                     if coordinator.clock.monotonic() + 2 * LEASE_PAUSE >= options.deadline {
                         return Err(Setback::Leased);
                     }
-                    coordinator.clock.sleep(LEASE_PAUSE).await;
+                    coordinator
+                        .clock
+                        .sleep(coordinator.give_way(key, self.lease))
+                        .await;
                 }
                 PrepareResult::Leased => {
                     coordinator
@@ -291,7 +294,12 @@ impl Transaction<'_> {
         let clock = &self.coordinator.clock;
         loop {
             match self.rewrite_once(key, own).await {
-                Err(Setback::Leased | Setback::Conflict) if clock.monotonic() < deadline => {
+                Err(Setback::Leased) if clock.monotonic() < deadline => {
+                    clock
+                        .sleep(self.coordinator.give_way(key, self.lease))
+                        .await
+                }
+                Err(Setback::Conflict) if clock.monotonic() < deadline => {
                     clock.sleep(LEASE_PAUSE).await
                 }
                 result => return result,
