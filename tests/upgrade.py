@@ -35,6 +35,7 @@ RELEASED = [
     "b49e63aaaa2698498acf5c896e0698205f66ce10",
     "21aaf0c591e2d96c40978d572c681c8bd69f5f66",
     "7eb42f2ffbdeda59bae504d2705f062322bd93fc",
+    "66ba8b4d8a29597dae9f2175e1071377e2ac2b14",
 ]
 SCENARIOS = ["upgrade", "upgrade-kills"]
 # A low load and long timeouts, because the nodes are unoptimised and the machine may be busy.
