@@ -117,6 +117,8 @@ pub struct Input<'a> {
     pub expires_at: Option<u64>,
     /// The newest version that the owners know. It can belong to a deleted or expired value.
     pub newest: Option<Version>,
+    /// The time of a mark that can have replaced a version of the key, or 0.
+    pub mark_millis: u64,
     /// The present hybrid time in milliseconds.
     pub now_millis: u64,
     pub limits: ValueLimits,
@@ -319,15 +321,18 @@ pub fn apply_all(
     versions: &[Version],
     limits: ValueLimits,
 ) -> (Record, Vec<UpdateOutcome>) {
-    apply_admitted(updates, found, versions, limits, |_, _| true)
+    apply_admitted(updates, (found.0, found.1, 0), versions, limits, |_, _| {
+        true
+    })
 }
 
 /// Like [`apply_all`], but skips each change that `admit` rejects. `admit` gets the index of the update and its new
-/// record. The outcome of a skipped update is a placeholder, which the caller must replace with an error.
+/// record. The outcome of a skipped update is a placeholder, which the caller must replace with an error. Functions
+/// get `mark_millis` in their [`Input`].
 #[must_use]
 pub fn apply_admitted(
     updates: &[&Update],
-    (mut current, mut newest): (Option<Record>, Option<Version>),
+    (mut current, mut newest, mark_millis): (Option<Record>, Option<Version>, u64),
     versions: &[Version],
     limits: ValueLimits,
     mut admit: impl FnMut(usize, &Record) -> bool,
@@ -341,6 +346,7 @@ pub fn apply_admitted(
         let state = State {
             current: current.as_ref(),
             newest,
+            mark_millis,
             now_millis: version.stamp.millis(),
             limits,
         };
@@ -396,6 +402,8 @@ pub struct State<'a> {
     pub current: Option<&'a Record>,
     /// The newest version that the owners know. It can belong to a deleted or expired value.
     pub newest: Option<Version>,
+    /// The time of a mark that can have replaced a version of the key, or 0.
+    pub mark_millis: u64,
     /// The present hybrid time in milliseconds.
     pub now_millis: u64,
     pub limits: ValueLimits,
@@ -409,6 +417,7 @@ impl<'a> State<'a> {
             value: value_of(self.current),
             expires_at: self.current.and_then(|current| current.expires_at),
             newest: self.newest,
+            mark_millis: self.mark_millis,
             now_millis: self.now_millis,
             limits: self.limits,
         }
@@ -703,6 +712,7 @@ mod tests {
         State {
             current,
             newest: current.map(|current| current.version),
+            mark_millis: 0,
             now_millis: 20,
             limits: ValueLimits {
                 bytes_max: MAX,

@@ -385,6 +385,7 @@ impl Replica {
             let state = State {
                 current: Some(record),
                 newest: Some(record.version),
+                mark_millis: 0,
                 now_millis,
                 limits: self.limits,
             };
@@ -418,17 +419,18 @@ impl Replica {
             limits,
         } = update;
         let now_millis = version.stamp.millis();
-        let (current, newest) = match self.store.read(key, now_millis) {
+        let (current, newest, mark) = match self.store.read(key, now_millis) {
             Lookup::Hit(record) => {
                 let newest = record.version;
-                (Some(record), Some(newest))
+                (Some(record), Some(newest), None)
             }
-            Lookup::Miss(absence) => (None, absence.known()),
+            Lookup::Miss(absence) => (None, absence.known(), absence.mark()),
             Lookup::Intent(_) | Lookup::InDoubt => return false,
         };
         let state = State {
             current: current.as_ref(),
             newest,
+            mark_millis: mark.map_or(0, |it| it.stamp.millis()),
             now_millis,
             limits,
         };

@@ -572,6 +572,9 @@ pub mod function {
         pub newest: ::core::option::Option<super::Ballot>,
         #[prost(bool, tag = "2")]
         pub has_value: bool,
+        /// The hybrid time before the last read that found the key unchanged. 0 if marks do not matter.
+        #[prost(uint64, tag = "3")]
+        pub verified_millis: u64,
     }
     /// How the commands belong together. Several replies are encoded one after the other, each behind its length in four bytes.
     #[derive(

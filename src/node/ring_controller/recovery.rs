@@ -154,7 +154,7 @@ impl RingController {
             )),
             not_before_millis: match is_successor || is_interrupted {
                 true => logged_millis + LOST_VERSIONS_MILLIS,
-                false if ring.roster.lives().count() > 1 => {
+                false if ring.roster.state.lives().count() > 1 => {
                     loaded.newest.millis() + OPEN_REQUESTS_MILLIS
                 }
                 false => 0,

@@ -9,10 +9,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Arc, Weak},
 };
 
 use crate::{
@@ -20,62 +17,49 @@ use crate::{
     key::Key,
     resp::commands::call::WatchedState,
     sync::{Mutex, lock},
-    version::DRIFT_MAX_MILLIS,
 };
 
 /// No key is in this state, because each value has a version.
 const CHANGED: WatchedState = WatchedState {
     newest: None,
     has_value: true,
+    verified_millis: 0,
 };
-
-/// A key needs no check for this long after it was verified. A quick transaction thus takes no further round trip, and
-/// succeeds however fast marks rise. Marks replace tombstones only after 500 ms.
-const FRESH_MILLIS: u64 = 100;
 
 /// What a connection knows of a watched key.
 #[derive(Default)]
 pub(super) struct State {
     /// What WATCH has read. `None` if that read failed.
     pub(super) found: Mutex<Option<WatchedState>>,
-    /// The hybrid time before the last read that verified the key.
-    verified_millis: AtomicU64,
 }
 
 impl State {
     /// Records the read of WATCH, which began at this hybrid time. A key that is already watched keeps its state.
     pub(super) fn begin(&self, read: &CommandResult, began_millis: u64) {
-        lock(&self.found).get_or_insert_with(|| {
-            self.verified_millis.store(began_millis, Relaxed);
-            WatchedState {
-                newest: read.version,
-                has_value: read.found,
-            }
+        lock(&self.found).get_or_insert(WatchedState {
+            newest: read.version,
+            has_value: read.found,
+            verified_millis: began_millis,
         });
     }
 
-    /// Whether a mark could hide a change of the key by now.
     pub(super) fn needs_check(&self, now_millis: u64) -> bool {
-        lock(&self.found).is_some_and(|it| !it.has_value)
-            && now_millis >= self.verified_millis.load(Relaxed) + FRESH_MILLIS
+        lock(&self.found).is_some_and(|it| it.needs_check(now_millis))
     }
 
     /// Judges a later read, which began at this hybrid time. Returns whether it verifies the key.
     ///
     /// A newer version is left for EXEC to judge, because it can stem from the connection's own flush or transaction.
     pub(super) fn verify(&self, read: &CommandResult, began_millis: u64) -> bool {
-        let mut found = lock(&self.found);
-        // The clock of a writer can be behind that of this node.
-        let earliest_write = self
-            .verified_millis
-            .load(Relaxed)
-            .saturating_sub(DRIFT_MAX_MILLIS);
-        if read.mark_millis >= earliest_write.max(1) {
-            *found = Some(CHANGED);
+        let Some(found) = &mut *lock(&self.found) else {
+            return false;
+        };
+        if found.is_reached_by(read.mark_millis) {
+            *found = CHANGED;
         }
-        let is_unchanged = !read.found && found.is_some_and(|it| it.holds(read.version, false));
+        let is_unchanged = !read.found && found.holds(read.version, false);
         if is_unchanged {
-            self.verified_millis.fetch_max(began_millis, Relaxed);
+            found.verified_millis = found.verified_millis.max(began_millis);
         }
         is_unchanged
     }
@@ -153,7 +137,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::version::{Stamp, Version};
+    use crate::version::{DRIFT_MAX_MILLIS, Stamp, Version};
 
     const WATCHED_AT: u64 = 10_000;
 
@@ -206,6 +190,22 @@ mod tests {
         }
         assert!(!state.verify(&marked(20_000 - DRIFT_MAX_MILLIS), 22_000));
         assert_eq!(*lock(&state.found), Some(CHANGED));
+    }
+
+    #[test]
+    fn a_delayed_exec_is_in_doubt_only_after_a_recent_mark() {
+        let (_, state) = missed(&AbsentWatches::default(), "key".into());
+        let found = lock(&state.found).expect("a state");
+        let cases = [
+            (WATCHED_AT, 1),
+            (0, 600),
+            (WATCHED_AT - 2000, 600),
+            (WATCHED_AT, 600),
+        ];
+        assert_eq!(
+            cases.map(|(mark, delay)| found.is_in_doubt(mark, WATCHED_AT + delay)),
+            [false, false, false, true]
+        );
     }
 
     #[test]

@@ -44,6 +44,7 @@ fn decode(function: peer::Function) -> Option<KeyFunction> {
         Box::new(WatchedState {
             newest: watched.newest.map(version),
             has_value: watched.has_value,
+            verified_millis: watched.verified_millis,
         })
     });
     Some(KeyFunction {

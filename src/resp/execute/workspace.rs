@@ -300,6 +300,7 @@ impl Workspace {
         state.dependency = Dependency::Version;
         !state.differs_from(&self.entries[place])
             && watched.holds(state.observed.version, state.observed.has_value)
+            && !watched.is_in_doubt(state.observed.mark_millis, self.context.now_millis)
     }
 
     /// Prepares a key for a command.

@@ -20,7 +20,7 @@ use crate::{
     store::Value,
     tree::Tree,
     update::{Effect, Function, Input},
-    version::Version,
+    version::{DRIFT_MAX_MILLIS, Version},
     wire::{
         fault::Fault,
         parser::Arguments,
@@ -331,9 +331,32 @@ pub struct WatchedState {
     /// The newest version of the key that WATCH found, if any.
     pub newest: Option<Version>,
     pub has_value: bool,
+    /// The hybrid time before the last read that found the key unchanged. 0 if marks do not matter.
+    pub verified_millis: u64,
 }
 
 impl WatchedState {
+    /// Marks do not matter for this long after a read. A quick transaction thus succeeds however fast marks rise. They replace
+    /// tombstones only after 500 ms.
+    const FRESH_MILLIS: u64 = 100;
+
+    /// Whether a mark could hide a change of the key by now.
+    pub const fn needs_check(&self, now_millis: u64) -> bool {
+        !self.has_value
+            && self.verified_millis > 0
+            && now_millis >= self.verified_millis + Self::FRESH_MILLIS
+    }
+
+    /// Whether this mark can have replaced a version that was written after the last read. Its writer's clock can be behind.
+    pub fn is_reached_by(&self, mark_millis: u64) -> bool {
+        mark_millis >= self.verified_millis.saturating_sub(DRIFT_MAX_MILLIS).max(1)
+    }
+
+    /// Whether EXEC must abort although the state [holds](Self::holds).
+    pub fn is_in_doubt(&self, mark_millis: u64, now_millis: u64) -> bool {
+        self.needs_check(now_millis) && self.is_reached_by(mark_millis)
+    }
+
     /// Whether the key has neither changed nor expired since WATCH. The arguments are its present state.
     pub fn holds(&self, newest: Option<Version>, has_value: bool) -> bool {
         newest <= self.newest && has_value == self.has_value
@@ -498,6 +521,7 @@ impl Function for KeyFunction {
         let is_unchanged = |watched: &WatchedState| {
             let has_value = input.value.is_some();
             watched.holds(input.newest, has_value)
+                && !watched.is_in_doubt(input.mark_millis, input.now_millis)
         };
         let mut entry = Entry::of_input(input, self.caller);
         let reply = if self.watched.as_deref().is_none_or(is_unchanged) {
@@ -539,6 +563,7 @@ impl Function for KeyFunction {
                     writer: newest.writer,
                 }),
                 has_value: watched.has_value,
+                verified_millis: watched.verified_millis,
             });
         let function = peer::Function {
             commands: commands.collect(),

@@ -56,7 +56,7 @@ pub(super) struct ReadSummary {
     answered: u8,
     is_degraded: bool,
     pub(super) may_be_evicted: bool,
-    mark_millis: u64,
+    pub(super) mark_millis: u64,
 }
 
 impl ReadSummary {

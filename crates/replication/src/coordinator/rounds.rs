@@ -270,10 +270,11 @@ impl Coordinator {
         trace: Option<&Arc<SpanScope>>,
     ) -> Option<Vec<UpdateOutcome>> {
         let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
-        let unchanged = |current: Option<&Record>, newest: Option<Version>| {
+        let unchanged = |current: Option<&Record>, newest: Option<Version>, mark_millis| {
             let state = State {
                 current,
                 newest,
+                mark_millis,
                 now_millis,
                 limits: self.updates.values,
             };
@@ -292,7 +293,7 @@ impl Coordinator {
             Lookup::InDoubt => (None, None),
             Lookup::Intent(_) => return None,
         };
-        unchanged(local.as_ref(), known)?;
+        unchanged(local.as_ref(), known, 0)?;
         let recorder = Recorder::of_round(self, trace);
         let plan = ReadPlan {
             settling: SettlePolicy::Never,
@@ -305,9 +306,9 @@ impl Coordinator {
         if done.may_be_evicted {
             return None;
         }
-        let newest = done.version;
+        let (newest, mark_millis) = (done.version, done.mark_millis);
         let current = self.record_read(done, newest.unwrap_or_default());
-        unchanged(current.as_ref(), newest)
+        unchanged(current.as_ref(), newest, mark_millis)
     }
 
     /// Converts the result of a read to a record. Returns `None` for a miss.
@@ -346,11 +347,11 @@ impl Coordinator {
             lease,
             ..Attempt::new(&placement, key, options, &recorder)
         };
-        let (newest, list) = match self
+        let (newest, mark_millis, list) = match self
             .prepare_round(attempt, requirement, PROMPT_RECORD)
             .await?
         {
-            PrepareResult::Promised(answers, list) => (answers.newest, list),
+            PrepareResult::Promised(answers, list) => (answers.newest, answers.mark_millis, list),
             PrepareResult::Refused(by) => {
                 return self
                     .raise_clock_above(by)
@@ -394,6 +395,7 @@ impl Coordinator {
         let base = Base {
             current: fetched.record.filter(|record| record.is_live(now_millis)),
             newest,
+            mark_millis,
             list,
             versions: &versions,
             limits: self.updates.values,

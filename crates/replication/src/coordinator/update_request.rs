@@ -188,6 +188,7 @@ pub(super) struct Base<'a> {
     /// `None` if the key has no live value.
     pub(super) current: Option<Record>,
     pub(super) newest: Option<Version>,
+    pub(super) mark_millis: u64,
     /// The inherited list. `None` in rounds without receipts.
     pub(super) list: Option<ReceiptList>,
     /// At least one version for each open update. The last one is the ballot.
@@ -280,7 +281,7 @@ impl Base<'_> {
             fits
         };
         let versions = &self.versions[self.versions.len() - updates.len().max(1)..];
-        let found = (self.current.clone(), self.newest);
+        let found = (self.current.clone(), self.newest, self.mark_millis);
         let (mut record, outcomes) =
             update::apply_admitted(updates, found, versions, self.limits, admit);
         if self.growth == Growth::Refused && self.current.is_none() && !is_changed {

@@ -91,6 +91,7 @@ impl Requests {
                     read: WatchedState {
                         newest: observed.version,
                         has_value: observed.has_value,
+                        verified_millis: 0,
                     },
                     is_watched: watched.contains(&key),
                     new: NewValue {
@@ -170,7 +171,11 @@ mod tests {
     /// A key with the newest version `number`, or without a known version if it is 0.
     fn state(number: u64, has_value: bool) -> WatchedState {
         let newest = (number > 0).then(|| Version::new(Stamp::from_raw(number), 1));
-        WatchedState { newest, has_value }
+        WatchedState {
+            newest,
+            has_value,
+            verified_millis: 0,
+        }
     }
 
     fn is_stored(read: WatchedState, present: WatchedState, is_watched: bool) -> bool {
@@ -188,6 +193,7 @@ mod tests {
             value: present.has_value.then_some(&value),
             expires_at: None,
             newest: present.newest,
+            mark_millis: 0,
             now_millis: 0,
             limits: Default::default(),
         };

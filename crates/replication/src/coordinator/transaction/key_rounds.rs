@@ -41,6 +41,7 @@ pub(super) struct Answer {
     /// Whether a write quorum holds the newest version.
     pub(super) is_on_quorum: bool,
     pub(super) may_be_evicted: bool,
+    pub(super) mark_millis: u64,
     /// The receipt list that the accept round passes on.
     receipts: Option<Arc<ReceiptList>>,
 }
@@ -145,6 +146,7 @@ impl Transaction<'_> {
                         receipts: receipts.map(Arc::new),
                         is_on_quorum: is_spread || answers.newest.version().is_none(),
                         may_be_evicted: answers.may_be_evicted,
+                        mark_millis: answers.mark_millis,
                         newest: answers.newest,
                         placement,
                     });

@@ -26,12 +26,16 @@ impl SingleOwner<'_> {
         if !self.owns(key) {
             return None;
         }
-        let (version, hit) = match coordinator
+        let (version, hit, mark) = match coordinator
             .store
             .read(key, coordinator.hybrid.now(wall_millis).millis())
         {
-            Lookup::Hit(record) => (Some(record.version), coordinator.hit(record, wall_millis)),
-            Lookup::Miss(absence) => (absence.known(), None),
+            Lookup::Hit(record) => (
+                Some(record.version),
+                coordinator.hit(record, wall_millis),
+                None,
+            ),
+            Lookup::Miss(absence) => (absence.known(), None, absence.mark()),
             Lookup::Intent(_) | Lookup::InDoubt => return None,
         };
         let found = hit.is_some();
@@ -45,6 +49,7 @@ impl SingleOwner<'_> {
         let observed = Observed {
             version,
             has_value: found,
+            mark_millis: mark.map_or(0, |it| it.stamp.millis()),
             is_on_quorum: true,
             ..Observed::default()
         };

@@ -104,6 +104,8 @@ pub struct Observed {
     pub has_value: bool,
     /// See [`CommandResult::may_be_evicted`](super::CommandResult::may_be_evicted).
     pub may_be_evicted: bool,
+    /// The time of a mark that can have replaced a version of the key, or 0.
+    pub mark_millis: u64,
     /// Whether a write quorum holds the version, so that no later read returns an older one.
     is_on_quorum: bool,
     is_leased: bool,

@@ -126,6 +126,7 @@ impl Transaction<'_> {
             version: done.version,
             has_value: done.found,
             may_be_evicted: done.may_be_evicted,
+            mark_millis: done.mark_millis,
             is_on_quorum: true,
             ..Observed::default()
         };
@@ -182,6 +183,7 @@ impl Transaction<'_> {
             version: answer.newest.version(),
             has_value: answer.has_value() && (hit.is_some() || record.is_none()),
             may_be_evicted: answer.may_be_evicted,
+            mark_millis: answer.mark_millis,
             is_on_quorum: answer.is_on_quorum,
             is_leased: true,
             record: record
