@@ -34,7 +34,7 @@ RELEASED = [
     # The node of 18e3300f has the same code.
     "b49e63aaaa2698498acf5c896e0698205f66ce10",
     "21aaf0c591e2d96c40978d572c681c8bd69f5f66",
-    "7eb42f2ffbdeda59bae504d2705f062322bd93fc",
+    # The node of 7eb42f2f has the same code.
     "66ba8b4d8a29597dae9f2175e1071377e2ac2b14",
 ]
 SCENARIOS = ["upgrade", "upgrade-kills"]
