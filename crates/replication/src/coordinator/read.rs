@@ -194,9 +194,6 @@ impl Coordinator {
             }
             return Ok(done);
         }
-        if self.fences.has(key) && options.is_strict() && plan.settling == SettlePolicy::Allowed {
-            Box::pin(self.complete_fence(key, options)).await?;
-        }
         self.hedges.earn(1);
         let (mut attempts, mut superseded, mut waits) = (0, 0, 0);
         let mut is_near_transaction = false;
@@ -208,6 +205,13 @@ impl Coordinator {
             recorder.planned(&placement, requirement);
             self.check_reachable(&placement, requirement, options)
                 .await?;
+            if attempts == 1
+                && self.fences.has(key)
+                && options.is_strict()
+                && plan.settling == SettlePolicy::Allowed
+            {
+                Box::pin(self.complete_fence(key, options)).await?;
+            }
             let avoids_transactions =
                 options.detail == Detail::WithTransactions && !is_near_transaction;
             let attempt = Attempt {
