@@ -90,7 +90,8 @@ async fn hurried(client: &Client, http: SocketAddr) -> Result<(), String> {
     // Over HTTP, only the node enforces the deadline. Its error tells how many owners had responded.
     for (response, words) in [
         (got?, "1 of 2 owners had answered"),
-        (put?, "1 of 2 owners had stored it"),
+        // An owner stores its own copy only after a peer has accepted the write.
+        (put?, "0 of 2 owners had stored it"),
     ] {
         if response.status != 504 || !response.text().contains(words) {
             return Err(format!("{}: {}", response.status, response.text()));

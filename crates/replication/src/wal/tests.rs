@@ -128,6 +128,8 @@ impl Node {
         let flushed = self.store.flushed().first().map(|it| it.1);
         remnants.ghosts.retain(|it| Some(it.1) > flushed);
         remnants.promises.retain(|it| Some(it.1) > flushed);
+        // The log has no receipt lists, so a restart raises the horizons.
+        remnants.horizons.clear();
         remnants
     }
 
@@ -236,6 +238,9 @@ async fn after_a_crash_the_store_has_what_it_had() {
                 assert_eq!(ending, Ending::Crashed);
                 assert_eq!(next.records(), node.records(), "seed {seed}, step {step}");
                 assert_eq!(next.remnants(), node.remnants(), "{seed}, {step}");
+                for (key, record) in next.records() {
+                    assert!(next.store.horizon(key.slot(SLOTS)) >= Some(record.version));
+                }
                 let written = &node.metrics.persistence_written_bytes;
                 rewritten += written.get(crate::telemetry::WalSource::Checkpoint).get();
                 node = next;

@@ -206,8 +206,8 @@ async fn a_failed_set_does_not_appear_after_a_later_read_at_its_node() {
     assert_eq!(world.coordinator.fences(), 0);
 }
 
-#[test]
-fn an_owner_confirms_an_overwritten_write_unless_an_update_may_have_skipped_it() {
+#[tokio::test]
+async fn an_owner_confirms_an_overwritten_write_unless_an_update_may_have_skipped_it() {
     let world = TestCluster::with_receipts();
     let (store, now_millis) = (&world.nodes[1].store, world.clock.wall_millis());
     store
