@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::{
     Keyspace, ScanRequest,
-    query::Recipients,
+    query::{NEAREST_WAIT_MAX, Recipients},
     tally::{OwnerReply, Quorum},
 };
 use crate::{
@@ -94,7 +94,11 @@ impl Keyspace {
                 break;
             }
             let mut tally = self.tally(Quorum::One, incomplete.iter().copied())?;
-            let until = clock.monotonic() + left / 2;
+            let time = match skip {
+                0 if tally.slots.iter().all(|it| it.owners() > 2) => NEAREST_WAIT_MAX.min(left / 2),
+                _ => left / 2,
+            };
+            let until = clock.monotonic() + time;
             let subject = SurveyKind::Count(database);
             self.query(&mut tally, Recipients::After(skip), &subject, until)
                 .await;

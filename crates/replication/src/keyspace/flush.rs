@@ -16,7 +16,11 @@ use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Keyspace, Scope, query::Recipients, tally::Quorum};
+use super::{
+    Keyspace, Scope,
+    query::{NEAREST_WAIT_MAX, Recipients},
+    tally::Quorum,
+};
 use crate::{
     clock::Monotonic,
     coordinator::{RequestError, Unavailable},
@@ -145,7 +149,11 @@ impl Keyspace {
                 Quorum::One | Quorum::Read | Quorum::Flush => Recipients::All,
             };
             let left = deadline.saturating_sub(clock.monotonic());
-            let time = if attempts == 1 { left / 3 } else { left };
+            let time = match recipients {
+                Recipients::Needed => NEAREST_WAIT_MAX.min(left / 3),
+                _ if attempts == 1 => left / 3,
+                _ => left,
+            };
             let until = clock.monotonic() + time;
             self.query(&mut tally, recipients, subject, until).await;
             coverage.answered.append(&mut tally.answered);

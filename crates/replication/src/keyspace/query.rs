@@ -25,6 +25,9 @@ use crate::{
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
 
+/// Longest wait for the nearest owners, before a request asks the others.
+pub(super) const NEAREST_WAIT_MAX: Duration = Duration::from_millis(250);
+
 /// How long a flush waits for the remaining owners after it has a quorum. Usually all owners have then applied the
 /// flush before it is acknowledged.
 const EXTRA_WAIT: Duration = Duration::from_millis(50);

@@ -22,7 +22,7 @@ use futures_util::future::join_all;
 
 use super::{
     Keyspace, ScanPage, ScanRequest, cursor,
-    query::Recipients,
+    query::{NEAREST_WAIT_MAX, Recipients},
     tally::{Quorum, SlotTally, Tally},
 };
 use crate::{
@@ -160,10 +160,9 @@ impl Keyspace {
             let after = last.slot.0.checked_add(1).map(Slot);
             let end = after.filter(|slot| snapshot.configuration(*slot).is_some());
             let left = deadline.saturating_sub(clock.monotonic());
-            // The first attempt queries only as many owners as the quorum needs, and gets a third of the remaining
-            // time. Later attempts query all owners.
+            // The first attempt queries only as many owners as the quorum needs. Later attempts query all owners.
             let (recipients, time) = match attempts {
-                1 => (Recipients::Needed, left / 3),
+                1 => (Recipients::Needed, NEAREST_WAIT_MAX.min(left / 3)),
                 _ => (Recipients::All, left),
             };
             let until = clock.monotonic() + time;
