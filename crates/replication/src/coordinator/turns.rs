@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The longest turn, and the longest wait for one.
-const TURN_MAX: Monotonic = Monotonic::from_millis(250);
+pub(super) const TURN_MAX: Monotonic = Monotonic::from_millis(250);
 /// Maximum number of keys with turns, and of requests for one key. At the limit, further turns are granted at once.
 const KEYS_MAX: usize = 4096;
 const REQUESTS_MAX: usize = 256;

@@ -1,6 +1,6 @@
 //! The rounds of a transaction on one key: lease or prepare, and accept.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::{Setback, Transaction};
 use crate::{
@@ -8,6 +8,7 @@ use crate::{
         Attempt, PROMPT_RECORD, Placement, RequestOptions, Unavailable,
         quorum::{Newest, OnNewer, WriteOutcome},
         rounds::{LEASE_PAUSE, PrepareResult},
+        turns::TURN_MAX,
     },
     intent::{Intent, Outcome, Outline, TransactionId},
     key::Key,
@@ -105,6 +106,12 @@ impl Transaction<'_> {
         })
     }
 
+    /// Longest wait for another holder's lease. That holder may in turn wait for this transaction, because two nodes can
+    /// grant the cluster-wide turn while the ring changes.
+    fn lease_wait_max(&self) -> Duration {
+        TURN_MAX.max(Duration::from_millis(self.lease.holder.millis.into()))
+    }
+
     /// Runs a round until a cover of the owners has answered. `wanted` is what the transaction needs of the record.
     pub(super) async fn ask(
         &self,
@@ -115,6 +122,7 @@ impl Transaction<'_> {
         let (coordinator, options) = (self.coordinator, self.round_options());
         let lease = self.lease_of(round);
         let not_sent = |unavailable: Unavailable| Setback::Failed(unavailable.into());
+        let mut refused_at = None;
         for attempts in 1.. {
             let recorder = self.round_recorder();
             let placement = coordinator.placement(key).map_err(not_sent)?;
@@ -152,7 +160,9 @@ impl Transaction<'_> {
                     });
                 }
                 PrepareResult::Leased if round == Round::Lease && self.options.waits_for_leases => {
-                    if coordinator.clock.monotonic() + 2 * LEASE_PAUSE >= options.deadline {
+                    let now = coordinator.clock.monotonic();
+                    let until = *refused_at.get_or_insert(now) + self.lease_wait_max();
+                    if now + 2 * LEASE_PAUSE >= until.min(options.deadline) {
                         return Err(Setback::Leased);
                     }
                     coordinator
