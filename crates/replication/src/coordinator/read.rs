@@ -170,8 +170,8 @@ pub(super) enum Resolution {
     Answer(CommandResult),
     /// The newest record was removed before it could be fetched. Ask again.
     Retry,
-    /// Too few owners have confirmed the write-back, usually because they have promised a higher ballot to an update.
-    /// That update may have been computed without the version that this read found. Ask the owners again.
+    /// Owners rejected the write-back, because they have promised an atomic update to store nothing below a newer
+    /// version. That update may have been computed without the version that this read found. Ask the owners again.
     Superseded,
     Reconfigured,
 }
@@ -465,10 +465,6 @@ impl Coordinator {
                 Some(WriteOutcome::Acknowledged) => {}
                 Some(WriteOutcome::Reconfigured) => return Ok(Resolution::Reconfigured),
                 Some(WriteOutcome::Superseded { .. }) => return Ok(Resolution::Superseded),
-                // One owner may have failed while another could not take the record.
-                Some(WriteOutcome::Hopeless) if self.supports_receipts() => {
-                    return Ok(Resolution::Superseded);
-                }
                 Some(WriteOutcome::Open | WriteOutcome::Hopeless) | None => {
                     let requirement =
                         self.requirement(placement, options, self.policy.write_quorum);
