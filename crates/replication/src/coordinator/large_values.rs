@@ -239,7 +239,17 @@ impl Coordinator {
             expires_at: None,
             body: Body::Value(Value::EMPTY),
         };
-        self.write_back(attempt, &record).await
+        let mut owners = attempt.placement.configuration.owners().iter();
+        let third = owners.find(|it| ![self.own, source].contains(&it.node_id));
+        match third.filter(|_| self.is_owner(attempt.placement) && self.supports_receipts()) {
+            // Without the third owner, the quorum needs this node, which must fetch the value first.
+            Some(third) => tokio::select! {
+                biased;
+                outcome = self.write_back(attempt, &record) => outcome,
+                () = self.await_failure(third.node_id, true) => None,
+            },
+            None => self.write_back(attempt, &record).await,
+        }
     }
 
     /// Stages a part of the outcome of a forwarded update if it is too large for a message.
