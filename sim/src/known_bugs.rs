@@ -72,8 +72,6 @@ const CASES: &[Case] = &[
     case(PlantedBug::PromiseForgotten, 0, 30),
     case(PlantedBug::UpdateRepeated, 0, 30),
     drawn(PlantedBug::ReceiptIgnored, 0, 30, &[]),
-    drawn(PlantedBug::PlainForgotten, 2, 30, &[]),
-    drawn(PlantedBug::ConfirmedPastPromise, 36, 30, &[]),
     case(PlantedBug::PromisesNotCopied, 17, 30),
     case(PlantedBug::OvertakenServed, 5, 60),
     case(PlantedBug::DoubtServed, 5, 30),
@@ -118,6 +116,12 @@ const CASES: &[Case] = &[
     drawn(PlantedBug::ReplyBeforeSync, 13, 30, &[]),
 ];
 
+/// Bugs whose runs need all clients of their seed, each with the seed and the number of seconds.
+const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
+    (PlantedBug::PlainForgotten, 2, 30),
+    (PlantedBug::ConfirmedPastPromise, 36, 30),
+];
+
 const LARGE_VALUES: &str = "large-values.yaml";
 const SHORT_LEASES: &str = "transactions-with-short-leases.yaml";
 const OUTDATED_OWNER: &str = "copy-from-an-outdated-owner.yaml";
@@ -160,6 +164,9 @@ pub fn options(plant: PlantedBug) -> Option<Options> {
                 .ok()?
                 .options(String::new()),
         );
+    }
+    if let Some(&(_, seed, seconds)) = WHOLE_RUNS.iter().find(|it| it.0 == plant) {
+        return Some(Options::of_seed(seed, Duration::from_secs(seconds)));
     }
     let case = CASES.iter().find(|it| it.plant == plant)?;
     let duration = Duration::from_secs(case.seconds);
