@@ -87,7 +87,12 @@ impl ReceiptList {
 
     /// Of two lists, owners and executors keep the one with the higher rank. Lists are never united.
     pub fn rank(&self) -> (Version, bool) {
-        (self.ballot, self.since < self.ballot)
+        (self.ballot, !self.is_unknown())
+    }
+
+    /// Whether the list says nothing about any request.
+    pub fn is_unknown(&self) -> bool {
+        self.since >= self.ballot
     }
 
     /// The list for an accept round. `base` is the newest version that its prepare round has found.

@@ -26,8 +26,8 @@ use crate::{
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     staging::{Purpose, Staging, StagingLimits, Wanted},
     store::{
-        Absence, AccessCount, Applied, Eviction, Fingerprint, Holder, Inventory, Lookup,
-        NotPromised, Record, Remnants, ScanPage, Sender, SlotSet, Store, ValuesDigest,
+        Absence, Applied, Eviction, Fingerprint, Holder, Inventory, Lookup, NotPromised, Record,
+        Remnants, ScanPage, Sender, SlotSet, Store, ValuesDigest,
     },
     telemetry::traces::{KeyValue, Tracer},
     trace::TraceParent,
@@ -226,10 +226,14 @@ impl Replica {
                 function,
                 lease,
             } => {
+                let now_millis = self.clock.now(wall_millis).millis();
                 let Some(vote) = vote else {
+                    // Leases and reservations outlast a configuration, and would block the key until they expire.
+                    if let Some(lease) = lease.as_ref().filter(|it| it.is_released) {
+                        self.store.release(key, lease.holder.id, now_millis);
+                    }
                     return OperationReply::Failed(Failure::WrongConfig);
                 };
-                let now_millis = self.clock.now(wall_millis).millis();
                 let mut reply = match (ballot, lease, function) {
                     (None, None, None) if *is_peek => read_reply(
                         self.store.read_without_access(key, now_millis),
@@ -455,7 +459,7 @@ impl Replica {
         self.clock.now(now.wall_millis).millis()
     }
 
-    /// Merges records from hints or anti-entropy. The higher version wins, whatever the slot's configuration is.
+    /// Merges records from hints. The higher version wins, whatever the slot's configuration is.
     /// `root_of` returns the root of a slot on the sending node. Records are left out if their slot has another root on
     /// this node, or none yet.
     pub fn merge(
@@ -478,21 +482,31 @@ impl Replica {
         self.merge_with(Store::take_over, root_of, records, now)
     }
 
-    /// Like [`Self::take_over`], but the `popular` values of the page evict other values.
+    /// Like [`Self::merge`], for a page of anti-entropy.
+    pub fn merge_page(
+        &self,
+        root_of: impl Fn(Slot) -> Option<u64>,
+        (records, page): (Vec<(Key, Record)>, &Remnants),
+        now: Now,
+    ) -> MergeResult {
+        let apply = |store: &Store, key: &Key, record, now_millis| {
+            store.merge_from(page, key, &record, now_millis)
+        };
+        self.merge_with(apply, root_of, records, now)
+    }
+
+    /// Like [`Self::take_over`], but the popular values of the page evict other values.
     pub fn take_over_page(
         &self,
         root_of: impl Fn(Slot) -> Option<u64>,
-        (records, popular): (Vec<(Key, Record)>, &[AccessCount]),
+        (records, page): (Vec<(Key, Record)>, &Remnants),
         now: Now,
     ) -> MergeResult {
-        let apply = |store: &Store, key: &Key, record, now_millis| match popular
-            .binary_search_by_key(&store.place_of(key), |it| it.position)
-        {
-            Ok(_) => store.take_over_popular(key, &record, now_millis),
-            Err(_) => store.take_over(key, record, now_millis),
+        let apply = |store: &Store, key: &Key, record, now_millis| {
+            store.take_over_from(page, key, &record, now_millis)
         };
         let merged = self.merge_with(apply, root_of, records, now);
-        for count in popular {
+        for count in &page.counts {
             self.store.adopt_count(*count);
         }
         merged

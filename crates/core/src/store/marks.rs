@@ -177,7 +177,7 @@ impl Store {
 
     /// Whether a hint or repair must wait because its key would be in doubt, and half of the promises are in use.
     pub(super) fn has_no_room_for_doubt(&self, shard: &Shard, source: Source) -> bool {
-        source == Source::Background && shard.promises() >= self.promises_per_shard() / 2
+        matches!(source, Source::Background(_)) && shard.promises() >= self.promises_per_shard() / 2
     }
 
     /// Raises the seal. When this returns, each client's write up to the version is either stored or will be rejected.

@@ -3,9 +3,7 @@
 //! A read asks only a quorum, and a copy has no history. Without these counts, the remaining owners and new owners would
 //! evict the values that clients read most. Counts only change the order of eviction, so they may be lost or late.
 
-use super::{
-    AccessCount, Applied, Eviction, Lacking, Record, Store, entry::Position, source::Source,
-};
+use super::{AccessCount, Eviction, Lacking, Store, entry::Position};
 use crate::{key::Key, sync::lock};
 
 impl Store {
@@ -35,15 +33,5 @@ impl Store {
     /// The key of a value that this store has reported, if it still has the value.
     pub fn key_of(&self, count: AccessCount) -> Option<Key> {
         lock(self.shard(count.slot())).key_at(Position(count.position))
-    }
-
-    /// Like [`Self::take_over`], but evicts other values if it needs room.
-    pub fn take_over_popular(&self, key: &Key, record: &Record, now_millis: u64) -> Applied {
-        self.apply(
-            &self.probe(key),
-            record,
-            now_millis,
-            Source::Handoff { is_popular: true },
-        )
     }
 }

@@ -41,7 +41,7 @@ impl Store {
 
     /// Whether a value that finds no room may be dropped on arrival, together with the older value of its key.
     pub(super) fn may_drop(&self, entry: &Entry<'_>, source: Source) -> bool {
-        let is_background = matches!(source, Source::Background | Source::Handoff { .. });
+        let is_background = matches!(source, Source::Background(_) | Source::Handoff { .. });
         let is_evictable = self.eviction() == Eviction::All
             || (is_background && self.eviction().allows(entry.expires_at));
         is_evictable && !entry.value.is_intent()
@@ -68,7 +68,7 @@ impl Store {
         (now_millis, source): (u64, Source),
     ) -> Applied {
         let is_copy = match source {
-            Source::WriteBack(_) | Source::Background | Source::Handoff { .. } => true,
+            Source::WriteBack(_) | Source::Background(_) | Source::Handoff { .. } => true,
             Source::Client | Source::Update(_) | Source::Replacement { .. } => false,
         };
         let is_admitted = |it: Intent<'_>| !it.grows() || self.eviction() == Eviction::All;

@@ -46,16 +46,19 @@ pub(super) enum Source<'a> {
     /// The newest record that a read has found, or the result of an update that another owner had room for, with its
     /// receipt list. It is an access.
     WriteBack(Option<&'a Arc<ReceiptList>>),
-    /// A hint or a repair. It is no access, and a new value evicts no other value.
-    Background,
+    /// A hint, or a repair with its receipt list. It is no access, and a new value evicts no other value.
+    Background(Option<&'a Arc<ReceiptList>>),
     /// A handoff. Like `Background`, but it is stored in spite of a promise. A popular value evicts other values.
-    Handoff { is_popular: bool },
+    Handoff {
+        is_popular: bool,
+        list: Option<&'a Arc<ReceiptList>>,
+    },
 }
 
 impl Source<'_> {
     /// Whether the record is a hint, or was copied from another owner.
     pub(super) const fn is_copy(self) -> bool {
-        matches!(self, Self::Background | Self::Handoff { .. })
+        matches!(self, Self::Background(_) | Self::Handoff { .. })
     }
 
     pub(super) const fn warmth(self) -> Warmth {
@@ -64,8 +67,13 @@ impl Source<'_> {
             | Self::Update(_)
             | Self::Replacement { .. }
             | Self::WriteBack(_)
-            | Self::Handoff { is_popular: true } => Warmth::Hot,
-            Self::Background | Self::Handoff { is_popular: false } => Warmth::Cold,
+            | Self::Handoff {
+                is_popular: true, ..
+            } => Warmth::Hot,
+            Self::Background(_)
+            | Self::Handoff {
+                is_popular: false, ..
+            } => Warmth::Cold,
         }
     }
 }
@@ -92,18 +100,18 @@ pub(super) fn rejection(
         // It is computed again, and then needs a promise.
         (_, Source::Replacement { version, .. }) => Some(Applied::Newer { version }),
         (VersionOrder::Higher, _)
-        | (VersionOrder::Sealed(_), Source::Background | Source::Handoff { .. }) => None,
+        | (VersionOrder::Sealed(_), Source::Background(_) | Source::Handoff { .. }) => None,
         #[cfg(feature = "planted-bugs")]
         (VersionOrder::Lower(_), _) if planted::Bug::StaleWins.is_planted() => None,
         (VersionOrder::Same, Source::Client | Source::Update(_) | Source::WriteBack(_)) => {
             shard.touch(probe);
             Some(Applied::Same)
         }
-        (VersionOrder::Same, Source::Background | Source::Handoff { .. }) => Some(Applied::Same),
+        (VersionOrder::Same, Source::Background(_) | Source::Handoff { .. }) => Some(Applied::Same),
         (VersionOrder::Lower(held), _)
         | (
             VersionOrder::Overtaken(held),
-            Source::Client | Source::Update(_) | Source::Background | Source::Handoff { .. },
+            Source::Client | Source::Update(_) | Source::Background(_) | Source::Handoff { .. },
         ) => Some(Applied::Newer { version: held }),
         // An update may not have seen this version, or a mark may cover it. The read must settle the key instead.
         (
@@ -114,7 +122,7 @@ pub(super) fn rejection(
         )
         | (
             VersionOrder::Promised(version),
-            Source::Client | Source::Update(_) | Source::WriteBack(_) | Source::Background,
+            Source::Client | Source::Update(_) | Source::WriteBack(_) | Source::Background(_),
         ) => Some(Applied::Promised { version }),
         // What is copied past a promise is in doubt until the key is settled.
         (VersionOrder::Promised(_), Source::Handoff { .. }) => None,
@@ -125,12 +133,12 @@ pub(super) fn rejection(
         ) => Some(Applied::Newer { version: known }),
         // A client that asks for what was given up is a reason to have it again; repair is none.
         (VersionOrder::GivenUp, Source::Client | Source::Update(_) | Source::WriteBack(_)) => None,
-        (VersionOrder::Untraced(_), Source::Background | Source::Handoff { .. }) => {
+        (VersionOrder::Untraced(_), Source::Background(_) | Source::Handoff { .. }) => {
             Some(Applied::BelowMark)
         }
         (
             VersionOrder::Sunk(_) | VersionOrder::GivenUp,
-            Source::Background | Source::Handoff { .. },
+            Source::Background(_) | Source::Handoff { .. },
         ) => Some(Applied::Refused),
     }
 }
@@ -147,10 +155,15 @@ impl Shard {
         match source {
             Source::Client | Source::Replacement { .. } => {}
             Source::Update(None) => self.raise_horizon(position.slot(), version),
-            Source::Update(Some(list)) | Source::WriteBack(Some(list)) => {
-                self.accept_list(position, list, now_millis)
-            }
-            Source::WriteBack(None) | Source::Background | Source::Handoff { .. } => {
+            Source::Update(Some(list))
+            | Source::WriteBack(Some(list))
+            | Source::Background(Some(list))
+            | Source::Handoff {
+                list: Some(list), ..
+            } => self.accept_list(position, list, now_millis),
+            Source::WriteBack(None)
+            | Source::Background(None)
+            | Source::Handoff { list: None, .. } => {
                 self.remember_copy(position, version, now_millis);
             }
         }

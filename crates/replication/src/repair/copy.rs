@@ -98,7 +98,7 @@ impl Copier {
         } = &self.context;
         let root_of = |slot: Slot| roots.get(&slot).copied();
         while !copy.is_complete() {
-            let merge = |records, _popular: &[_], now| replica.merge(root_of, records, now);
+            let merge = |records, page: &_, now| replica.merge_page(root_of, (records, page), now);
             let page = with_timeout(&**clock, copy.request_page(&self.context)).await?;
             let page = copy.merge_page(page, (&self.context, &mut self.limiter), merge);
             let page = page.await?;

@@ -22,7 +22,7 @@ use crate::{
     ring::RingMember,
     slot_set::SlotSet,
     staging::{NotFetched, Purpose, Wanted},
-    store::{AccessCount, Applied, Inventory, Record, Remnants, ScanPage, Store},
+    store::{Applied, Inventory, Record, Remnants, ScanPage, Store},
     telemetry::traces::{self, KeyValue, Span},
     transport::records::{self, NotRecords},
     transport::{CallError, Page, PageRequest},
@@ -133,7 +133,7 @@ impl SlotCopy {
         &mut self,
         mut page: Page,
         (context, limiter): (&NodeContext, &mut RateLimiter),
-        merge: impl FnOnce(Vec<(Key, Record)>, &[AccessCount], Now) -> MergeResult,
+        merge: impl FnOnce(Vec<(Key, Record)>, &Remnants, Now) -> MergeResult,
     ) -> Result<CopiedPage, CopyError> {
         let (clock, mut bytes) = (&context.clock, page.records.len());
         let mut records = records::decode(&page.records)?;
@@ -151,7 +151,7 @@ impl SlotCopy {
         let count = records.len() as u64;
         let step = || {
             (context.store).complete_listing(&mut page.remnants, &records);
-            merge(records, &page.remnants.counts, clock.now())
+            merge(records, &page.remnants, clock.now())
         };
         let merged = context.cpu_share.run(self.is_awaited, step).await;
         let now = clock.monotonic();

@@ -146,8 +146,8 @@ impl Pull {
                 metrics,
                 ..
             } = &self.context;
-            let merge = |records, popular: &[_], now| {
-                replica.take_over_page(|_slot| Some(root), (records, popular), now)
+            let merge = |records, page: &_, now| {
+                replica.take_over_page(|_slot| Some(root), (records, page), now)
             };
             let page = async {
                 let page = copy.request_page(&self.context).await?;

@@ -172,9 +172,8 @@ impl QueuedCopies {
         let mut backoff = Backoff::new(PAGE_PAUSE_MAX);
         let mut tries = 1;
         loop {
-            let merge = |records, popular: &[_], now| {
-                replica.take_over_page(roots(slots), (records, popular), now)
-            };
+            let merge =
+                |records, page: &_, now| replica.take_over_page(roots(slots), (records, page), now);
             let page = async {
                 let page = with_timeout(&**clock, copy.request_page(&self.context)).await?;
                 (copy.merge_page(page, (&self.context, &mut self.limiter), merge)).await

@@ -101,7 +101,7 @@ impl Shard {
 
     fn keep_list(&mut self, position: Position, list: Arc<ReceiptList>) {
         let (table, ballot) = (&mut self.receipts, list.ballot);
-        if list.since >= ballot
+        if list.is_unknown()
             && table
                 .lists
                 .get(&position)
@@ -202,11 +202,12 @@ impl Shard {
         self.receipts.lists.range(positions)
     }
 
-    /// A digest of the lists whose records were replaced. The slot's own digest stands for the other lists.
+    /// A digest of the lists that are unknown or whose records were replaced. The slot's own digest stands for the other lists.
     pub(super) fn lists_digest(&self, slot: Slot) -> u64 {
         self.lists(Position::first(slot)..Position::end(slot))
-            .filter(|(at, list)| self.newest_at(**at) != Some(list.ballot))
-            .fold(0, |sum, (at, list)| sum ^ digest::term(*at, list.ballot))
+            .filter(|(at, list)| list.is_unknown() || self.newest_at(**at) != Some(list.ballot))
+            .map(|(at, list)| digest::term(*at, list.ballot).rotate_left(list.is_unknown().into()))
+            .fold(0, |sum, term| sum ^ term)
     }
 
     pub(in crate::store) fn note_of(

@@ -138,12 +138,23 @@ fn a_full_store_takes_over_only_popular_values_and_no_outdated_one() {
     let store = store_with(Policy::S3Fifo);
     write_all(&store, 0..2 * CAPACITY, 5);
     assert_eq!(store.take_over(&key("cold"), value(1), NOW), Applied::Full);
+    let take_over_popular = |key, record| {
+        let count = crate::store::AccessCount {
+            position: store.place_of(&key),
+            count: 3,
+        };
+        let page = crate::store::Remnants {
+            counts: vec![count],
+            ..Default::default()
+        };
+        store.take_over_from(&page, &key, &record, NOW)
+    };
     assert_eq!(
-        store.take_over_popular(&key("hot"), &value(1), NOW),
+        take_over_popular(key("hot"), value(1)),
         Applied::Stored { replaced: false }
     );
     assert_eq!(
-        store.take_over_popular(&padded(500), &value(4), NOW),
+        take_over_popular(padded(500), value(4)),
         Applied::Newer {
             version: version(5)
         }
