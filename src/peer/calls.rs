@@ -154,7 +154,8 @@ impl PeerParts {
         let reply = || self.slots.reply_to(sender, &questions);
         let (own, replies) = self.cpu_share.run(is_awaited, reply).await;
         let replies = self.wal.write(replies);
-        self.wal.sync_slots().await;
+        let asked = questions.iter().map(|it| it.slot).collect();
+        self.wal.sync_slots(&asked).await;
         let clocks = (self.present_clock(), self.replica.seal());
         Ok(replies.map(|replies| slots::encode_replies(own, clocks, &replies)))
     }

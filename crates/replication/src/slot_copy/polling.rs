@@ -191,7 +191,8 @@ impl SlotPoller {
             ..
         } = &self.context;
         let replies = async {
-            wal.sync_slots().await;
+            let slots = questions.iter().map(|it| it.slot).collect();
+            wal.sync_slots(&slots).await;
             transport.exchange_slots(peer, from, questions).await
         };
         with_timeout(&**clock, replies).await

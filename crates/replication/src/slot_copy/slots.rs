@@ -255,6 +255,11 @@ impl Slots {
             }
         }
         self.apply_changes(&mut table);
+        let urgent: SlotSet = questions
+            .iter()
+            .filter(|it| table.must_pull_now(it))
+            .map(|it| it.slot)
+            .collect();
         let mut replies: Vec<_> = questions
             .iter()
             .filter_map(|question| table.reply(question))
@@ -262,6 +267,9 @@ impl Slots {
         self.save_changes(&mut table);
         let (own, is_changed) = (table.own(), table.changes() != before);
         drop(table);
+        if !urgent.is_empty() {
+            self.map.stale.mark(urgent.iter());
+        }
         if is_changed {
             self.has_news.notify_one();
             self.has_copies.notify_waiters();

@@ -66,6 +66,7 @@ use crate::{
     config::SyncPolicy,
     key::Slot,
     ring::{operator_commands::OperatorCommands, table::SavedSlot},
+    slot_set::SlotSet,
     store::{ItemSink, Store},
     telemetry::Metrics,
     workers::Workers,
@@ -86,8 +87,8 @@ struct Shared {
     policy: SyncPolicy,
     /// Whether the replies to writes must wait for a sync, because of the policy, or because syncs are late.
     awaits_syncs: AtomicBool,
-    /// The appended bytes up to the end of the last slot state.
-    slots_end: AtomicU64,
+    /// For each slot, the appended bytes up to the end of its last state.
+    slot_ends: Box<[AtomicU64]>,
     /// All items from before this time are synced.
     synced_at: Mutex<Monotonic>,
     /// The body of the last roster, commands, marks and former boot ids, by the kind of their item.
@@ -109,7 +110,7 @@ impl Wal {
             is_recovering: AtomicBool::new(true),
             policy,
             awaits_syncs: AtomicBool::new(policy == SyncPolicy::Batch),
-            slots_end: AtomicU64::new(0),
+            slot_ends: (0..identity.slots).map(|_| AtomicU64::new(0)).collect(),
             synced_at: Mutex::new(clock.monotonic()),
             state: Mutex::default(),
             marks: Mutex::default(),
@@ -192,14 +193,16 @@ impl Wal {
         }
     }
 
-    /// Completes when the slot states are synced, with all items before them. Await this before you send a slot state,
+    /// Completes when the states of these slots are synced, with all items before them. Await this before you send a slot state,
     /// because peers rely on it even after a power loss.
-    pub async fn sync_slots(&self) {
+    pub async fn sync_slots(&self, slots: &SlotSet) {
         if let Some(shared) = &self.0 {
-            shared
-                .writer
-                .await_sync(shared.slots_end.load(SeqCst))
-                .await;
+            let end = slots
+                .iter()
+                .filter_map(|it| shared.slot_ends.get(usize::from(it.0)))
+                .map(|it| it.load(SeqCst))
+                .max();
+            shared.writer.await_sync(end.unwrap_or_default()).await;
         }
     }
 
@@ -300,9 +303,9 @@ impl Wal {
             shared
                 .writer
                 .put(|out| items::put(out, items::SLOT_STATE, put));
-            shared
-                .slots_end
-                .fetch_max(shared.writer.buffer.appended(), SeqCst);
+            if let Some(end) = shared.slot_ends.get(usize::from(slot.0)) {
+                end.fetch_max(shared.writer.buffer.appended(), SeqCst);
+            }
         }
     }
 

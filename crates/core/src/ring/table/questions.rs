@@ -313,14 +313,32 @@ impl SlotTable {
         }
     }
 
+    /// Whether the request behind a question may wait for this node's copy. A request from another configuration will be
+    /// repeated, and usually finds a quorum without it.
+    fn holds_up_request(&self, question: &Question) -> bool {
+        let held = self.state(question.slot).map(SlotState::configuration);
+        question.is_awaited
+            && self.is_wanting(question.slot)
+            && question
+                .status
+                .iter()
+                .all(|it| Some(&it.configuration) == held)
+    }
+
+    /// Whether this node should pull the slot of a question without waiting for its next round, because an update needs a
+    /// cover of full owners. Only the first pull of a peer has this effect, so two owners do not keep prompting each other.
+    /// Call it before [`reply`](Self::reply).
+    pub fn must_pull_now(&self, question: &Question) -> bool {
+        self.holds_up_request(question)
+            && !self.is_queued(question.slot)
+            && !(question.is_pull && self.is_awaited(question.slot))
+    }
+
     /// Replies to a question. The caller has to set `summary` and `horizon`. A pull is answered only in the
     /// configuration that the pull names (rule 9).
     pub fn reply(&mut self, question: &Question) -> Option<Reply> {
         let own = self.own;
-        // A request from another configuration will be repeated, and usually finds a quorum without this node's copy.
-        let held = self.state(question.slot).map(SlotState::configuration);
-        let mut asked = question.status.iter();
-        if question.is_awaited && asked.all(|it| Some(&it.configuration) == held) {
+        if self.holds_up_request(question) {
             self.await_slot(question.slot);
         }
         let cell = self.cells.get_mut(question.slot.index())?;

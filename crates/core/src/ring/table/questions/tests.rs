@@ -171,6 +171,25 @@ fn a_slot_is_awaited_until_it_is_full_or_moves() {
 }
 
 #[test]
+fn a_waiting_request_of_a_peer_prompts_a_pull_until_the_copy_is_queued() {
+    let (mut table, slot) = (table(1), Slot(4));
+    table.set_ring(ring(SLOTS, &[1, 3]));
+    let moves = table.moves();
+    table.apply_moves(moves);
+    let routine = table.pull(slot).unwrap();
+    let [pull, question] = [true, false].map(|is_pull| Question {
+        is_pull,
+        is_awaited: true,
+        ..routine.clone()
+    });
+    assert!(!table.must_pull_now(&routine) && table.must_pull_now(&pull));
+    table.reply(&pull);
+    assert!(!table.must_pull_now(&pull) && table.must_pull_now(&question));
+    table.queue_copy(member(2), slot);
+    assert!(!table.must_pull_now(&question));
+}
+
+#[test]
 fn a_settled_slot_that_a_peer_has_in_a_higher_root_is_asked_about() {
     let mut table = table(1);
     for slot in (0..SLOTS).map(Slot) {
