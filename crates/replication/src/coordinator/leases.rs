@@ -92,11 +92,12 @@ impl Coordinator {
         }
     }
 
-    /// Whether the link to an owner of the key is stalled or down.
+    /// Whether an owner of the key may give no promise, because it is new, or its link is stalled or down.
     pub(super) fn has_unavailable_owner(&self, key: &Key) -> bool {
         self.placement(key).is_ok_and(|placement| {
             let mut owners = placement.configuration.owners().iter();
-            owners.any(|owner| self.transport.reach(owner.node_id) != LinkState::Up)
+            (0..placement.owner_count()).any(|it| placement.newcomers.contains(it))
+                || owners.any(|owner| self.transport.reach(owner.node_id) != LinkState::Up)
         })
     }
 

@@ -237,7 +237,7 @@ impl Coordinator {
     /// The pause of a transaction that cannot give up, after an owner has refused its lease. Without a third owner, two
     /// transactions can each have the lease at one owner. This one then releases it, and pauses for a random time.
     pub(super) fn give_way(&self, key: &Key, lease: Lease) -> Monotonic {
-        if !self.has_silent_owner(key) {
+        if !self.has_unavailable_owner(key) && !self.has_silent_owner(key) {
             return LEASE_PAUSE;
         }
         self.release(key, lease);
