@@ -177,6 +177,7 @@ fn request<M: KeyMessage + Message + Default>(bytes: &Bytes) {
     let window = Window {
         arrived: NOW.monotonic,
         deadline: NOW.monotonic + limits.request_timeout,
+        update_grace_millis: 0,
     };
     if let Ok(message) = M::decode(bytes.clone())
         && let Ok(request) = message.request(window, &limits)

@@ -379,6 +379,7 @@ async fn execute(
         degrade: Degrade::Refuse,
         arrived: deadline,
         deadline,
+        update_grace_millis: 0,
         detail: Detail::ResultOnly,
     };
     let named = |name: String| Key::new(database.stored(Bytes::from(name)));

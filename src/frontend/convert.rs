@@ -232,6 +232,8 @@ pub fn ttl(duration: Duration) -> Result<Ttl, Invalid> {
 pub struct Window {
     pub arrived: Monotonic,
     pub deadline: Monotonic,
+    /// See [`RequestOptions::update_grace_millis`].
+    pub update_grace_millis: u32,
 }
 
 /// Validates a request. The tuple holds the fields `consistency`, `degrade` and `explain` of the message.
@@ -258,6 +260,7 @@ pub(crate) fn request(
         },
         arrived: window.arrived,
         deadline: window.deadline,
+        update_grace_millis: window.update_grace_millis,
         detail: if explain {
             Detail::Explained
         } else {

@@ -11,6 +11,12 @@ use super::{convert::Invalid, limits::Limits};
 /// this value.
 const HEAD_START_MAX: Duration = Duration::from_millis(10);
 
+/// Deadline of an atomic update, as a multiple of `server.limits.request_timeout`.
+///
+/// An update takes several round trips, and clients cannot safely repeat it when its outcome is unknown. Owners with a
+/// low CPU limit may need a few hundred milliseconds for each round trip.
+pub const UPDATE_TIMEOUT_FACTOR: u32 = 4;
+
 /// The value of the header `grpc-timeout`.
 ///
 /// # Errors
@@ -33,6 +39,16 @@ pub fn budget(caller: Option<Duration>, limits: &Limits) -> Duration {
         timeout.saturating_sub(HEAD_START_MAX.min(timeout / 20))
     });
     budget.min(limits.max_request_timeout)
+}
+
+/// What a request without a timeout gets beyond its [`budget`] if it needs the rounds of an update, in milliseconds.
+#[must_use]
+pub fn update_grace_millis(limits: &Limits) -> u32 {
+    let whole = limits.request_timeout.saturating_mul(UPDATE_TIMEOUT_FACTOR);
+    let grace = whole
+        .min(limits.max_request_timeout)
+        .saturating_sub(limits.request_timeout);
+    u32::try_from(grace.as_millis()).unwrap_or(u32::MAX)
 }
 
 fn parse(value: &str) -> Option<Duration> {
@@ -91,6 +107,14 @@ mod tests {
         assert_eq!(grpc_timeout(&metadata), Ok(None));
         metadata.insert("grpc-timeout", "soon".parse().expect("ascii"));
         assert_eq!(grpc_timeout(&metadata), Err(Invalid::GrpcTimeout));
+    }
+
+    #[test]
+    fn an_update_has_four_timeouts_but_at_most_the_maximum() {
+        let mut limits = Limits::for_tests();
+        assert_eq!(update_grace_millis(&limits), 1500);
+        limits.max_request_timeout = Duration::from_millis(600);
+        assert_eq!(update_grace_millis(&limits), 100);
     }
 
     #[test]

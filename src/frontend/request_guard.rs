@@ -174,8 +174,15 @@ impl RequestGuard {
             degrade: self.limits.degrade,
             arrived,
             deadline: self.deadline(arrived, None)?,
+            update_grace_millis: self.update_grace_millis(None),
             detail: Detail::ResultOnly,
         })
+    }
+
+    /// See [`RequestOptions::update_grace_millis`]. `caller` is the client's timeout.
+    #[inline]
+    pub(crate) fn update_grace_millis(&self, caller: Option<Duration>) -> u32 {
+        caller.map_or_else(|| deadline::update_grace_millis(&self.limits), |_| 0)
     }
 
     /// The deadline of a request that arrived at `arrived`. `caller` is the client's timeout.

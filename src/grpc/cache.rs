@@ -71,13 +71,18 @@ impl CacheApi {
         self.guard.clock.monotonic()
     }
 
-    /// The deadline of a call that arrived at `arrived`.
-    pub(super) fn deadline(
+    /// The window of a call that arrived at `arrived`.
+    pub(super) fn window(
         &self,
         arrived: Monotonic,
         metadata: &MetadataMap,
-    ) -> Result<Monotonic, ApiError> {
-        self.guard.deadline(arrived, grpc_timeout(metadata)?)
+    ) -> Result<Window, ApiError> {
+        let timeout = grpc_timeout(metadata)?;
+        Ok(Window {
+            arrived,
+            deadline: self.guard.deadline(arrived, timeout)?,
+            update_grace_millis: self.guard.update_grace_millis(timeout),
+        })
     }
 
     /// Context of a scan or flush.
@@ -93,23 +98,16 @@ impl CacheApi {
         &self,
         metadata: &MetadataMap,
         arrived: Monotonic,
-        deadline: Result<Monotonic, ApiError>,
+        window: Result<Window, ApiError>,
         message: M,
     ) -> impl Future<Output = Result<M::Response, ExplainedError>> {
         let span = self.guard.begin_span(M::METHOD, M::OP, metadata.as_ref());
-        self.execute_request::<M>(span, arrived, move || {
-            self.request_of(message, arrived, deadline?)
-        })
+        self.execute_request::<M>(span, arrived, move || self.request_of(message, window?))
     }
 
     /// Validates a message, and checks the client's permission for its key.
-    fn request_of<M: KeyMessage>(
-        &self,
-        message: M,
-        arrived: Monotonic,
-        deadline: Monotonic,
-    ) -> Result<Request, ApiError> {
-        let request = message.request(Window { arrived, deadline }, &self.guard.limits)?;
+    fn request_of<M: KeyMessage>(&self, message: M, window: Window) -> Result<Request, ApiError> {
+        let request = message.request(window, &self.guard.limits)?;
         self.guard.check_key(&self.access, M::OP, &request.key)?;
         Ok(request)
     }
@@ -167,9 +165,9 @@ impl CacheApi {
         message: M,
     ) -> impl Future<Output = Result<M::Response, Status>> {
         let arrived = self.now();
-        let deadline = self.deadline(arrived, metadata);
-        let until = deadline.as_ref().map_or(arrived, |deadline| *deadline);
-        let answered = self.execute_for(metadata, arrived, deadline, message);
+        let window = self.window(arrived, metadata);
+        let until = window.as_ref().map_or(arrived, |it| it.deadline);
+        let answered = self.execute_for(metadata, arrived, window, message);
         async move {
             let answer = answered.await;
             if let Err(refused) = &answer

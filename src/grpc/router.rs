@@ -137,12 +137,12 @@ impl Router {
         let Some(error) = shed else {
             return self.dispatch_call(uri, call).await;
         };
-        let deadline = self
+        let window = self
             .api
-            .deadline(arrived, &MetadataMap::from_headers(call.headers));
+            .window(arrived, &MetadataMap::from_headers(call.headers));
         guard
             .refusals
-            .delay(&*guard.clock, deadline.unwrap_or(arrived))
+            .delay(&*guard.clock, window.map_or(arrived, |it| it.deadline))
             .await;
         Ok(refuse(error.into()))
     }

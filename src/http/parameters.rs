@@ -121,6 +121,7 @@ impl KeyParameters {
             },
             arrived,
             deadline: guard.deadline(arrived, self.timeout)?,
+            update_grace_millis: guard.update_grace_millis(self.timeout),
             detail: Detail::ResultOnly,
         };
         match command {

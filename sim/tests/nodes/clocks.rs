@@ -70,6 +70,7 @@ impl Cluster {
                 degrade: Degrade::Refuse,
                 arrived: now,
                 deadline: now + SECOND / 2,
+                update_grace_millis: 0,
                 detail: Detail::ResultOnly,
             },
             trace: None,

@@ -13,9 +13,8 @@ use prost::Message as _;
 use shard_cache_proto::cache as pb;
 use tonic::metadata::MetadataMap;
 
-use super::{CacheApi, KeyMessage};
+use super::{CacheApi, KeyMessage, Window};
 use crate::{
-    clock::Monotonic,
     frontend::{ApiError, Invalid, Limits, convert},
     telemetry::{Api, Op},
 };
@@ -33,7 +32,7 @@ pub(super) async fn get(
     let limits = api.guard().limits;
     let (consistency, degrade) = (request.consistency, request.degrade);
     check(&limits, request.keys.len(), request.encoded_len())?;
-    let deadline = api.deadline(api.now(), metadata)?;
+    let window = api.window(api.now(), metadata)?;
     let max = limits.max_batch_bytes;
     let (mut results, mut size) = (Vec::with_capacity(request.keys.len()), 0);
     let mut keys = request.keys.into_iter();
@@ -52,7 +51,7 @@ pub(super) async fn get(
                 degrade,
                 explain: false,
             });
-        for answer in execute_group(api, metadata, deadline, some).await {
+        for answer in execute_group(api, metadata, window, some).await {
             let answer = answer.map(pb::GetResponse::from);
             let bytes = answer.as_ref().map_or(0, pb::GetResponse::encoded_len);
             results.push(match answer {
@@ -159,11 +158,11 @@ async fn each<M: KeyMessage, R>(
     result: impl Fn(Result<M::Response, pb::Failure>) -> R,
 ) -> Result<Vec<R>, ApiError> {
     check(&api.guard().limits, messages.len(), size)?;
-    let deadline = api.deadline(api.now(), metadata)?;
+    let window = api.window(api.now(), metadata)?;
     let mut results = Vec::with_capacity(messages.len());
     while messages.len() > 0 {
         let some = messages.by_ref().take(CONCURRENT_ITEMS);
-        let answers = execute_group(api, metadata, deadline, some).await;
+        let answers = execute_group(api, metadata, window, some).await;
         results.extend(answers.into_iter().map(|it| result(it.map_err(Into::into))));
     }
     Ok(results)
@@ -173,13 +172,13 @@ async fn each<M: KeyMessage, R>(
 async fn execute_group<M: KeyMessage>(
     api: &CacheApi,
     metadata: &MetadataMap,
-    deadline: Monotonic,
+    window: Window,
     messages: impl Iterator<Item = M>,
 ) -> Vec<Result<M::Response, ApiError>> {
     let (guard, arrived) = (api.guard(), api.now());
     let items = Vec::from_iter(messages.map(|message| {
         let span = guard.begin_span(M::METHOD, M::OP, metadata.as_ref());
-        let request = api.request_of(message, arrived, deadline);
+        let request = api.request_of(message, Window { arrived, ..window });
         let is_batched = matches!(M::OP, Op::Get | Op::Exists) && span.is_none() && request.is_ok();
         (span, request, is_batched)
     }));

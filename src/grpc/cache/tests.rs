@@ -36,6 +36,7 @@ fn window(deadline_seconds: u64) -> Window {
     Window {
         arrived: Duration::ZERO,
         deadline: Duration::from_secs(deadline_seconds),
+        update_grace_millis: 0,
     }
 }
 

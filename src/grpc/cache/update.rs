@@ -176,6 +176,7 @@ mod tests {
         let window = Window {
             arrived: Duration::ZERO,
             deadline: Duration::from_secs(1),
+            update_grace_millis: 0,
         };
         let limits = Limits {
             max_value_size: 8,

@@ -21,6 +21,7 @@ use crate::{
     },
     frontend::{
         ApiError, Invalid, Limits, RequestGuard, Transit, convert,
+        deadline::UPDATE_TIMEOUT_FACTOR,
         limits::{MAX_RESP_VALUE_SIZE, MAX_VALUE_SIZE},
     },
     key::{Database, Key},
@@ -43,12 +44,6 @@ use crate::{
     telemetry::{Api, Op, traces::SpanScope},
     update::{Change, Condition, NotUpdated, UnchangedReason},
 };
-
-/// Deadline of an atomic update, as a multiple of `server.limits.request_timeout`.
-///
-/// An update takes several round trips, and clients cannot safely repeat it when its outcome is unknown. Owners with a
-/// low CPU limit may need a few hundred milliseconds for each round trip.
-const UPDATE_TIMEOUT_FACTOR: u32 = 4;
 
 /// Converts a key name from a client to the stored key, which includes the database. Fails if the name is too long.
 pub(in crate::resp) fn key_of(
@@ -307,6 +302,11 @@ impl Requests {
                 degrade,
                 arrived: *arrived,
                 deadline,
+                update_grace_millis: if op == Op::Update {
+                    0
+                } else {
+                    guard.update_grace_millis(None)
+                },
                 detail,
             };
             let read =

@@ -89,6 +89,7 @@ impl Coordinator {
         let empty = QueuedUpdate {
             omits_before: true,
             needs_all: false,
+            deadline: options.deadline,
             ..options.queued(Update::KEEP)
         };
         match self.queue_update(key, empty, None).await {

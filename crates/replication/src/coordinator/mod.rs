@@ -447,6 +447,7 @@ impl Coordinator {
         let options = RequestOptions {
             consistency: Consistency::All,
             degrade: Degrade::Accept,
+            update_grace_millis: 0,
             detail: Detail::Inspected,
             arrived,
             deadline,

@@ -236,7 +236,7 @@ impl Coordinator {
     ) -> Result<CommandResult, RequestError> {
         self.queues.note_contended(key, self.clock.monotonic());
         self.metrics.writes_queued.inc();
-        let version = write.record.version;
+        let (version, options) = (write.record.version, options.for_update());
         let queue = |continues| {
             self.write_queued(
                 key,

@@ -37,6 +37,8 @@ pub struct RequestOptions {
     pub arrived: Monotonic,
     /// The request fails if it has not succeeded by this time.
     pub deadline: Monotonic,
+    /// Extends the deadline if the request needs the rounds of an update. 0 if the client has set the deadline.
+    pub update_grace_millis: u32,
     /// Whether the response explains how the request was executed.
     pub detail: Detail,
 }
@@ -55,7 +57,17 @@ impl RequestOptions {
             degrade: Degrade::Refuse,
             arrived,
             deadline,
+            update_grace_millis: 0,
             detail: Detail::ResultOnly,
+        }
+    }
+
+    /// These options with the deadline of an update.
+    pub(super) fn for_update(self) -> Self {
+        Self {
+            deadline: self.deadline + Monotonic::from_millis(self.update_grace_millis.into()),
+            update_grace_millis: 0,
+            ..self
         }
     }
 }

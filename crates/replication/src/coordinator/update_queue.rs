@@ -575,7 +575,10 @@ impl RequestOptions {
     /// An update with these options.
     pub(super) fn queued(self, update: Update) -> QueuedUpdate {
         QueuedUpdate {
-            deadline: self.for_transfer(update.payload_bytes()).deadline,
+            deadline: self
+                .for_update()
+                .for_transfer(update.payload_bytes())
+                .deadline,
             update,
             needs_all: self.consistency == Consistency::All,
             omits_before: false,

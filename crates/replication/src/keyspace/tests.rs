@@ -88,6 +88,7 @@ impl TestCluster {
             degrade: Degrade::Refuse,
             arrived: Duration::ZERO,
             deadline: self.deadline(),
+            update_grace_millis: 0,
             detail: Detail::ResultOnly,
         };
         let request = Request {

@@ -230,3 +230,27 @@ async fn an_owner_confirms_an_overwritten_write_unless_an_update_may_have_skippe
     assert!(matches!(write(1), Applied::Promised { .. }));
     assert!(matches!(write(3), Applied::Newer { .. }));
 }
+
+#[tokio::test]
+async fn an_update_outlasts_a_lease_only_with_its_grace() {
+    for (update_grace_millis, succeeds) in [(0, false), (1500, true)] {
+        let world = TestCluster::with_receipts();
+        let holder = crate::store::Holder {
+            id: world.foreign(0),
+            millis: 800,
+        };
+        for node in &world.nodes {
+            let leased = node.store.lease(&key(), holder, world.clock.wall_millis());
+            assert!(leased.is_ok());
+        }
+        let update = Command::Update {
+            what: Box::new((Condition::Always, Change::Set(text("new")))),
+            ttl: Ttl::Never,
+        };
+        let options = RequestOptions {
+            update_grace_millis,
+            ..world.options(500)
+        };
+        assert_eq!(world.ask(update, options).await.result.is_ok(), succeeds);
+    }
+}
