@@ -572,13 +572,15 @@ impl RingController {
         let pull = Pull::new(self.context.clone(), self.parts.bytes_per_second_max, rng);
         self.pull_progress = pull.progress.clone();
         let (root, done) = (ring.root(), self.pulled_tx.clone());
-        let superseded = self.pull_superseded.clone();
+        let (superseded, wal) = (self.pull_superseded.clone(), self.context.wal.clone());
         let task = async move {
             let records = tokio::select! {
                 biased;
                 () = superseded.cancelled() => return,
                 records = pull.run(plan, root) => records,
             };
+            // A member must find its log after a power loss.
+            wal.sync().await;
             tracing::info!(records, "joining: copied");
             if done.send(attempt).await.is_err() {
                 tracing::debug!("the node stopped while it was joining");
