@@ -61,6 +61,11 @@ fn new_members_keep_their_data_if_a_node_has_missed_their_admission() {
 }
 
 #[test]
+fn a_write_to_the_only_owner_takes_effect_once_while_owners_change() {
+    assert_expected_verdict(&examples().join("only-owner.yaml"));
+}
+
+#[test]
 fn healthy_nodes_do_not_wait_for_a_hung_disk() {
     let slow = [1, 2, 3].map(slow_requests_beside_hung_disks);
     assert_eq!(slow, [[0; 0]; 3]);

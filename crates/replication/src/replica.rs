@@ -210,6 +210,13 @@ impl Replica {
                     }
                     return OperationReply::Failed(Failure::WrongConfig);
                 };
+                if !vote.is_full
+                    && *origin == Origin::Proposal
+                    && self.is_only_owner(operation.slot)
+                {
+                    // The coordinator must repeat the write, and could not tell whether a client has seen this attempt.
+                    return OperationReply::Failed(Failure::WrongConfig);
+                }
                 let applied =
                     self.store
                         .receive(key, record, (*origin, receipts.as_ref()), now_millis);
@@ -315,6 +322,13 @@ impl Replica {
             }
         }
         OperationReply::Failed(Failure::WrongConfig)
+    }
+
+    #[cold]
+    fn is_only_owner(&self, slot: Slot) -> bool {
+        self.snapshot
+            .configuration(slot)
+            .is_some_and(|it| it.sole_owner().is_some())
     }
 
     fn note_reply(&self, query: &NoteQuery, vote: Vote) -> ReadReply {

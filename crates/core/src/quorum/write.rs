@@ -34,6 +34,8 @@ pub enum OnNewer {
     /// A client's write is retried with a higher version, because it must be ordered after all writes that were
     /// acknowledged before it.
     Restamp,
+    /// Like `Restamp`, for a proposal to the only owner. That owner stores it only if it can acknowledge it.
+    RestampUnstored,
     /// The owner counts as if it had stored the record.
     ///
     /// Used for a *write-back*, in which a read copies the newest record that it found to the owners. It only requires
@@ -59,7 +61,7 @@ impl OnNewer {
             Self::Restamp => Origin::Client,
             Self::Satisfied => Origin::Read,
             Self::Final | Self::Abort => Origin::Update,
-            Self::Propose => Origin::Proposal,
+            Self::Propose | Self::RestampUnstored => Origin::Proposal,
             Self::Confirm(origin) => origin,
         }
     }
@@ -194,6 +196,7 @@ impl WriteTally {
 
     /// The state of the write.
     #[must_use]
+    #[inline]
     pub fn outcome(&self) -> WriteOutcome {
         let stored = self.stored();
         if self.other_replies.is_none() {
@@ -205,6 +208,16 @@ impl WriteTally {
             };
         }
         self.mixed_outcome(stored)
+    }
+
+    /// The usual case of an acknowledged write: all answers are from full owners that have stored the record. Returns their
+    /// number, and whether the record has replaced a live value.
+    #[must_use]
+    #[inline]
+    pub fn unanimous(&self) -> Option<(u8, bool)> {
+        let stored = self.stored.len();
+        (self.other_replies.is_none() && stored >= self.requirement.required)
+            .then_some((stored, self.replaced != OwnerSet::NONE))
     }
 
     /// The outcome if an answer is not that of a full owner which has stored the record.
@@ -225,7 +238,7 @@ impl WriteTally {
         }
         if let Some(by) = self.newest_refusal() {
             let is_over = match self.on_newer {
-                OnNewer::Restamp => true,
+                OnNewer::Restamp | OnNewer::RestampUnstored => true,
                 OnNewer::Satisfied | OnNewer::Propose | OnNewer::Confirm(_) | OnNewer::Abort => {
                     stored + open < self.requirement.required
                 }
@@ -288,6 +301,7 @@ impl WriteTally {
 
     /// Number of owners that have stored or confirmed the record.
     #[must_use]
+    #[inline]
     pub fn stored(&self) -> u8 {
         self.count(|reply| match reply {
             WriteReply::Stored { .. } => true,
@@ -298,6 +312,7 @@ impl WriteTally {
 
     /// Number of owners that have not answered.
     #[must_use]
+    #[inline]
     pub fn open(&self) -> u8 {
         self.requirement.owners - self.count(|_| true) - u8::from(self.is_withheld)
     }
@@ -435,12 +450,16 @@ impl WriteTally {
         (0..self.requirement.owners).filter_map(|position| self.reply_of(position))
     }
 
+    #[inline]
     fn count(&self, matches: impl Fn(&WriteReply) -> bool) -> u8 {
-        let others = self
-            .other_replies
+        let Some(others) = &self.other_replies else {
+            return self.stored.len();
+        };
+        let others = others
             .iter()
-            .flat_map(|others| others.iter().flatten());
-        let others = others.filter(|reply| matches(reply)).count();
+            .flatten()
+            .filter(|reply| matches(reply))
+            .count();
         // At most OWNERS_MAX.
         self.stored.len() + u8::try_from(others).unwrap_or(u8::MAX)
     }

@@ -70,14 +70,9 @@ impl Coordinator {
     /// Whether plain writes with these options follow the rules of this module. An only owner cannot both refuse and store a
     /// write, so it may restamp it.
     pub(super) fn writes_once(&self, options: RequestOptions) -> bool {
-        #[cfg(feature = "planted-bugs")]
-        if crate::planted::one_owner_suffices() {
-            return false;
-        }
-        options.is_strict()
-            && self.policy.replication_factor > 1
+        self.policy.replication_factor > 1
             && !self.map.snapshot.serves_all_alone()
-            && self.supports_receipts()
+            && self.is_at_most_once(options)
     }
 
     /// Whether a plain write must join the queue of its key's updates.

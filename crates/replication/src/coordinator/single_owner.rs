@@ -273,7 +273,9 @@ impl Coordinator {
         options: RequestOptions,
     ) -> Option<CommandResult> {
         let version = record.version;
-        match self.write_at(local, key, (record, Origin::Client), options)? {
+        // The general path may restamp the record, so a failure must leave nothing stored.
+        let _changes_blocked = self.map.snapshot.block_changes();
+        match self.write_at(local, key, (record, Origin::Proposal), options)? {
             WriteReply::Stored { replaced, vote } if is_complete(vote) => Some(CommandResult {
                 found: replaced,
                 version: Some(version),

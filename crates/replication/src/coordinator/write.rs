@@ -123,8 +123,8 @@ impl AttemptResult {
 }
 
 impl Coordinator {
-    /// Stores a value with its time to live, or a tombstone, and restamps it if an owner has a newer version. The write can
-    /// then take effect twice, so this is only for writes to which `plain_write` does not apply.
+    /// Stores a value with its time to live, or a tombstone, and restamps it if an owner has a newer version. This is only
+    /// for writes to which `plain_write` does not apply. They can take effect twice, unless [`Self::is_at_most_once`].
     pub(super) async fn mutate(
         &self,
         key: &Key,
@@ -153,7 +153,8 @@ impl Coordinator {
                 substitute: substitute.as_ref(),
                 ..Attempt::new(&placement, key, options, recorder)
             };
-            let written = self.attempt_write(attempt, requirement, OnNewer::Restamp, &record);
+            let on_newer = self.restamping(&placement, options);
+            let written = self.attempt_write(attempt, requirement, on_newer, &record);
             let result = match written.await {
                 Ok(result) => result,
                 Err(unavailable) => {
@@ -173,6 +174,11 @@ impl Coordinator {
                         found,
                         ..result.done(record.version)
                     });
+                }
+                Some(WriteOutcome::Superseded { .. })
+                    if may_be_applied && self.is_at_most_once(options) =>
+                {
+                    return Err(unacknowledged(may_be_applied, stored, requirement));
                 }
                 Some(WriteOutcome::Superseded { by }) => {
                     restamps += 1;
@@ -248,6 +254,23 @@ impl Coordinator {
         }
     }
 
+    /// Whether a write that an owner may have stored must keep its version.
+    pub(super) fn is_at_most_once(&self, options: RequestOptions) -> bool {
+        #[cfg(feature = "planted-bugs")]
+        if planted::one_owner_suffices() {
+            return false;
+        }
+        options.is_strict() && self.supports_receipts()
+    }
+
+    /// The kind of the attempts of [`Self::mutate`].
+    pub(super) fn restamping(&self, placement: &Placement, options: RequestOptions) -> OnNewer {
+        match placement.owner_count() == 1 && self.is_at_most_once(options) {
+            true => OnNewer::RestampUnstored,
+            false => OnNewer::Restamp,
+        }
+    }
+
     /// Copies the record that a read has found to a write quorum, before the read returns. Owners with a newer version
     /// count towards the quorum as well. Returns `None` if the deadline passed first or the table of in-flight requests
     /// is full.
@@ -290,7 +313,9 @@ impl Coordinator {
             .await
         {
             Ok(outcome) => Ok(Some(written(&outcome))),
-            Err(RequestError::Unknown { .. }) if self.clock.monotonic() < options.deadline => {
+            Err(RequestError::Unknown { .. })
+                if self.clock.monotonic() < options.deadline && !self.is_at_most_once(options) =>
+            {
                 Ok(None)
             }
             Err(error) => Err(error),
@@ -334,7 +359,10 @@ impl Coordinator {
         let mut _logged = None;
         if let Some(tree) = self.staging.large_tree(record).filter(|_| {
             attempt.substitute.is_none()
-                || matches!(on_newer.origin(), Origin::Client | Origin::Valid)
+                || matches!(
+                    on_newer.origin(),
+                    Origin::Client | Origin::Proposal | Origin::Valid
+                )
         }) {
             attempt.options = attempt.options.for_transfer(tree.bytes());
             if self.wal.is_enabled() {

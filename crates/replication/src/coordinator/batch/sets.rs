@@ -65,6 +65,14 @@ impl FirstAttempt {
     /// The result of a Set that takes effect once.
     #[inline]
     fn of_plain(write: &mut WriteExchange) -> Self {
+        if let Some((stored, found)) = write.tally.unanimous() {
+            return Self::Ended(Ok(CommandResult {
+                found,
+                version: Some(write.record.version),
+                stored,
+                ..CommandResult::default()
+            }));
+        }
         let requirement = write.tally.requirement();
         // The batch may have waited only for the owners of other keys, so its deadline does not count.
         let result = AttemptResult::reached(write, requirement, WakeReason::Actionable);
@@ -359,7 +367,7 @@ impl Coordinator {
                 newcomers: snapshot.newcomers(slot),
             };
             let on_newer = match read {
-                None => OnNewer::Restamp,
+                None => self.restamping(&placement, options),
                 Some(_) if self.must_queue(&set.key, options) => continue,
                 Some(read) if read >> index & 1 == 1 => OnNewer::Confirm(Origin::Valid),
                 Some(_)
