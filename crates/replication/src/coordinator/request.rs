@@ -65,7 +65,7 @@ impl RequestOptions {
     /// These options with the deadline of an update.
     pub(super) fn for_update(self) -> Self {
         Self {
-            deadline: self.deadline + Monotonic::from_millis(self.update_grace_millis.into()),
+            deadline: self.deadline + Duration::from_millis(self.update_grace_millis.into()),
             update_grace_millis: 0,
             ..self
         }
