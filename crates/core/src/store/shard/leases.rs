@@ -14,6 +14,9 @@ const MILLIS_MAX: u32 = 60_000;
 /// If others have waited for a lease, the node that releases it cannot take it again for this time. Otherwise a node
 /// with a queue of transactions would never let others use the key.
 const YIELD_MILLIS: u64 = 4;
+/// If an update or a plain write has waited, no node gets the lease before such a request, for at most this time. Otherwise
+/// the transactions of several nodes would pass the lease on between two of its tries.
+const YIELD_TO_WRITE_MILLIS: u64 = 20;
 /// Maximum number of leases per shard. Further leases are granted, but not recorded.
 const LEASES_MAX: usize = 1 << 17;
 
@@ -33,13 +36,21 @@ impl Holder {
     }
 }
 
+/// The kind of request that waits for a lease to end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Waiter {
+    Transaction,
+    /// An update or a plain write.
+    Write,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Held,
     /// It is held, and the owner has refused another request because of it.
-    Awaited,
+    Awaited(Waiter),
     /// It was released while others waited. This ends at the given hybrid time in milliseconds.
-    Yielded(u64),
+    Yielded(Waiter, u64),
 }
 
 /// The leases of one shard.
@@ -67,12 +78,15 @@ impl Leases {
         self.until_millis
             .insert(holder.id, now_millis + u64::from(millis));
         match self.find(position, now_millis) {
-            Some((other, State::Yielded(_))) if other.id.writer == holder.id.writer => {
+            Some((other, State::Yielded(waiter, _)))
+                if *waiter == Waiter::Write || other.id.writer == holder.id.writer =>
+            {
                 return false;
             }
-            Some((other, State::Held | State::Awaited)) if other.id == holder.id => {}
-            Some((_, state @ (State::Held | State::Awaited))) => {
-                *state = State::Awaited;
+            Some((other, State::Held | State::Awaited(_))) if other.id == holder.id => {}
+            Some((_, State::Awaited(_))) => return false,
+            Some((_, state @ State::Held)) => {
+                *state = State::Awaited(Waiter::Transaction);
                 return false;
             }
             Some(yielded) => *yielded = (holder, State::Held),
@@ -94,8 +108,11 @@ impl Leases {
     ) -> bool {
         match self.find(position, now_millis) {
             Some((it, State::Held)) if it.id == holder => drop(self.keys.remove(&position)),
-            Some((it, state @ State::Awaited)) if it.id == holder => {
-                *state = State::Yielded(now_millis + YIELD_MILLIS)
+            Some((it, state @ State::Awaited(Waiter::Transaction))) if it.id == holder => {
+                *state = State::Yielded(Waiter::Transaction, now_millis + YIELD_MILLIS)
+            }
+            Some((it, state @ State::Awaited(Waiter::Write))) if it.id == holder => {
+                *state = State::Yielded(Waiter::Write, now_millis + YIELD_TO_WRITE_MILLIS)
             }
             _ => return false,
         }
@@ -150,9 +167,9 @@ impl Leases {
         permits: &dyn Fn(Holder) -> bool,
     ) -> bool {
         match self.find(position, now_millis) {
-            Some((_, State::Yielded(_))) => drop(self.keys.remove(&position)),
+            Some((_, State::Yielded(..))) => drop(self.keys.remove(&position)),
             Some((holder, state)) if !permits(*holder) => {
-                *state = State::Awaited;
+                *state = State::Awaited(Waiter::Write);
                 return false;
             }
             Some(_) | None => {}
@@ -173,7 +190,7 @@ impl Leases {
     /// The lease of a key. Removes it if it has expired.
     fn find(&mut self, position: Position, now_millis: u64) -> Option<&mut (Holder, State)> {
         let until_millis = match self.keys.get(&position)? {
-            (_, State::Yielded(until_millis)) => Some(until_millis),
+            (_, State::Yielded(_, until_millis)) => Some(until_millis),
             (holder, _) => self.until_millis.get(&holder.id),
         };
         self.now_millis = self.now_millis.max(now_millis);
@@ -181,5 +198,30 @@ impl Leases {
             self.keys.remove(&position);
         }
         self.keys.get_mut(&position)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::version::Stamp;
+
+    #[test]
+    fn a_waiting_update_precedes_the_next_transaction_of_any_node() {
+        let [first, second] = [1, 2].map(|writer| Holder {
+            id: Version::new(Stamp::new(0, 0), writer),
+            millis: 200,
+        });
+        let key = Position(1);
+        let yielded = || {
+            let mut leases = Leases::default();
+            assert!(leases.acquire(key, first, 0) && !leases.admit(key, None, 0));
+            assert!(!leases.acquire(key, second, 0) && leases.release(key, first.id, 0));
+            leases
+        };
+        let mut leases = yielded();
+        assert!(!leases.acquire(key, second, 7));
+        assert!(leases.admit(key, None, 8) && leases.acquire(key, second, 8));
+        assert!(yielded().acquire(key, second, YIELD_TO_WRITE_MILLIS));
     }
 }
