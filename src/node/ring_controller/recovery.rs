@@ -227,7 +227,7 @@ impl RingController {
         offer
             .live
             .into_iter()
-            .for_each(|it| waiting.recovery.note_live(it));
+            .for_each(|it| waiting.recovery.note_live(offer.sender, it));
     }
 
     /// Whether the node still waits for other members before it continues its ring.

@@ -24,6 +24,8 @@ use crate::{
 
 /// How long the node looks for the other nodes of its ring before it gives the ring up.
 const SEARCH_TIME: Duration = Duration::from_secs(3);
+/// How long a node waits for the answer of a member, before it gives up its data because of another node's roster.
+const MEMBER_WAIT: Duration = Duration::from_secs(5);
 /// Each node dates an admission when it hears of it. Dates that differ by at most this much may mean the same admission.
 const SAME_ADMISSION_MILLIS: u64 = 1000;
 
@@ -137,11 +139,24 @@ impl Recovery {
         }
     }
 
-    /// Notes a roster that another node is using.
-    pub fn note_live(&mut self, roster: DatedRoster) {
-        if self.is_same_ring(&roster) {
+    /// Notes a roster that another node is using. If the sender is outside the ring, an earlier roster that lists this node stays.
+    /// Older releases do not name the sender.
+    pub fn note_live(&mut self, sender: Option<NodeId>, roster: DatedRoster) {
+        let is_outside =
+            sender.is_some_and(|node| roster.state.kept().all(|it| it.node_id != node));
+        let is_listed = self.live.as_ref().is_some_and(|it| self.is_listed_in(it));
+        if self.is_same_ring(&roster) && !(is_outside && is_listed) {
             self.live = Some(roster);
         }
+    }
+
+    /// Whether nodes have answered, but no member of this roster. A leaving node may have missed an admission.
+    fn has_only_outside_answers(&self, roster: &DatedRoster) -> bool {
+        !self.answered.is_empty()
+            && !roster
+                .state
+                .kept()
+                .any(|it| self.answered.contains_key(&it.node_id))
     }
 
     fn is_same_ring(&self, other: &DatedRoster) -> bool {
@@ -158,6 +173,11 @@ impl Recovery {
                 Some(live) if self.is_listed_in(live) => Decision::Resume(self.current().clone()),
                 // The sender may have missed the admission of this node.
                 Some(live) if live.admitted_millis < self.newest.admitted_millis => self.resume(),
+                Some(live)
+                    if self.has_only_outside_answers(live) && now < self.since + MEMBER_WAIT =>
+                {
+                    Decision::Wait(Vec::new())
+                }
                 Some(_) => Decision::StartEmpty(Obsolete::NotMember),
                 None => Decision::Wait(Vec::new()),
             };

@@ -67,7 +67,7 @@ fn a_live_ring_decides_whether_the_node_is_a_member() {
     let view = supporting_restarts(&[active(1, formed_at(WALL, 1)), joining(3)]);
     let decide = |live: Option<DatedRoster>| {
         let mut recovery = Recovery::new(me(3), dated(3, WALL), Duration::ZERO);
-        live.into_iter().for_each(|it| recovery.note_live(it));
+        live.into_iter().for_each(|it| recovery.note_live(None, it));
         recovery.decide(&view, &OperatorCommands::default(), seconds(60))
     };
     assert_eq!(decide(None), Decision::Wait(Vec::new()));
@@ -81,12 +81,32 @@ fn a_live_ring_decides_whether_the_node_is_a_member() {
 }
 
 #[test]
+fn a_leaving_node_that_has_missed_an_admission_does_not_overrule_the_members() {
+    let view = supporting_restarts(&[active(1, formed_at(WALL, 1)), joining(3)]);
+    let (listing, lacking) = (dated(3, WALL), dated(2, WALL + 1));
+    let decide = |answers: &[(u64, &DatedRoster)], now| {
+        let mut recovery = Recovery::new(me(3), listing.clone(), Duration::ZERO);
+        for &(node, roster) in answers {
+            recovery.note_answer(NodeId(node), Some(roster));
+            recovery.note_live(Some(NodeId(node)), roster.clone());
+        }
+        recovery.decide(&view, &OperatorCommands::default(), seconds(now))
+    };
+    let resumed = Decision::Resume(listing.clone());
+    assert_eq!(decide(&[(1, &listing), (9, &lacking)], 1), resumed);
+    assert_eq!(decide(&[(9, &lacking)], 1), Decision::Wait(Vec::new()));
+    let removed = Decision::StartEmpty(Obsolete::NotMember);
+    assert_eq!(decide(&[(9, &lacking)], 5), removed);
+    assert_eq!(decide(&[(1, &lacking)], 1), removed);
+}
+
+#[test]
 fn a_node_keeps_a_member_whose_admission_the_live_ring_has_missed() {
     let view = supporting_restarts(&[active(1, formed_at(WALL, 1)), joining(3)]);
     let decide = |live: DatedRoster| {
         let mut recovery = Recovery::new(me(3), dated(4, WALL), Duration::ZERO);
         recovery.note_answer(NodeId(1), Some(&live));
-        recovery.note_live(live);
+        recovery.note_live(None, live);
         recovery.decide(&view, &OperatorCommands::default(), seconds(60))
     };
     let kept = Decision::Resume(dated(4, WALL));
