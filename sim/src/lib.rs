@@ -11,7 +11,7 @@
 //! - [`cluster`]: the nodes of a run; [`recorder`]: records their history
 //! - [`workload`], `updates`, `redis`, `keyspace`, `notifications`, `transactions`: clients; [`client_request`]: their
 //!   requests; [`faults`]: fault injection
-//! - `collections`: clients of large lists and hashes
+//! - `collections`: clients of large lists and hashes; `hot_keys`: clients that compete for two keys
 //! - [`plant`], `client_bugs`: known bugs that test the checker; [`known_bugs`]: a run that reveals each
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
 //! - [`one_fault`]: runs in which clients of healthy nodes must not notice a fault; `redis_client` reports to their judge
@@ -41,6 +41,7 @@ mod disk_faults;
 mod disturbance;
 pub mod fault;
 pub mod faults;
+mod hot_keys;
 mod invariants;
 mod keyspace;
 pub mod known_bugs;

@@ -335,6 +335,9 @@ pub struct Load {
     /// Commands per second on a list and a hash in a separate database. Runs in which nodes may evict omit them.
     /// `huge_value_bytes` also limits the size of these keys, and should be at least 4096.
     pub collections: u32,
+    /// Number of Redis clients at each node that keep changing the same two keys, with updates and transactions. Runs in
+    /// which nodes may evict omit them.
+    pub hot_key_clients: u16,
 }
 
 impl Default for Load {
@@ -361,6 +364,7 @@ impl Default for Load {
             tracking_clients: 0,
             transactions: 0,
             collections: 0,
+            hot_key_clients: 0,
         }
     }
 }

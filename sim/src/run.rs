@@ -14,6 +14,7 @@ use crate::{
     fault::FaultKind,
     faults,
     history::{self, Clocks, Consistency, Event, Floors, Header, History, Invariant, Promises},
+    hot_keys,
     invariants::InvariantChecks,
     keyspace,
     masking::Cause,
@@ -177,6 +178,10 @@ async fn disturb(cluster: &Cluster, transactions: Option<transactions::Workload>
     }
     if cluster.options().load.collections > 0 && keyspace::is_ample(&cluster.options().topology) {
         working.push(begin(cluster, collections::run(cluster.clone(), until)));
+    }
+    if cluster.options().load.hot_key_clients > 0 && keyspace::is_ample(&cluster.options().topology)
+    {
+        working.push(begin(cluster, hot_keys::run(cluster.clone(), until)));
     }
     working.extend(transactions.map(|it| begin(cluster, it.run(until))));
     let fault_injectors = faults::fault_injectors(cluster).into_iter();

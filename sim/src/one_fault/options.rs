@@ -63,6 +63,7 @@ impl Options {
                 updates: 100,
                 redis: 40,
                 collections: 40,
+                hot_key_clients: u16::from(option_rng(seed, *b"hot_keys").random_ratio(1, 3)),
                 updated_keys: updates::keys_for(duration),
                 tracking_clients: if rng.random_ratio(1, 3) { 4 } else { 0 },
                 transactions: if rng.random_ratio(2, 3) { 40 } else { 0 },
