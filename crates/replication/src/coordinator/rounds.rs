@@ -197,10 +197,9 @@ impl Coordinator {
                     None
                 }
                 RoundsOutcome::Leased => {
-                    // Without a third owner, the holder of the lease would wait until these reservations expire.
-                    if self.has_unavailable_owner(key) {
-                        self.end_reservations(key);
-                    }
+                    // One owner may have promised. If the transaction needs that owner, it would wait until the reservation
+                    // expires, and this update would wait for the transaction.
+                    self.end_reservations(key);
                     Some(lease.map_or(LEASE_PAUSE, |it| self.give_way(key, *it)))
                 }
                 RoundsOutcome::Resolved | RoundsOutcome::Reconfigured => None,

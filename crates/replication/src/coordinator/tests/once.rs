@@ -254,3 +254,33 @@ async fn an_update_outlasts_a_lease_only_with_its_grace() {
         assert_eq!(world.ask(update, options).await.result.is_ok(), succeeds);
     }
 }
+
+#[tokio::test]
+async fn an_update_that_waits_for_a_lease_keeps_no_reservation() {
+    let world = TestCluster::with_receipts();
+    let holder = crate::store::Holder {
+        id: world.foreign(0),
+        millis: 800,
+    };
+    let lease =
+        |node: usize| (world.nodes[node].store).lease(&key(), holder, world.clock.wall_millis());
+    assert!(lease(0).is_ok() && lease(2).is_ok());
+    let update = Command::Update {
+        what: Box::new((Condition::Always, Change::Add(1))),
+        ttl: Ttl::Never,
+    };
+    let transaction = async {
+        while world.nodes[1].store.promises() == 0 {
+            world.clock.sleep(Duration::from_millis(1)).await;
+        }
+        let leased = lease(1);
+        for node in &world.nodes {
+            node.store
+                .release(&key(), holder.id, world.clock.wall_millis());
+        }
+        leased
+    };
+    let (reply, leased) =
+        futures_util::future::join(world.ask(update, world.options(500)), transaction).await;
+    assert_eq!((reply.result.err(), leased.err()), (None, None));
+}
