@@ -37,9 +37,10 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_millis(100);
 /// A node that waits for the results of forwarded updates checks its link to the executor at this interval.
 const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// The origin repeats a request elsewhere after half of its remaining time, within these limits.
+/// The origin repeats a request elsewhere after half of its remaining time, within these limits. An executor that
+/// still answers usually waits for transactions, and a second executor would compete with it.
 const PATIENCE_MIN: Duration = Duration::from_millis(200);
-const PATIENCE_MAX: Duration = Duration::from_millis(400);
+const PATIENCE_MAX: Duration = Duration::from_millis(600);
 /// Deadline for returning results to the node that forwarded the updates.
 const REPORT_TIMEOUT: Monotonic = Monotonic::from_secs(5);
 
