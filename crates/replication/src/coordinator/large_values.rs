@@ -112,7 +112,8 @@ impl Coordinator {
         }
     }
 
-    /// Fetches the record that the owner at `holder` has offered.
+    /// Fetches the record that the owner at `holder` has offered. If that owner is late before the deadline, returns `None`,
+    /// so that the caller asks the owners again.
     pub(super) async fn fetch_offered(
         &self,
         attempt: Attempt<'_>,
@@ -120,16 +121,28 @@ impl Coordinator {
         version: Version,
     ) -> Option<Record> {
         let owners = attempt.placement.configuration.owners();
+        let (source, deadline) = (
+            owners.get(usize::from(holder))?.node_id,
+            attempt.options.deadline,
+        );
         let wanted = Wanted {
             key: attempt.key.clone(),
             version,
-            source: owners.get(usize::from(holder))?.node_id,
+            source,
             purpose: match self.is_owner(attempt.placement) {
                 true => Purpose::Write,
                 false => Purpose::Read,
             },
         };
-        self.obtain_until(wanted, attempt.options.deadline).await
+        let mut obtained = pin!(self.obtain_until(wanted, deadline));
+        tokio::select! {
+            biased;
+            record = &mut obtained => record,
+            () = self.await_failure(source, true), if source != self.own => match self.clock.monotonic() < deadline {
+                true => None,
+                false => obtained.await,
+            },
+        }
     }
 
     /// Waits for a record until the deadline, and then for as long as its size justifies.

@@ -6,6 +6,8 @@
 //! lacks. The result is only staged (see [`crate::staging`]).
 
 mod source;
+#[cfg(test)]
+mod tests;
 
 use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
@@ -22,12 +24,17 @@ use crate::{
     protocol::Feature,
     staging::{self, Chain, NotFetched, Purpose, Staging, Wanted},
     store::{Body, Record, Value},
-    transport::wire::{decode_ballot, decode_record, encode_ballot},
+    transport::{
+        LinkState,
+        wire::{decode_ballot, decode_record, encode_ballot},
+    },
     tree::{Chunk, Chunker, Format, Rebuild, SEQUENCES, Tree, TreeKind},
     workers::yield_to_ready_tasks,
 };
 
 const TICK: Duration = Duration::from_secs(1);
+/// A fetch checks at this interval whether its source has failed.
+const SOURCE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of fetches that request pages at the same time. Each has its value in memory.
 const PAGED_FETCHES_MAX: usize = 4;
 /// The fetch for a slot copy pauses one millisecond for this many bytes.
@@ -94,7 +101,12 @@ impl Fetch {
     async fn run(self) {
         let (context, key) = (&self.context, &self.wanted.key);
         context.metrics.fetches.inc();
-        let (result, mut logged) = (self.record().await, None);
+        let result = tokio::select! {
+            biased;
+            result = self.record() => result,
+            reason = self.await_source_failure() => Err(NotFetched(reason.to_owned())),
+        };
+        let mut logged = None;
         match &result {
             Ok((record, true)) if self.wanted.purpose != Purpose::Read => {
                 if let Some(tree) = record.value().and_then(Value::tree) {
@@ -108,6 +120,24 @@ impl Fetch {
             }
         }
         self.staging().end_fetch(key, result.map(|it| it.0), logged);
+    }
+
+    /// Waits until the fetch should give up its source, and returns the reason. A call to a failed machine hangs until its
+    /// timeout, and no other fetch of the key can start meanwhile.
+    async fn await_source_failure(&self) -> &'static str {
+        let (context, Wanted { key, source, .. }) = (&self.context, &self.wanted);
+        let boot_id = || context.view.borrow().member(*source).map(|it| it.boot_id);
+        let is_up = |peer| context.transport.reach(peer) == LinkState::Up;
+        let first = boot_id();
+        loop {
+            context.clock.sleep(SOURCE_CHECK_INTERVAL).await;
+            if first.is_some() && boot_id() != first {
+                return "the source has restarted or left";
+            }
+            if !is_up(*source) && self.staging().other_source(key).is_some_and(is_up) {
+                return "the source does not answer, and another node has a value of the key";
+            }
+        }
     }
 
     /// The record, and whether it has arrived in pages.

@@ -109,6 +109,9 @@ type FetchResult = Result<Record, NotFetched>;
 struct Fetch {
     version: Version,
     purpose: Purpose,
+    source: NodeId,
+    /// The last other node from which a value of the key was wanted meanwhile.
+    other_source: Option<NodeId>,
     /// The size of the value. 0 until it is known.
     bytes: usize,
     result: watch::Sender<Option<FetchResult>>,
@@ -315,7 +318,10 @@ impl Staging {
     /// if there are too many fetches.
     pub fn want(&self, wanted: Wanted) -> Option<(Version, watch::Receiver<Option<FetchResult>>)> {
         let state = &mut *lock(&self.state);
-        if let Some(running) = state.fetches.get(&wanted.key.bytes()[..]) {
+        if let Some(running) = state.fetches.get_mut(&wanted.key.bytes()[..]) {
+            if wanted.source != running.source {
+                running.other_source = Some(wanted.source);
+            }
             return Some((running.version, running.result.subscribe()));
         }
         if state.fetches.len() >= FETCHES_MAX {
@@ -328,6 +334,8 @@ impl Staging {
             Fetch {
                 version,
                 purpose: wanted.purpose,
+                source: wanted.source,
+                other_source: None,
                 bytes: 0,
                 result,
             },
@@ -381,6 +389,14 @@ impl Staging {
     pub fn fetch_size(&self, key: &Key) -> usize {
         let state = lock(&self.state);
         state.fetches.get(&key.bytes()[..]).map_or(0, |it| it.bytes)
+    }
+
+    /// A node that could replace the source of the key's fetch.
+    pub fn other_source(&self, key: &Key) -> Option<NodeId> {
+        lock(&self.state)
+            .fetches
+            .get(&key.bytes()[..])?
+            .other_source
     }
 
     /// Ends the fetch of a key, and stages its result.
