@@ -617,6 +617,9 @@ impl PeerTransport for Peers {
         peer: NodeId,
         request: shard_cache_proto::peer::FetchRequest,
     ) -> BoxFuture<Result<shard_cache_proto::peer::FetchResponse, CallError>> {
+        if matches!(self.behaviour(peer), Behaviour::Silent) {
+            return Box::pin(std::future::pending());
+        }
         self.answer(
             peer,
             crate::fetch::serve(self.nodes[&peer].replica.staging(), &request),
