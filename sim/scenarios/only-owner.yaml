@@ -1,5 +1,5 @@
-# Each key has one owner. While the owners change, clients write few keys. An owner that cannot acknowledge a write must not
-# store it, because its coordinator repeats it with a higher version.
+# Each key has one owner. While the owners change, clients write few keys. An owner that cannot acknowledge a write
+# must not store it, because its coordinator repeats it with a higher version.
 seed: 1
 seconds: 14
 topology: {nodes: 5, first_nodes: 2, replication_factor: 1, log_bytes: 4000000}
