@@ -108,7 +108,6 @@ const CASES: &[Case] = &[
     drawn(PlantedBug::DoubtStored, 5, 30, &[]),
     drawn(PlantedBug::WrongBase, 5, 30, &[]),
     drawn(PlantedBug::ReferencesSkipped, 6, 30, &[]),
-    drawn(PlantedBug::FetchStored, 42, 30, &[]),
     drawn(PlantedBug::FloorRaised, 0, 30, &[]),
     drawn(PlantedBug::ValuesNotCompared, 13, 30, &[]),
     drawn(PlantedBug::NoSuccessors, 1, 30, &[]),
@@ -118,8 +117,9 @@ const CASES: &[Case] = &[
 
 /// Bugs whose runs need all clients of their seed, each with the seed and the number of seconds.
 const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
-    (PlantedBug::PlainForgotten, 2, 30),
-    (PlantedBug::ConfirmedPastPromise, 36, 30),
+    (PlantedBug::PlainForgotten, 4, 30),
+    (PlantedBug::ConfirmedPastPromise, 30, 30),
+    (PlantedBug::FetchStored, 51, 30),
 ];
 
 const LARGE_VALUES: &str = "large-values.yaml";
