@@ -16,7 +16,7 @@ use crate::{
     key::Key,
     operation::{Projection, Substitute},
     patch::Patch,
-    staging::{Purpose, Wanted, transfer_time},
+    staging::{FetchResult, Purpose, Wanted, transfer_time},
     store::{Body, Form, Record, Value},
     tree::Tree,
     update::{StagedPart, UpdateError, UpdateOutcome, ValueLimits},
@@ -112,8 +112,8 @@ impl Coordinator {
         }
     }
 
-    /// Fetches the record that the owner at `holder` has offered. If that owner is late before the deadline, returns `None`,
-    /// so that the caller asks the owners again.
+    /// Fetches the record that the owner at `holder` has offered. If that owner fails before the deadline, returns `None`,
+    /// so that the caller asks the owners again. Later, it fetches the same version from another owner.
     pub(super) async fn fetch_offered(
         &self,
         attempt: Attempt<'_>,
@@ -121,11 +121,11 @@ impl Coordinator {
         version: Version,
     ) -> Option<Record> {
         let owners = attempt.placement.configuration.owners();
-        let (source, deadline) = (
-            owners.get(usize::from(holder))?.node_id,
-            attempt.options.deadline,
-        );
-        let wanted = Wanted {
+        let first = owners.get(usize::from(holder))?.node_id;
+        let RequestOptions {
+            arrived, deadline, ..
+        } = attempt.options;
+        let wanted_from = |source| Wanted {
             key: attempt.key.clone(),
             version,
             source,
@@ -134,19 +134,30 @@ impl Coordinator {
                 false => Purpose::Read,
             },
         };
-        let mut obtained = pin!(self.obtain_until(wanted, deadline));
         tokio::select! {
             biased;
-            record = &mut obtained => record,
-            () = self.await_failure(source, true), if source != self.own => match self.clock.monotonic() < deadline {
-                true => None,
-                false => obtained.await,
+            result = self.obtain_until(wanted_from(first), deadline) => if let Ok(record) = result? {
+                return Some(record);
             },
+            () = self.await_failure(first, true), if first != self.own => {}
         }
+        if self.clock.monotonic() < deadline {
+            return None;
+        }
+        let others =
+            (owners.iter().map(|it| it.node_id)).filter(|it| ![first, self.own].contains(it));
+        // Each is tried twice, because a try can join the running fetch from the failed source.
+        for source in others.clone().chain(others).chain([first]) {
+            let until = self.clock.monotonic() + deadline.saturating_sub(arrived);
+            if let Ok(record) = self.obtain_until(wanted_from(source), until).await? {
+                return Some(record);
+            }
+        }
+        None
     }
 
-    /// Waits for a record until the deadline, and then for as long as its size justifies.
-    async fn obtain_until(&self, wanted: Wanted, deadline: Monotonic) -> Option<Record> {
+    /// Waits for a fetch until the deadline, and then for as long as its size justifies. Returns `None` after that time.
+    async fn obtain_until(&self, wanted: Wanted, deadline: Monotonic) -> Option<FetchResult> {
         let key = wanted.key.clone();
         let mut timeout = pin!(async {
             self.clock
@@ -158,7 +169,7 @@ impl Coordinator {
         });
         tokio::select! {
             biased;
-            record = self.staging.obtain(wanted) => record.ok(),
+            result = self.staging.obtain(wanted) => Some(result),
             () = &mut timeout => None,
         }
     }
@@ -312,7 +323,8 @@ impl Coordinator {
             source,
             purpose: Purpose::Read,
         };
-        let (record, stored) = (self.obtain_until(wanted, deadline).await, outcome.stored);
+        let fetched = self.obtain_until(wanted, deadline).await;
+        let (record, stored) = (fetched.and_then(Result::ok), outcome.stored);
         let value = record.as_ref().and_then(Record::value);
         let value = value.ok_or(UpdateError::Unknown {
             stored,

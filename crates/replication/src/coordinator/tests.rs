@@ -27,6 +27,7 @@ use crate::{
 
 mod batch;
 mod explained;
+mod large_values;
 mod once;
 mod single_owner;
 mod traced;

@@ -104,7 +104,7 @@ pub enum Purpose {
 #[error("cannot fetch a large value: {0}")]
 pub struct NotFetched(pub String);
 
-type FetchResult = Result<Record, NotFetched>;
+pub type FetchResult = Result<Record, NotFetched>;
 
 struct Fetch {
     version: Version,
