@@ -78,7 +78,7 @@ build: ## Build the optimised binary ./shard-cache (DEBUG=1 adds debug informati
 	@[ ! -e "$(PROFILE)" ] || ! command -v $(PYTHON) >/dev/null || $(PYTHON) bench/pgo/fits "$(PROFILE)" shard-cache || true
 
 # Compiles the program with the profile `sim` and these flags of Cargo. Only the last crate gets the flag for static linking,
-# so that the simulator can share the dependencies.
+# so that other builds with this profile can share dependencies that have the same features.
 compile_sim = $(HUGE_PAGES) CARGO_INCREMENTAL=1 BUILD_PROFILE=sim $(CARGO) rustc --profile sim --locked --package shard-cache \
 	--bin shard-cache $(1) --$(STATIC_RUSTFLAGS)
 build-sim: ## Build ./shard-cache for tests under load: optimised, with assertions, and quick to rebuild
