@@ -200,6 +200,8 @@ impl Coordinator {
                     // One owner may have promised. If the transaction needs that owner, it would wait until the reservation
                     // expires, and this update would wait for the transaction.
                     self.end_reservations(key);
+                    // After a long pause, the update would miss the time for which owners keep the key free.
+                    tries = 0;
                     Some(lease.map_or(LEASE_PAUSE, |it| self.give_way(key, *it)))
                 }
                 RoundsOutcome::Resolved | RoundsOutcome::Reconfigured => None,

@@ -21,8 +21,12 @@ use crate::{
     version::Version,
 };
 
-/// The longest turn, and the longest wait for one.
+/// The longest turn.
 pub(super) const TURN_MAX: Monotonic = Monotonic::from_millis(250);
+/// The longest wait for a turn. It outlasts the turn of a failed node, so that the waiting nodes stay in order.
+const WAIT_MAX: Monotonic = Monotonic::from_millis(750);
+/// A waiting node asks at this interval to end an expired turn, because the owner has no timer for that.
+const REMINDER_INTERVAL: Monotonic = Monotonic::from_millis(20);
 /// Maximum number of keys with turns, and of requests for one key. At the limit, further turns are granted at once.
 const KEYS_MAX: usize = 4096;
 const REQUESTS_MAX: usize = 256;
@@ -92,7 +96,7 @@ impl Turns {
         next
     }
 
-    /// Removes the queues in which all requests have timed out.
+    /// Removes the queues for which no node waits any more.
     pub(super) fn expire(&self, now: Monotonic) {
         lock(&self.queues).retain(|_, queue| now < queue.granted_at + 2 * TURN_MAX);
     }
@@ -127,28 +131,26 @@ impl Coordinator {
         Key::new(Database::internal(b"turn"))
     }
 
-    /// Waits for the turn of a key, at most for `TURN_MAX`. All members must support transactions.
+    /// Waits for the turn of a key, at most for `WAIT_MAX`. If the granting owner fails, asks the next one. All members must
+    /// support transactions.
     pub async fn await_turn(&self, key: Key) -> Turn<'_> {
-        let turn = Turn {
-            coordinator: self,
-            owner: self.first_reachable(&key, &[]),
-            request: TurnRequest {
-                key,
-                reply_to: self.own,
-                id: self.next_version(),
-                is_over: false,
-            },
-        };
-        if let Ok(handle) = self.expect_results(self.clock.monotonic() + TURN_MAX)
-            && turn.send(handle.token(0))
-        {
-            tokio::select! {
-                biased;
-                _ = handle.wait() => {}
-                () = self.await_failure(turn.owner.unwrap_or(self.own), true), if turn.owner.is_some() => {}
+        let (until, mut failed) = (self.clock.monotonic() + WAIT_MAX, Vec::new());
+        loop {
+            let turn = Turn {
+                coordinator: self,
+                owner: self.first_reachable(&key, &failed),
+                request: TurnRequest {
+                    key: key.clone(),
+                    reply_to: self.own,
+                    id: self.next_version(),
+                    is_over: false,
+                },
+            };
+            match turn.await_grant(until).await {
+                Ok(()) => return turn,
+                Err(owner) => failed.push(owner),
             }
         }
-        turn
     }
 
     pub(super) fn receive_turn(&self, turn: &TurnRequest, token: u64) {
@@ -159,17 +161,48 @@ impl Coordinator {
 }
 
 impl Turn<'_> {
+    /// Requests the turn, and waits until it is granted or the time is up. The error is the owner, if that fails earlier.
+    async fn await_grant(&self, until: Monotonic) -> Result<(), NodeId> {
+        let coordinator = self.coordinator;
+        let Ok(handle) = coordinator.expect_results(until) else {
+            return Ok(());
+        };
+        if !self.send(self.request.clone(), handle.token(0)) {
+            return self.owner.map_or(Ok(()), Err);
+        }
+        let owner = self.owner.unwrap_or(coordinator.own);
+        let reminders = async {
+            loop {
+                coordinator.clock.sleep(REMINDER_INTERVAL).await;
+                // No request has this id, so only an expired turn ends.
+                self.end(Version::default());
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = handle.wait() => Ok(()),
+            () = coordinator.await_failure(owner, true), if self.owner.is_some() => Err(owner),
+            never = reminders => never,
+        }
+    }
+
+    fn end(&self, id: Version) {
+        let request = TurnRequest {
+            id,
+            is_over: true,
+            ..self.request.clone()
+        };
+        self.send(request, Token::NONE.raw());
+    }
+
     /// Returns whether the request was sent.
-    fn send(&self, token: u64) -> bool {
+    fn send(&self, request: TurnRequest, token: u64) -> bool {
         let coordinator = self.coordinator;
         let Some(owner) = self.owner else {
-            coordinator.receive_turn(&self.request, token);
+            coordinator.receive_turn(&request, token);
             return true;
         };
-        let (now, kind) = (
-            coordinator.clock.now(),
-            Kind::Turn(Box::new(self.request.clone())),
-        );
+        let (now, kind) = (coordinator.clock.now(), Kind::Turn(Box::new(request)));
         let operation = operation(token, now.monotonic + TURN_MAX, kind);
         coordinator
             .transport
@@ -180,8 +213,7 @@ impl Turn<'_> {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.request.is_over = true;
-        self.send(Token::NONE.raw());
+        self.end(self.request.id);
     }
 }
 
@@ -207,7 +239,12 @@ mod tests {
         assert_eq!(receive(2, true, Monotonic::ZERO), None);
         assert_eq!(receive(1, true, Monotonic::ZERO), Some(3));
         assert_eq!(receive(5, false, TURN_MAX), Some(4));
-        turns.expire(3 * TURN_MAX);
+        let reminder = |now| receive(0, true, now);
+        assert_eq!(
+            (reminder(TURN_MAX), reminder(2 * TURN_MAX)),
+            (None, Some(5))
+        );
+        turns.expire(4 * TURN_MAX);
         assert!(lock(&turns.queues).is_empty());
     }
 }

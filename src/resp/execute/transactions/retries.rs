@@ -12,7 +12,7 @@ use super::{
 use crate::{
     coordinator::{
         CommandResult, Coordinator, Turn,
-        transaction::{self, TransactionOptions},
+        transaction::{self, LeaseWait, TransactionOptions},
     },
     resp::{
         execute::requests::{Requests, refused},
@@ -35,7 +35,7 @@ const PAUSE_MICROS_MIN: u64 = 250;
 const PAUSE_MICROS_MAX: u64 = 2_000;
 /// A transaction that only reads takes leases after this many conflicts.
 const UNLEASED_ATTEMPTS_MAX: u32 = 2;
-/// After this many failed attempts, a transaction keeps its leases and waits for the others.
+/// After this many failed attempts, a transaction takes the cluster-wide turn, and waits longer for leases.
 const STARVING_ATTEMPTS: u32 = 4;
 
 impl Requests {
@@ -148,7 +148,7 @@ impl Requests {
         &self,
         group: &Arc<Group>,
         plan: &mut Plan,
-        (conflicts, waits_for_leases): (u32, bool),
+        (conflicts, is_starving): (u32, bool),
         turn: Option<Turn<'_>>,
     ) -> Result<Vec<Results>, Unfinished> {
         let (guard, began) = (&self.route.guard, self.next_turn());
@@ -157,7 +157,11 @@ impl Requests {
             timeout: deadline.saturating_sub(began.arrived),
             degrade: guard.limits.degrade,
             conflicts,
-            waits_for_leases,
+            lease_wait: match (is_starving, &turn) {
+                (true, _) => LeaseWait::Long,
+                (false, Some(_)) => LeaseWait::Short,
+                (false, None) => LeaseWait::None,
+            },
         };
         let op = if group.members.iter().any(|it| it.may_write()) {
             Op::Update

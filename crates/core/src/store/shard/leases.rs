@@ -14,8 +14,8 @@ const MILLIS_MAX: u32 = 60_000;
 /// If others have waited for a lease, the node that releases it cannot take it again for this time. Otherwise a node
 /// with a queue of transactions would never let others use the key.
 const YIELD_MILLIS: u64 = 4;
-/// If an update or a plain write has waited, no node gets the lease before such a request, for at most this time. Otherwise
-/// the transactions of several nodes would pass the lease on between two of its tries.
+/// If an update or a plain write has waited, no node gets the lease until the key has a new record, for at most this time.
+/// Otherwise the transactions of several nodes would pass the lease on between two of its tries.
 const YIELD_TO_WRITE_MILLIS: u64 = 20;
 /// Maximum number of leases per shard. Further leases are granted, but not recorded.
 const LEASES_MAX: usize = 1 << 17;
@@ -119,7 +119,8 @@ impl Leases {
         true
     }
 
-    /// Notes that a key has a new record other than an intent. If that resolves the holder's intent, its lease ends.
+    /// Notes that a key has a new record other than an intent. If that resolves the holder's intent, its lease ends. If a
+    /// write has waited for the key, the next transaction may follow.
     #[inline]
     pub(super) fn note_stored(&mut self, position: Position, version: Version) {
         if !self.keys.is_empty() {
@@ -129,10 +130,12 @@ impl Leases {
 
     #[inline(never)]
     fn end_by(&mut self, position: Position, version: Version) {
-        if let Some(&(holder, _)) = self.keys.get(&position)
-            && holder.uses_intents()
-            && holder.id.writer == version.writer
-            && holder.id < version
+        let Some(&(holder, state)) = self.keys.get(&position) else {
+            return;
+        };
+        if matches!(state, State::Yielded(Waiter::Write, _)) {
+            self.keys.remove(&position);
+        } else if holder.uses_intents() && holder.id.writer == version.writer && holder.id < version
         {
             self.release(
                 position,
@@ -167,6 +170,8 @@ impl Leases {
         permits: &dyn Fn(Holder) -> bool,
     ) -> bool {
         match self.find(position, now_millis) {
+            // This try can still fail at another owner.
+            Some((_, State::Yielded(Waiter::Write, _))) => {}
             Some((_, State::Yielded(..))) => drop(self.keys.remove(&position)),
             Some((holder, state)) if !permits(*holder) => {
                 *state = State::Awaited(Waiter::Write);
@@ -221,7 +226,9 @@ mod tests {
         };
         let mut leases = yielded();
         assert!(!leases.acquire(key, second, 7));
-        assert!(leases.admit(key, None, 8) && leases.acquire(key, second, 8));
+        assert!(leases.admit(key, None, 8) && !leases.acquire(key, second, 8));
+        leases.note_stored(key, Version::new(Stamp::new(9, 0), 3));
+        assert!(leases.acquire(key, second, 9));
         assert!(yielded().acquire(key, second, YIELD_TO_WRITE_MILLIS));
     }
 }

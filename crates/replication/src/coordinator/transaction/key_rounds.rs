@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Setback, Transaction};
+use super::{LeaseWait, Setback, Transaction};
 use crate::{
     coordinator::{
         Attempt, PROMPT_RECORD, Placement, RequestOptions, Unavailable,
@@ -95,6 +95,9 @@ impl Answer {
     }
 }
 
+/// The duration of [`LeaseWait::Short`].
+const SHORT_WAIT: Duration = Duration::from_millis(40);
+
 const LATE: UpdateError = UpdateError::NotApplied(NotUpdated::Late);
 
 impl Transaction<'_> {
@@ -106,10 +109,16 @@ impl Transaction<'_> {
         })
     }
 
-    /// Longest wait for another holder's lease. That holder may in turn wait for this transaction, because two nodes can
-    /// grant the cluster-wide turn while the ring changes.
-    fn lease_wait_max(&self) -> Duration {
-        TURN_MAX.max(Duration::from_millis(self.lease.holder.millis.into()))
+    /// Longest wait for another holder's lease. That holder may in turn wait for this transaction, because it can have the
+    /// turn of another key, or from another owner.
+    fn lease_wait_max(&self, round: Round) -> Duration {
+        match (round, self.options.lease_wait) {
+            (Round::Lease, LeaseWait::Short) => SHORT_WAIT,
+            (Round::Lease, LeaseWait::Long) => {
+                TURN_MAX.max(Duration::from_millis(self.lease.holder.millis.into()))
+            }
+            _ => Duration::ZERO,
+        }
     }
 
     /// Runs a round until a cover of the owners has answered. `wanted` is what the transaction needs of the record.
@@ -159,9 +168,10 @@ impl Transaction<'_> {
                         placement,
                     });
                 }
-                PrepareResult::Leased if round == Round::Lease && self.options.waits_for_leases => {
+                PrepareResult::Leased => {
                     let now = coordinator.clock.monotonic();
-                    let until = *refused_at.get_or_insert(now) + self.lease_wait_max();
+                    coordinator.queues.note_contended(key, now);
+                    let until = *refused_at.get_or_insert(now) + self.lease_wait_max(round);
                     if now + 2 * LEASE_PAUSE >= until.min(options.deadline) {
                         return Err(Setback::Leased);
                     }
@@ -169,12 +179,6 @@ impl Transaction<'_> {
                         .clock
                         .sleep(coordinator.give_way(key, self.lease))
                         .await;
-                }
-                PrepareResult::Leased => {
-                    coordinator
-                        .queues
-                        .note_contended(key, coordinator.clock.monotonic());
-                    return Err(Setback::Leased);
                 }
                 // The clock is behind, or an update is in progress. The lease keeps further updates out.
                 PrepareResult::Refused(by) => {

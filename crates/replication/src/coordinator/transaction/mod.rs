@@ -50,9 +50,18 @@ pub struct TransactionOptions {
     pub degrade: Degrade,
     /// Number of earlier attempts that were [slow](Transaction::is_slow) and ended with [`Setback::Conflict`].
     pub conflicts: u32,
-    /// Whether to keep the leases and wait if another transaction holds one. Two such transactions can block each other
-    /// until their timeout, so the caller must have the turn of [`Coordinator::starvation_key`].
-    pub waits_for_leases: bool,
+    pub lease_wait: LeaseWait,
+}
+
+/// How long an attempt waits for a key that it cannot lease. It keeps its other leases meanwhile, so two waiting attempts
+/// can block each other for that time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LeaseWait {
+    None,
+    /// Long enough for the updates that have waited for the previous holder. Needs the turn of a key.
+    Short,
+    /// Long enough for the leases of a failed node to expire. Needs the turn of [`Coordinator::starvation_key`].
+    Long,
 }
 
 /// Why an attempt has not committed.
