@@ -53,6 +53,15 @@ fn no_source_revives_a_key_whose_tombstone_was_dropped() {
 }
 
 #[test]
+fn a_promise_lets_no_handoff_revive_a_key_whose_tombstone_was_dropped() {
+    let (store, deleted) = (one_slot(1 << 20), key("a"));
+    store.write(&deleted, tombstone(5), 0);
+    store.raise_mark(SLOT, version(5));
+    assert!(store.promise(&deleted, version(6), 0).is_ok());
+    assert_eq!(store.take_over(&deleted, value(4), 0), Applied::BelowMark);
+}
+
+#[test]
 fn a_seal_rejects_writes_but_not_copies() {
     let (store, seal) = (one_slot(1 << 20), version(5));
     store.raise_seal(seal);
