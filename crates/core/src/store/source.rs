@@ -11,6 +11,10 @@ use super::{
 use crate::planted;
 use crate::{receipts::ReceiptList, version::Version};
 
+/// Hints and repair are stored in spite of a promise of this age, in milliseconds. Settling has then failed repeatedly. It
+/// may wait for room for tombstones, which needs a higher mark, and thus equal values on the owners.
+pub(super) const STUCK_PROMISE_MILLIS: u64 = 10_000;
+
 /// The kind of request that a write to an owner belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
@@ -113,6 +117,11 @@ pub(super) fn rejection(
             VersionOrder::Overtaken(held),
             Source::Client | Source::Update(_) | Source::Background(_) | Source::Handoff { .. },
         ) => Some(Applied::Newer { version: held }),
+        (VersionOrder::Promised(ballot), Source::Background(_))
+            if ballot.stamp.millis() + STUCK_PROMISE_MILLIS <= now_millis =>
+        {
+            None
+        }
         // An update may not have seen this version, or a mark may cover it. The read must settle the key instead.
         (
             VersionOrder::Overtaken(version)
