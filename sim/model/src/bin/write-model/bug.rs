@@ -26,6 +26,8 @@ pub(crate) enum Bug {
     StoredCopyKeepsList,
     /// An owner with a newer record confirms a write-back without taking the empty list.
     ConfirmedCopyKeepsList,
+    /// An owner serves a record that repair has stored below its promise.
+    RepairLeavesNoDoubt,
     /// Handoff copies no list.
     HandoffWithoutList,
     /// An owner with a newer record confirms a version below its promise.

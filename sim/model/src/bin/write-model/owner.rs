@@ -53,7 +53,7 @@ pub(crate) struct Owner {
     pub(crate) notes: VersionSet,
     /// Notes up to this version may be missing.
     pub(crate) notes_since: Version,
-    /// Handoff has copied an open promise. The owner answers no read until it stores a newer record.
+    /// Handoff has copied an open promise, or repair has passed one. The owner answers no read until it stores a newer record.
     pub(crate) in_doubt: bool,
 }
 
@@ -108,11 +108,24 @@ impl Owner {
         confirms
     }
 
-    /// Handles a write-back, hint or repair, which has no list. Returns whether the owner confirms it.
-    pub(crate) fn store_copy(&mut self, record: Record, bug: Bug) -> bool {
-        if !self.store(record, bug) {
-            return false;
+    /// Handles a write-back. Returns whether the owner confirms it.
+    pub(crate) fn write_back(&mut self, record: Record, bug: Bug) -> bool {
+        let confirms = self.store(record, bug);
+        if confirms {
+            self.note_copy(record, bug);
         }
+        confirms
+    }
+
+    /// Stores a newer record from a hint or repair, even below the promise. A node does that only if the promise is old.
+    pub(crate) fn repair(&mut self, record: Record, bug: Bug) {
+        self.stored.record = record;
+        self.in_doubt = self.promised > record.version && bug != Bug::RepairLeavesNoDoubt;
+        self.note_copy(record, bug);
+    }
+
+    /// Accounts for a record that has arrived without a list.
+    fn note_copy(&mut self, record: Record, bug: Bug) {
         let keeps_list = if self.version() == record.version {
             Bug::StoredCopyKeepsList
         } else {
@@ -125,7 +138,6 @@ impl Owner {
         } else if bug != Bug::CopyNotNoted {
             self.notes.insert(record.version);
         }
-        true
     }
 
     /// Replaces an empty list with the real list of the same ballot.

@@ -63,7 +63,7 @@ pub(crate) const CASES: &[Case] = &[
     exhaustive("set@0*1 update forget-list").detects(&[Bug::ContinuationIgnoresSince]),
     exhaustive("set@0*1 set@1").detects(&[Bug::ValidityAssumed]),
     exhaustive("set@0*2 set@1"),
-    exhaustive("update set get repair"),
+    exhaustive("update set get repair").detects(&[Bug::RepairLeavesNoDoubt]),
     exhaustive("update*2 set repair"),
     exhaustive("set@0 set@1 get repair replace"),
     exhaustive("update*2 fence>0 ids trim"),

@@ -9,7 +9,7 @@ impl World<'_> {
     /// Delivers a hint or repair, which may come from an earlier configuration.
     fn copy(&mut self, record: Record, owner: usize) -> Option<()> {
         let owner = &mut self.owners[owner];
-        require(record.version > owner.version() && owner.store_copy(record, self.bug))
+        (record.version > owner.version()).then(|| owner.repair(record, self.bug))
     }
 
     pub(super) fn copy_write(&mut self, op: usize, owner: usize) -> Option<()> {

@@ -25,7 +25,7 @@ impl World<'_> {
     pub(super) fn write_back(&mut self, op: usize, owner: usize) -> Option<()> {
         let read = &mut self.ops[op];
         let record = read.record;
-        require(!read.is_outdated && self.owners[owner].store_copy(record, self.bug))?;
+        require(!read.is_outdated && self.owners[owner].write_back(record, self.bug))?;
         if read.confirmed.completes_quorum(owner) {
             self.complete(op, record.value);
         }
