@@ -67,11 +67,11 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
             cluster.note_disk_fault(node, false);
         }
         FaultKind::DiskOld => {
-            let (backup, mark) = (disk.files.backup(), disk.end());
+            let (backup, mark, copied_at) = (disk.files.backup(), disk.end(), world.now());
             world.sleep(fault.lasts.0.max(MARK_TIME)).await;
             if may_kill() && cluster.is_mark_known(node, mark) {
                 cluster.crash(node, HostState::Ended);
-                cluster.spoil(node);
+                cluster.note_old_copy(node, copied_at);
                 disk.files.restore(backup);
                 start(cluster, node);
             }

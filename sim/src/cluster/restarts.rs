@@ -9,7 +9,8 @@ use super::{Cluster, lock, ring_member};
 use crate::{
     disk::SimDisk,
     history::Event,
-    world::{HostId, HostState, nanos},
+    power_losses::Unsynced,
+    world::{HostId, HostState, Nanos, nanos},
 };
 
 /// What the simulator knows of a node's directory.
@@ -26,6 +27,10 @@ pub(super) struct Directory {
     /// The last known boot id of the node, and what stands for it in the history.
     boot_id: u64,
     recorded_boot: u64,
+    /// When the last process on this directory has ended.
+    ended_at: Option<Nanos>,
+    /// If an old copy has replaced the directory, the time whose changes it lacks.
+    lacking: Option<Unsynced>,
 }
 
 impl Directory {
@@ -38,6 +43,8 @@ impl Directory {
             evictions: 0,
             boot_id: 0,
             recorded_boot: 0,
+            ended_at: None,
+            lacking: None,
         }
     }
 }
@@ -61,6 +68,30 @@ impl Cluster {
     pub fn spoil(&self, index: u16) {
         if self.directory(index, |it| std::mem::take(&mut it.is_intact)) == Some(true) {
             self.recorder().mark(Event::Crash { node: index.into() });
+        }
+    }
+
+    /// Declares that the directory of a stopped node is now a copy from `copied_at`.
+    pub fn note_old_copy(&self, index: u16, copied_at: Nanos) {
+        self.spoil(index);
+        let lacking = copied_at..=self.world().now();
+        self.directory(index, |it| it.lacking = Some(lacking));
+    }
+
+    /// A node has continued with an old copy. With a write quorum of 1, that is the documented restore from backups, if
+    /// all nodes have restarted since the copy. It undoes the changes that the copy lacks.
+    fn note_restore(&self, index: u16) {
+        let Some(Some(lacking)) = self.directory(index, |it| it.lacking.take()) else {
+            return;
+        };
+        let has_restarted =
+            |node| self.directory(node, |it| it.ended_at >= Some(*lacking.start())) == Some(true);
+        if self.options().topology.write_quorum() == 1
+            && self.running_nodes().iter().all(|it| has_restarted(it.0))
+        {
+            let mut losses = self.recorder().power_losses();
+            losses.begin_blackout();
+            losses.add(lacking);
         }
     }
 
@@ -92,8 +123,9 @@ impl Cluster {
         self.finish_start(index, &node);
         let is_member =
             (node.ring()).is_some_and(|it| it.members().contains(&ring_member(index, &node)));
-        let evictions = super::notes::evictions(&node);
+        let (evictions, now) = (super::notes::evictions(&node), self.world().now());
         let keeps = |it: &mut Directory| {
+            it.ended_at = Some(now);
             let is_undecided = it.is_intact && node.wal().is_recovering();
             it.is_intact =
                 node.wal().is_complete() && !it.is_failing && (is_member || is_undecided);
@@ -200,6 +232,9 @@ impl Cluster {
         };
         let mut outcomes = node.metrics().persistence_start.each();
         let outcome = outcomes.find(|(_, it)| it.get() == 1).map(|it| it.0);
+        if outcome == Some(StartOutcome::Backup) {
+            self.note_restore(index);
+        }
         match outcome {
             _ if !is_intact => self.recorder().mark(Event::Boot {
                 node: index.into(),
