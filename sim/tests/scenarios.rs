@@ -66,6 +66,11 @@ fn a_write_to_the_only_owner_takes_effect_once_while_owners_change() {
 }
 
 #[test]
+fn a_failed_write_does_not_overtake_later_requests_at_the_only_owner() {
+    assert_expected_verdict(&examples().join("late-writes-at-the-only-owner.yaml"));
+}
+
+#[test]
 fn healthy_nodes_do_not_wait_for_a_hung_disk() {
     let slow = [1, 2, 3].map(slow_requests_beside_hung_disks);
     assert_eq!(slow, [[0; 0]; 3]);

@@ -157,7 +157,8 @@ impl Node {
                 Arc::clone(&metrics),
             )
         });
-        let store = Store::new(store_limits(config, memory_limit_bytes));
+        let store = Store::new(store_limits(config, memory_limit_bytes))
+            .with_replication_factor(config.cluster.replication_factor);
         let store = Arc::new(store.with_wal(wal.sink()));
         wal.set_part_bytes(dependencies.staging.page_bytes);
         if wal.is_enabled() {

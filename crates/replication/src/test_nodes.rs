@@ -694,17 +694,19 @@ pub fn coordinator_of(context: &NodeContext) -> Arc<Coordinator> {
     let (hints, snapshot) = (hints_of(context, 1), Arc::clone(&context.map.snapshot));
     let (clock, metrics) = (Arc::clone(&context.clock), Arc::clone(&context.metrics));
     let in_flight = InFlightRequests::new(hints, snapshot, clock, metrics);
-    coordinator_with(context.clone(), Arc::new(in_flight))
+    coordinator_with(context.clone(), Arc::new(in_flight), 3)
 }
 
 pub fn coordinator_with(
     context: NodeContext,
     in_flight: Arc<InFlightRequests>,
+    replication_factor: u8,
 ) -> Arc<Coordinator> {
+    let majority = replication_factor / 2 + 1;
     let policy = Policy {
-        read_quorum: 2,
-        write_quorum: 2,
-        replication_factor: 3,
+        read_quorum: majority,
+        write_quorum: majority,
+        replication_factor,
     };
     let tuning = Tuning {
         default_ttl: None,

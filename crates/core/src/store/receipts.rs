@@ -31,6 +31,16 @@ const fn source_of((origin, list): Sender<'_>) -> Source<'_> {
 }
 
 impl Store {
+    /// Sets the cluster's replication factor, which is above 1 by default. With 1, the owner's own updates leave the
+    /// receipts of other nodes valid.
+    #[must_use]
+    pub fn with_replication_factor(self, replication_factor: usize) -> Self {
+        for shard in &self.shards {
+            lock(shard).is_replicated = replication_factor > 1;
+        }
+        self
+    }
+
     /// Applies a coordinator's write. For a valid write and for an accept round with a list, [`Applied::Newer`] confirms
     /// the write: it counts as stored and overwritten.
     #[inline]

@@ -163,7 +163,7 @@ impl Shard {
     ) {
         match source {
             Source::Client | Source::Replacement { .. } => {}
-            Source::Update(None) => self.raise_horizon(position.slot(), version),
+            Source::Update(None) => self.note_without_list(position.slot(), version),
             Source::Update(Some(list))
             | Source::WriteBack(Some(list))
             | Source::Background(Some(list))

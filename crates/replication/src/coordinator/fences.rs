@@ -46,6 +46,12 @@ impl Fences {
         self.get(key).is_some()
     }
 
+    /// Whether a plain write must join the queue of its key, which completes the fence or rejects the write.
+    #[inline]
+    pub(super) fn holds_up(&self, key: &Key) -> bool {
+        self.has(key) || self.is_full()
+    }
+
     #[inline]
     pub(super) fn has_any(&self, keys: &[Key]) -> bool {
         self.len() > 0 && keys.iter().any(|key| self.has(key))
@@ -78,6 +84,13 @@ impl Coordinator {
     #[must_use]
     pub fn fences(&self) -> usize {
         self.fences.len()
+    }
+
+    /// Fences the key of a plain write that has failed, if it must not take effect after later requests.
+    pub(super) fn fence_after(&self, key: &Key, error: &RequestError, options: RequestOptions) {
+        if error.is_unknown() && self.is_at_most_once(options) {
+            self.fences.add(key);
+        }
     }
 
     /// Executes an empty request on a key. A failure changes no value, so its error is that of a read.

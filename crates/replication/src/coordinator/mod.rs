@@ -562,9 +562,9 @@ impl Coordinator {
         crate::protocol::Feature::Receipts.is_supported_by_offline_members_too(&self.view.borrow())
     }
 
-    /// Whether the rounds on a key have receipt lists. The only owner of a key needs none.
+    /// Whether this node's rounds on a key have receipt lists. It needs none if it is the only owner.
     fn has_receipts(&self, placement: &Placement) -> bool {
-        placement.owner_count() > 1 && self.supports_receipts()
+        placement.configuration.sole_owner() != Some(self.own) && self.supports_receipts()
     }
 
     /// This node's place among the owners of a key, from 0. `None` if it is no owner.

@@ -45,8 +45,13 @@ impl Coordinator {
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
         if !self.writes_once(options) {
+            if self.fences.holds_up(key) && self.is_at_most_once(options) {
+                let queued = self.write_queued(key, (body, ttl), None, options, recorder);
+                return Ok(written(&Box::pin(queued).await?));
+            }
             let record = self.new_record(body, ttl, self.clock.wall_millis());
-            return self.mutate(key, (record, ttl), options, recorder).await;
+            let result = self.mutate(key, (record, ttl), options, recorder).await;
+            return result.inspect_err(|error| self.fence_after(key, error, options));
         }
         let record = Record {
             version: Default::default(),
@@ -78,7 +83,7 @@ impl Coordinator {
     /// Whether a plain write must join the queue of its key's updates.
     #[inline]
     pub(super) fn must_queue(&self, key: &Key, options: RequestOptions) -> bool {
-        self.queues.is_busy(key, options.arrived) || self.fences.has(key) || self.fences.is_full()
+        self.queues.is_busy(key, options.arrived) || self.fences.holds_up(key)
     }
 
     /// Whether this node and any other owner are a read quorum. Stamp the write after this check, so that its version is above
@@ -173,10 +178,7 @@ impl Coordinator {
                 .await
         };
         let result = result.await.map_err(|error| write.progress.error(error));
-        if result.as_ref().is_err_and(RequestError::is_unknown) {
-            self.fences.add(key);
-        }
-        result
+        result.inspect_err(|error| self.fence_after(key, error, options))
     }
 
     async fn continue_plain(

@@ -218,10 +218,10 @@ impl SingleOwner<'_> {
         self.now.wall_millis
     }
 
-    /// Whether this node is the only owner of a key.
+    /// Whether this node is the only owner of a key, and has no fence for it.
     #[inline]
     pub(super) fn owns(&self, key: &Key) -> bool {
-        self.owns_all || self.coordinator.is_only_owner(key)
+        self.owns_all || self.coordinator.is_only_owner(key) && !self.coordinator.fences.has(key)
     }
 
     /// The time since this `SingleOwner` was created.
@@ -256,7 +256,7 @@ impl Coordinator {
             coordinator: self,
             options,
             now,
-            owns_all: slots.serves_all_alone(),
+            owns_all: slots.serves_all_alone() && self.fences.len() == 0,
             hits: Cell::new(0),
             misses: Cell::new(0),
             writes: Cell::new(0),
@@ -365,11 +365,11 @@ impl Coordinator {
         self.local_slot_at(key, || self.clock.now())
     }
 
-    /// The slot of a key that only this node owns. Returns `None` if the key has other owners. Reads the clocks only if
-    /// there are no other owners.
+    /// The slot of a key that only this node owns. Returns `None` if the key has other owners or a fence, and then
+    /// does not read the clocks.
     fn local_slot_at(&self, key: &Key, now: impl FnOnce() -> Now) -> Option<LocalSlot> {
         let (slot, configuration) = self.map.snapshot.of_sole_owner(key, self.own)?;
-        Some(LocalSlot {
+        (!self.fences.has(key)).then(|| LocalSlot {
             slot,
             configuration,
             now: now(),

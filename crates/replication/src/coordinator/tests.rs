@@ -77,6 +77,10 @@ impl TestCluster {
     }
 
     fn traced(clock: Arc<LeapClock>, tracer: Tracer) -> Self {
+        Self::build(clock, tracer, SHAPE.replication_factor)
+    }
+
+    fn build(clock: Arc<LeapClock>, tracer: Tracer, replication_factor: u8) -> Self {
         let peers = Peers::new(SHAPE.slots, &NODES, Arc::clone(&clock), tracer);
         let nodes = Vec::from(NODES.map(|node| peers.context(node)));
         let workers =
@@ -95,7 +99,7 @@ impl TestCluster {
         let completions = Arc::clone(&in_flight) as Arc<dyn Completions>;
         assert!(peers.completions.set(completions).is_ok());
         let world = Self {
-            coordinator: coordinator_with(own, Arc::clone(&in_flight)),
+            coordinator: coordinator_with(own, Arc::clone(&in_flight), replication_factor),
             peers,
             nodes,
             hints,

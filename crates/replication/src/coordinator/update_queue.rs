@@ -535,8 +535,11 @@ impl Coordinator {
         }
         let mut fence = None;
         if let Some(own) = requests.last_mut().filter(|it| !it.is_forwarded) {
-            let has_receipts = self.placement(key).is_ok_and(|it| self.has_receipts(&it));
             fence = self.fences.get(key);
+            let has_receipts = match fence {
+                Some(_) => self.supports_receipts(),
+                None => self.placement(key).is_ok_and(|it| self.has_receipts(&it)),
+            };
             (own.id, own.needs_accept) =
                 (has_receipts.then(|| self.next_version()), fence.is_some());
         }
@@ -596,10 +599,7 @@ struct FenceGuard<'a> {
 impl Drop for FenceGuard<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key
-            && self
-                .coordinator
-                .placement(key)
-                .is_ok_and(|it| self.coordinator.has_receipts(&it))
+            && self.coordinator.supports_receipts()
         {
             self.coordinator.fences.add(key);
         }

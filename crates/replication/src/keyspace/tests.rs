@@ -71,7 +71,7 @@ impl TestCluster {
         ));
         let completions = Arc::clone(&in_flight) as Arc<dyn Completions>;
         assert!(peers.completions.set(completions).is_ok());
-        let coordinator = coordinator_with(context.clone(), in_flight);
+        let coordinator = coordinator_with(context.clone(), in_flight, 3);
         Self {
             peers,
             keyspace: Keyspace::new(context, coordinator),

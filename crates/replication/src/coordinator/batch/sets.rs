@@ -285,8 +285,9 @@ impl Coordinator {
         attempt: Option<FirstAttempt>,
         options: RequestOptions,
     ) -> Result<CommandResult, RequestError> {
+        let fence = |error: &RequestError| self.fence_after(&set.key, error, options);
         let result = match attempt {
-            Some(FirstAttempt::Ended(result)) => result,
+            Some(FirstAttempt::Ended(result)) => result.inspect_err(fence),
             Some(FirstAttempt::Continued(continued)) => {
                 let (mut write, step) = *continued;
                 write.ttl = self.effective_ttl(set.ttl);
@@ -313,13 +314,14 @@ impl Coordinator {
                     }
                     None => Err(unacknowledged(may_be_applied, 0, requirement)),
                 };
-                result.map_err(|error| match error {
+                let result = result.map_err(|error| match error {
                     // An earlier attempt may have been applied, so the outcome is unknown.
                     RequestError::Unavailable(_) if may_be_applied => {
                         unacknowledged(may_be_applied, 0, requirement)
                     }
                     error => error,
-                })
+                });
+                result.inspect_err(fence)
             }
             None => {
                 let write = (Body::Value(set.value), self.effective_ttl(set.ttl));
@@ -367,6 +369,7 @@ impl Coordinator {
                 newcomers: snapshot.newcomers(slot),
             };
             let on_newer = match read {
+                None if self.fences.holds_up(&set.key) => continue,
                 None => self.restamping(&placement, options),
                 Some(_) if self.must_queue(&set.key, options) => continue,
                 Some(read) if read >> index & 1 == 1 => OnNewer::Confirm(Origin::Valid),

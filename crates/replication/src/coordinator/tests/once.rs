@@ -16,6 +16,21 @@ impl TestCluster {
         world
     }
 
+    /// A cluster with a replication factor of 1, in which node 1 owns all keys.
+    fn unreplicated() -> Self {
+        let world = Self::build(Arc::default(), Tracer::off(), 1);
+        world.peers.set_protocol(protocol::NEWEST);
+        world.set_only_owner(1);
+        world
+    }
+
+    /// Makes a node the only owner of all keys.
+    fn set_only_owner(&self, owner: usize) {
+        let member = ZonedMember::without_zone(crate::test_nodes::member(NODES[owner]));
+        let ring = Arc::new(Ring::build(SHAPE, BOOTSTRAP, vec![member]));
+        (0..3).for_each(|node| self.use_ring(node, Arc::clone(&ring)));
+    }
+
     /// A version of another node, `millis` after the present.
     fn foreign(&self, millis: u64) -> Version {
         Version::new(Stamp::new(self.clock.wall_millis() + millis, 0), 99)
@@ -204,6 +219,51 @@ async fn a_failed_set_does_not_appear_after_a_later_read_at_its_node() {
         assert!(!world.get().await.unwrap().found);
     }
     assert_eq!(world.coordinator.fences(), 0);
+}
+
+#[tokio::test]
+async fn a_failed_update_does_not_overtake_a_later_set_at_the_only_owner() {
+    let world = TestCluster::unreplicated();
+    world.set_behaviour(1, Behaviour::CrashesAfterForward);
+    let (id, pending) = (
+        world.coordinator.next_version(),
+        Change::Set(text("pending")),
+    );
+    let update = Command::Update {
+        what: Box::new((Condition::Absent, pending.clone())),
+        ttl: Ttl::Never,
+    };
+    let failed = world.ask(update, world.options(100)).await;
+    assert!(failed.result.unwrap_err().is_unknown());
+    world.set_behaviour(1, Behaviour::Answers);
+    world.set("paid").await.unwrap();
+    assert_eq!(world.execute(id, pending).await, Err(UpdateError::Declined));
+    assert_eq!(world.value().await, "paid");
+}
+
+#[tokio::test]
+async fn the_only_owner_refuses_a_failed_set_after_a_later_read() {
+    for later_owner in [1, 0] {
+        let world = TestCluster::unreplicated();
+        world.set_behaviour(1, Behaviour::Late);
+        let error = world.set("late").await.unwrap_err();
+        assert!(error.is_unknown(), "{error:?}");
+        // Takes the record back, so that it can arrive after the read.
+        let Lookup::Hit(late) = world.held(1) else {
+            panic!("the owner has the record")
+        };
+        world.nodes[1].store.clear();
+        world.set_behaviour(1, Behaviour::Answers);
+        world.set_only_owner(later_owner);
+        let unexplained = RequestOptions {
+            detail: Detail::ResultOnly,
+            ..world.options(100)
+        };
+        let read = world.ask(Command::Get, unexplained).await;
+        assert!(!read.result.unwrap().found);
+        world.put(later_owner, late);
+        assert!(!world.get().await.unwrap().found, "owner {later_owner}");
+    }
 }
 
 #[tokio::test]
