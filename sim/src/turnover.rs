@@ -42,7 +42,7 @@ const STILL: Duration = Duration::from_secs(10);
 /// Maximum pause of the owner that is replaced. The other nodes need about two seconds to notice the pause. The owner
 /// resumes soon after they have noticed it, and before they complete unfinished updates.
 const AWAY_MAX: Duration = Duration::from_secs(4);
-/// Extra delay between the update's coordinator and one owner in the first round. It leaves time to cut the path
+/// Extra delay between a coordinator and an owner in the first round. It leaves time to cut the path
 /// between them before the second round.
 const LATE: Duration = Duration::from_millis(100);
 /// Delay of replies to reads while the new owner still copies its slots, in milliseconds.
@@ -213,14 +213,18 @@ impl TurnoverClient {
         // Give the key a value on all owners.
         self.ask(roles, roles.second, Request::Update { condition, change })
             .await;
-        // The older write reaches only one owner, and its coordinator cannot complete it.
-        set(roles.writer, roles.first, cut);
-        set(roles.writer, roles.second, cut);
+        // The older write reads the versions of a quorum. Its value reaches only one owner, and its coordinator cannot
+        // complete it.
+        set(roles.writer, roles.first, late);
+        set(roles.writer, roles.second, late);
         let value = ValueId(self.client.next_id());
         let life = TimeToLive::Never;
         let written = self.ask(roles, roles.writer, Request::Set { value, life });
         world.spawn(self.cluster.outside(), written);
-        world.sleep(self.drawn(2..=20)).await;
+        world.sleep(LATE / 2).await;
+        set(roles.writer, roles.first, cut);
+        set(roles.writer, roles.second, cut);
+        world.sleep(LATE / 2 + self.drawn(5..=20)).await;
         pause(roles.writer, STILL);
         // The owners `first` and `second` answer the first round of the update, and promise to reject older versions.
         // The second round, with the result, reaches only `first`.
