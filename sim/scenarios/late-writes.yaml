@@ -3,7 +3,7 @@
 seed: 1
 seconds: 40
 topology: {nodes: 3, replication_factor: 3, tombstone_bytes: 3000, profile: wan, stall_timeout: 5s, slots: 16}
-load: {rate: 300, keys: 2000, set: 40, delete: 15, deadline: 5s}
+load: {rate: 300, keys: 2000, set: 40, delete: 15, deadline: 5s, one: 30}
 faults:
   - {at: 3s, kind: slow, nodes: [0, 1], for: 34s, delay: 700ms}
   - {at: 3s, kind: cut, nodes: [0, 2], for: 34s}

@@ -53,11 +53,7 @@ const fn drawn(plant: PlantedBug, seed: u64, seconds: u64, faults: &'static [Fau
 const CASES: &[Case] = &[
     case(PlantedBug::AckBeforeStore, 2, 10),
     case(PlantedBug::NoTombstone, 0, 10),
-    case(PlantedBug::AnyConfiguration, 8, 30),
     drawn(PlantedBug::DriftMerged, 15, 60, &[Kill, Pause, ClockJump]),
-    case(PlantedBug::NewerIgnored, 6, 10),
-    drawn(PlantedBug::HintCounted, 0, 60, &[]),
-    drawn(PlantedBug::HintBeyondExpiry, 12, 60, &[]),
     drawn(PlantedBug::DigestSkipped, 56, 10, &[]),
     case(PlantedBug::GhostIgnored, 15, 10),
     drawn(PlantedBug::EmptyPull, 2, 60, &[]),
@@ -72,9 +68,6 @@ const CASES: &[Case] = &[
     case(PlantedBug::PromiseForgotten, 0, 30),
     case(PlantedBug::UpdateRepeated, 0, 30),
     drawn(PlantedBug::ReceiptIgnored, 0, 30, &[]),
-    case(PlantedBug::PromisesNotCopied, 17, 30),
-    case(PlantedBug::OvertakenServed, 5, 60),
-    case(PlantedBug::DoubtServed, 5, 30),
     Case {
         redis: 50,
         ..case(PlantedBug::WatchForgotten, 0, 30)
@@ -105,13 +98,10 @@ const CASES: &[Case] = &[
         tracking_clients: 4,
         ..case(PlantedBug::SessionFrozen, 12, 60)
     },
-    drawn(PlantedBug::DoubtStored, 5, 30, &[]),
-    drawn(PlantedBug::WrongBase, 5, 30, &[]),
     drawn(PlantedBug::ReferencesSkipped, 6, 30, &[]),
     drawn(PlantedBug::FloorRaised, 0, 30, &[]),
     drawn(PlantedBug::ValuesNotCompared, 13, 30, &[]),
     drawn(PlantedBug::NoSuccessors, 1, 30, &[]),
-    drawn(PlantedBug::SuccessorIsFull, 34, 30, &[]),
     drawn(PlantedBug::ReplyBeforeSync, 13, 30, &[]),
 ];
 
@@ -120,6 +110,14 @@ const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
     (PlantedBug::PlainForgotten, 4, 30),
     (PlantedBug::ConfirmedPastPromise, 30, 30),
     (PlantedBug::FetchStored, 51, 30),
+    (PlantedBug::AnyConfiguration, 8, 30),
+    (PlantedBug::NewerIgnored, 8, 30),
+    (PlantedBug::HintBeyondExpiry, 0, 30),
+    (PlantedBug::WrongBase, 0, 30),
+    (PlantedBug::PromisesNotCopied, 11, 60),
+    (PlantedBug::OvertakenServed, 11, 60),
+    (PlantedBug::DoubtServed, 11, 60),
+    (PlantedBug::DoubtStored, 11, 60),
 ];
 
 const LARGE_VALUES: &str = "large-values.yaml";
@@ -135,6 +133,8 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::CheckpointOutdated, "checkpoints-of-trees.yaml"),
     (PlantedBug::MarkUnreported, OUTDATED_OWNER),
     (PlantedBug::CutoffClaimed, "late-writes.yaml"),
+    (PlantedBug::HintCounted, "late-writes.yaml"),
+    (PlantedBug::SuccessorIsFull, "unsynced-successor.yaml"),
     (PlantedBug::MarksNotCopied, OUTDATED_OWNER),
     (PlantedBug::OutdatedKept, OUTDATED_OWNER),
     (PlantedBug::MissTrusted, "updates-in-a-full-cache.yaml"),

@@ -1,6 +1,6 @@
 //! Tests that the checker finds planted bugs, which the simulator deliberately adds to nodes.
 //!
-//! `make test` covers two of the bugs, so it fails at once if the checker no longer finds anything. `make sim-mutants`
+//! `make test` covers three of the bugs, so it fails at once if the checker no longer finds anything. `make sim-mutants`
 //! covers all.
 
 use std::time::Duration;
@@ -17,9 +17,14 @@ use shard_cache_sim::{
     plant::PlantedBug,
 };
 
+/// The last bug needs a turnover run, whose script depends on the rounds of a write.
 #[test]
-fn two_planted_bugs_are_caught() {
-    for plant in [PlantedBug::AckBeforeStore, PlantedBug::NoTombstone] {
+fn three_planted_bugs_are_caught() {
+    for plant in [
+        PlantedBug::AckBeforeStore,
+        PlantedBug::NoTombstone,
+        PlantedBug::PromisesNotCopied,
+    ] {
         let result = try_bug(&known_bugs::options(plant).expect("a known run"), plant);
         assert!(
             matches!(result, MutantResult::Caught(_)),

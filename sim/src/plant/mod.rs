@@ -186,10 +186,9 @@ impl PlantedBug {
             | Self::ValuesNotCompared
             | Self::NoSuccessors
             | Self::SuccessorIsFull => Invariant::Durability,
-            Self::AnyConfiguration
-            | Self::ReferencesSkipped
-            | Self::PullUnsealed
-            | Self::SettledEarly => Invariant::FullCovers,
+            Self::ReferencesSkipped | Self::PullUnsealed | Self::SettledEarly => {
+                Invariant::FullCovers
+            }
             Self::NoTombstone
             | Self::TombstonePurgedEarly
             | Self::MarkUnreported
@@ -201,6 +200,7 @@ impl PlantedBug {
             Self::DigestSkipped | Self::DriftMerged | Self::BallotReused => Invariant::Convergence,
             Self::ExpiryRestarted | Self::HintBeyondExpiry => Invariant::Expiry,
             Self::NoWriteBack
+            | Self::AnyConfiguration
             | Self::GhostIgnored
             | Self::CutoffClaimed
             | Self::ChangesDropped
