@@ -140,7 +140,7 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::MissTrusted, "updates-in-a-full-cache.yaml"),
     (PlantedBug::IntentsNotValidated, SHORT_LEASES),
     (PlantedBug::ReadsValidatedEarly, SHORT_LEASES),
-    (PlantedBug::PendingIntentRead, SHORT_LEASES),
+    (PlantedBug::PendingIntentRead, "slow-resolving.yaml"),
     (PlantedBug::RollbackUndecided, SHORT_LEASES),
     (PlantedBug::NoRestart, SHORT_LEASES),
     (PlantedBug::NoSecondRead, SHORT_LEASES),
