@@ -47,7 +47,7 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ] && : >"$${SKIP_MARKER:-/dev
 .PHONY: help build build-sim measure bench-redis run-local quick stop-local docker deb deb-installed kubernetes installed containers chaos-smoke chaos \
 	compose-variants chaos-pods chaos-mutants planted soak chaos-soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
 	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-traffic sim-mutants model bench \
-	bench-scale bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
+	bench-cluster bench-scale bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
 	profiles prometheus redis external engine ci clean
 
 # The groups of `make help`.
@@ -62,7 +62,7 @@ Check: verify external readme cover
 Simulate: sim-disks sim-blackouts sim-mutants sim-scale sim-traffic model race fuzz test-long
 Inject faults: soak chaos chaos-soak chaos-processes chaos-mutants chaos-scripts chaos-views chaos-interrupted power-cuts
 Package and integrate: deb-installed containers compose-variants kubernetes engine installed prometheus profiles test-profiling
-Measure: bench-load bench-scale bench bench-memory bench-hits bench-restart bench-large bench-console bench-redis build-times steady cost observed timings figures
+Measure: bench-load bench-cluster bench-scale bench bench-memory bench-hits bench-restart bench-large bench-console bench-redis build-times steady cost observed timings figures
 endef
 
 help: export HELP_GROUPS = $(COMMON_GROUPS)
@@ -243,10 +243,17 @@ sim-blackouts: ## Like `sim-disks`, and several machines lose power at once
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --blackouts --seeds 300 --minutes 2 --jobs 2 --twice-every 30
 
 LOAD ?=
+# Accepts exit code 1, which means that a goal is missed. Keeps other exit codes.
+OR_MISSED = || { code=$$?; [ $$code = 1 ] || (exit $$code); }
 bench-load: build ## Compare clusters with Redis, Valkey, memcached, etcd and a minimal server, and write bench/RESULTS.md (LOAD="--quick")
 	$(CARGO) run --release --locked --package shard-cache-bench-load --bin shard-cache-bench-load -- \
 		$$(before=$$(bench/before) && echo "--before $$before") \
 		$$(released=$$(bench/before 21aaf0c5) && echo "--released $$released") $(LOAD)
+	$(if $(findstring --only,$(LOAD)),,{ $(PYTHON) bench/cluster $(or $(filter --quick,$(LOAD)),--write) $(OR_MISSED); } $(OR_SKIPPED))
+
+CLUSTER ?= --write
+bench-cluster: build ## Compare clusters with a replicated Valkey, also with network delay and job queues, and write bench/CLUSTER.md (CLUSTER="--quick")
+	$(PYTHON) bench/cluster $(CLUSTER) $(OR_SKIPPED)
 
 SCALE ?= --write
 bench-scale: build ## Measure clusters of 3 to 48 nodes, and write bench/SCALING.md (SCALE="--only costs")
