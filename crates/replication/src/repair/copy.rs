@@ -18,6 +18,7 @@ use crate::{
         polling::with_timeout,
     },
     slot_set::SlotSet,
+    sync::Mutex,
     telemetry::traces,
 };
 
@@ -29,7 +30,7 @@ pub type Settle = Arc<dyn Fn(Key) -> BoxFuture<bool> + Send + Sync>;
 
 pub struct Copier {
     context: NodeContext,
-    limiter: RateLimiter,
+    limiter: Mutex<RateLimiter>,
     /// `None` if keys below the mark are left to another task.
     settle: Option<Settle>,
 }
@@ -38,7 +39,10 @@ impl Copier {
     /// Copies at most `bytes_per_second_max` bytes of keys and values per second.
     pub fn new(context: NodeContext, bytes_per_second_max: u64, settle: Option<Settle>) -> Self {
         Self {
-            limiter: RateLimiter::new(bytes_per_second_max, context.budget.clone()),
+            limiter: Mutex::new(RateLimiter::new(
+                bytes_per_second_max,
+                context.budget.clone(),
+            )),
             context,
             settle,
         }
@@ -100,7 +104,7 @@ impl Copier {
         while !copy.is_complete() {
             let merge = |records, page: &_, now| replica.merge_page(root_of, (records, page), now);
             let page = with_timeout(&**clock, copy.request_page(&self.context)).await?;
-            let page = copy.merge_page(page, (&self.context, &mut self.limiter), merge);
+            let page = copy.merge_page(page, (&self.context, &self.limiter), merge);
             let page = page.await?;
             metrics.repair_bytes.inc_by(page.bytes);
             metrics.repair_records.inc_by(page.merged.stored);

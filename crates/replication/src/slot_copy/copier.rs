@@ -23,6 +23,7 @@ use crate::{
     slot_set::SlotSet,
     staging::{NotFetched, Purpose, Wanted},
     store::{Applied, Inventory, Record, Remnants, ScanPage, Store},
+    sync::{Mutex, lock},
     telemetry::traces::{self, KeyValue, Span},
     transport::records::{self, NotRecords},
     transport::{CallError, Page, PageRequest},
@@ -40,6 +41,9 @@ const HELD_RECORDS_USUAL: usize = 8192;
 /// Maximum size of the keys and values in one page. Reading a page of this size on the source takes one or two
 /// milliseconds, and so does merging it on this node. Other requests on the same thread wait meanwhile.
 const PAGE_BYTES_MAX: usize = 256 * 1024;
+
+/// Number of copies that run concurrently, each with one page in flight. Four pages per round trip of 20 ms are 50 MB/s.
+pub(super) const CONCURRENT_COPIES: usize = 4;
 
 /// A copy of some slots from one source, in progress.
 pub(crate) struct SlotCopy {
@@ -132,7 +136,7 @@ impl SlotCopy {
     pub(crate) async fn merge_page(
         &mut self,
         mut page: Page,
-        (context, limiter): (&NodeContext, &mut RateLimiter),
+        (context, limiter): (&NodeContext, &Mutex<RateLimiter>),
         merge: impl FnOnce(Vec<(Key, Record)>, &Remnants, Now) -> MergeResult,
     ) -> Result<CopiedPage, CopyError> {
         let (clock, mut bytes) = (&context.clock, page.records.len());
@@ -156,7 +160,7 @@ impl SlotCopy {
         let merged = context.cpu_share.run(self.is_awaited, step).await;
         let now = clock.monotonic();
         let took = now.saturating_sub(self.asked.take().unwrap_or(now));
-        let pause = limiter.charge(bytes, took, now);
+        let pause = lock(limiter).charge(bytes, took, now);
         self.add_remnants(page.remnants);
         self.cursor = page.next_cursor;
         Ok(CopiedPage {

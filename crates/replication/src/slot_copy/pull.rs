@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{StreamExt as _, stream};
 use rand::rngs::StdRng;
 
 use crate::{
@@ -23,8 +24,9 @@ use crate::{
     key::Slot,
     replica::RefusedRecord,
     ring::{Ring, RingMember, zone::ZonedMember},
-    slot_copy::copier::SlotCopy,
+    slot_copy::copier::{CONCURRENT_COPIES, SlotCopy},
     slot_set::SlotSet,
+    sync::{Mutex, lock},
     telemetry::RetryReason,
 };
 
@@ -85,8 +87,8 @@ impl PullProgress {
 pub struct Pull {
     pub progress: PullProgress,
     context: NodeContext,
-    rng: StdRng,
-    limiter: RateLimiter,
+    rng: Mutex<StdRng>,
+    limiter: Mutex<RateLimiter>,
 }
 
 impl Pull {
@@ -94,9 +96,12 @@ impl Pull {
     pub fn new(context: NodeContext, bytes_per_second_max: u64, rng: StdRng) -> Self {
         Self {
             progress: PullProgress::default(),
-            limiter: RateLimiter::new(bytes_per_second_max, context.budget.clone()),
+            limiter: Mutex::new(RateLimiter::new(
+                bytes_per_second_max,
+                context.budget.clone(),
+            )),
             context,
-            rng,
+            rng: Mutex::new(rng),
         }
     }
 
@@ -105,7 +110,7 @@ impl Pull {
     /// data. Returns the number of records received.
     ///
     /// The future can be dropped at any time. Records that were copied by then stay in the store.
-    pub async fn run(mut self, plan: PullPlan, root: u64) -> u64 {
+    pub async fn run(self, plan: PullPlan, root: u64) -> u64 {
         #[cfg(feature = "planted-bugs")]
         if crate::planted::Bug::EmptyIsFull.is_planted() {
             return 0;
@@ -119,22 +124,32 @@ impl Pull {
         let first = sources.partition_point(|(source, _)| source.node_id < self.context.own);
         sources.rotate_left(first);
         for (source, slots) in sources {
+            if !self.wait_for(source, until).await {
+                tracing::info!(source = %source.node_id, "skipping a source of the bulk pull that is not present");
+                continue;
+            }
             let slots: Vec<Slot> = slots.iter().collect();
-            let mut rest = slots.as_slice();
-            while let Some(copy) = SlotCopy::next(source, &mut rest, &self.context.store) {
-                if !self.wait_for(source, until).await {
-                    tracing::info!(source = %source.node_id, "skipping a source of the bulk pull that is not present");
-                    break;
-                }
-                copied += copy.slots().len();
-                records += self.pull_from(source, copy, root).await;
-                (self.progress.0).store(2 * copied >= planned, Ordering::Relaxed);
+            let (mut rest, pull) = (slots.as_slice(), &self);
+            let copies = std::iter::from_fn(|| {
+                SlotCopy::next(source, &mut rest, &self.context.store)
+                    .filter(|_| self.is_present(source))
+            });
+            let mut copies = stream::iter(copies)
+                .map(|copy| async move {
+                    (copy.slots().len(), pull.pull_from(source, copy, root).await)
+                })
+                .buffer_unordered(CONCURRENT_COPIES);
+            while let Some((slots, received)) = copies.next().await {
+                (copied, records) = (copied + slots, records + received);
+                self.progress
+                    .0
+                    .store(2 * copied >= planned, Ordering::Relaxed);
             }
         }
         records
     }
 
-    async fn pull_from(&mut self, source: RingMember, mut copy: SlotCopy, root: u64) -> u64 {
+    async fn pull_from(&self, source: RingMember, mut copy: SlotCopy, root: u64) -> u64 {
         let (mut records, mut backoff) = (0, Backoff::new(RETRY_PAUSE_MAX));
         while !copy.is_complete() {
             if !self.is_present(source) {
@@ -151,7 +166,7 @@ impl Pull {
             };
             let page = async {
                 let page = copy.request_page(&self.context).await?;
-                (copy.merge_page(page, (&self.context, &mut self.limiter), merge)).await
+                (copy.merge_page(page, (&self.context, &self.limiter), merge)).await
             };
             match page.await {
                 Ok(page) => {
@@ -167,7 +182,7 @@ impl Pull {
                 }
                 Err(error) => {
                     metrics.pull_retries.get(RetryReason::Failed).inc();
-                    let pause = backoff.fail(clock.monotonic(), &mut self.rng);
+                    let pause = backoff.fail(clock.monotonic(), &mut lock(&self.rng));
                     let source = source.node_id;
                     tracing::info!(%source, %error, ?pause, "a page of the bulk pull failed; retrying");
                     clock.sleep(pause).await;
@@ -187,7 +202,7 @@ impl Pull {
     ///
     /// The records must not be dropped: if the local clock is behind, they may be acknowledged writes from nodes with
     /// correct clocks.
-    async fn merge_refused(&mut self, mut refused: Vec<RefusedRecord>, root: u64) {
+    async fn merge_refused(&self, mut refused: Vec<RefusedRecord>, root: u64) {
         if refused.is_empty() {
             return;
         }
@@ -206,7 +221,7 @@ impl Pull {
         let mut backoff = Backoff::new(RETRY_PAUSE_MAX);
         while !refused.is_empty() {
             metrics.pull_retries.get(RetryReason::Refused).inc();
-            let pause = backoff.fail(clock.monotonic(), &mut self.rng);
+            let pause = backoff.fail(clock.monotonic(), &mut lock(&self.rng));
             clock.sleep(pause).await;
             let records = refused.into_iter().map(|it| (it.key, it.record)).collect();
             let merged = replica.take_over(|_slot| Some(root), records, clock.now());

@@ -6,10 +6,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures_util::future::try_join_all;
 use rand::rngs::StdRng;
 
 use super::{
-    copier::{COPY_SLOTS_MAX, CopiedPage, CopyError, SlotCopy, begin_span},
+    copier::{CONCURRENT_COPIES, COPY_SLOTS_MAX, CopiedPage, CopyError, SlotCopy, begin_span},
     polling::{ROUND_PAUSE_MAX, SlotPoller, with_timeout},
     slots::status,
 };
@@ -24,6 +25,7 @@ use crate::{
         table::{Question, SlotStatus, SlotTable, Urgency},
     },
     slot_set::SlotSet,
+    sync::{Mutex, lock},
     telemetry::traces,
 };
 
@@ -41,14 +43,15 @@ pub(super) struct QueuedCopies {
     context: NodeContext,
     poller: SlotPoller,
     urgency: Urgency,
-    rng: StdRng,
-    limiter: RateLimiter,
-    /// When the next page may be requested.
+    rng: Mutex<StdRng>,
+    limiter: Mutex<RateLimiter>,
+    /// When the next copy may request its first page.
     due: Monotonic,
     /// The source of the last copy. Nodes begin at their own place among the members, and so with different sources.
     previous: RingMember,
-    /// The number of slots in the next copy.
+    /// The number of slots to take from the queue next, and the number of concurrent copies for them.
     slots_max: usize,
+    copies: usize,
 }
 
 impl QueuedCopies {
@@ -60,11 +63,15 @@ impl QueuedCopies {
     ) -> Self {
         let (context, previous) = (poller.context.clone(), poller.slots.table().own());
         Self {
-            limiter: RateLimiter::new(bytes_per_second_max, context.budget.clone()),
+            limiter: Mutex::new(RateLimiter::new(
+                bytes_per_second_max,
+                context.budget.clone(),
+            )),
             context,
             poller,
             urgency,
-            rng,
+            rng: Mutex::new(rng),
+            copies: 1,
             due: Monotonic::ZERO,
             previous,
             slots_max: FIRST_SLOTS,
@@ -80,7 +87,7 @@ impl QueuedCopies {
                 None => queued.await,
                 Some(Ok(())) => backoff.succeed(),
                 Some(Err(_)) => {
-                    let pause = backoff.fail(clock.monotonic(), &mut self.rng);
+                    let pause = backoff.fail(clock.monotonic(), &mut lock(&self.rng));
                     clock.sleep(pause).await;
                 }
             }
@@ -118,35 +125,54 @@ impl QueuedCopies {
         let mut differing = self.poller.slots.take(&[(source, replies)]);
         let slots = differing.remove(&source).unwrap_or_default();
         let listed = Vec::from_iter(slots.keys().copied());
-        let mut rest = listed.as_slice();
+        if listed.is_empty() {
+            return Ok(());
+        }
+        let parts = listed.chunks(listed.len().div_ceil(self.copies));
+        let copied = try_join_all(parts.map(|part| self.copy_part(source, part, &slots))).await?;
+        self.due = copied.iter().map(|it| it.1).max().unwrap_or(self.due);
+        // Each part has a last page that is not full.
+        let pages = copied.iter().map(|it| it.0 - 1).sum::<usize>() + 1;
+        self.copies = pages.min(CONCURRENT_COPIES);
+        self.slots_max = match pages {
+            1 => self.slots_max * 2,
+            _ => listed.len() * COPY_PAGES * self.copies / pages,
+        }
+        .clamp(1, COPY_SLOTS_MAX);
+        Ok(())
+    }
+
+    /// Copies at least one slot page by page. Returns the number of pages, and when the next one may be requested.
+    async fn copy_part(
+        &self,
+        source: RingMember,
+        mut rest: &[Slot],
+        slots: &BTreeMap<Slot, SlotStatus>,
+    ) -> Result<(usize, Monotonic), CopyError> {
+        let (mut pages, mut due) = (0, self.due);
         while let Some(mut copy) = SlotCopy::next(source, &mut rest, &self.context.store) {
             copy.is_awaited = self.urgency == Urgency::Awaited;
             let set = copy.slots().clone();
-            let mut pages = 0;
             while !copy.is_complete() {
                 pages += 1;
-                self.await_due().await;
-                let page = self.next_page(&mut copy, &slots).await?;
-                self.due = self.context.clock.monotonic() + page.pause;
+                self.await_due(due).await;
+                let page = self.next_page(&mut copy, slots).await?;
+                due = self.context.clock.monotonic() + page.pause;
                 copy.catch_up_with_marks(&self.context.store);
+
                 let metrics = &self.context.metrics;
                 metrics.slot_pages.inc();
                 metrics.slot_records.inc_by(page.records);
                 metrics.slot_bytes.inc_by(page.bytes);
                 self.check_drift(page.merged.refused.len())?;
             }
-            self.slots_max = match pages {
-                1 => self.slots_max * 2,
-                _ => set.len() * COPY_PAGES / pages,
-            }
-            .clamp(1, COPY_SLOTS_MAX);
-            self.finish((source, copy), &set, &slots).await?;
+            self.finish((source, copy), &set, slots).await?;
         }
-        Ok(())
+        Ok((pages, due))
     }
 
-    async fn await_due(&self) {
-        let pause = self.due.saturating_sub(self.context.clock.monotonic());
+    async fn await_due(&self, due: Monotonic) {
+        let pause = due.saturating_sub(self.context.clock.monotonic());
         if self.urgency == Urgency::Background && !pause.is_zero() {
             self.context.clock.sleep(pause).await;
         }
@@ -164,7 +190,7 @@ impl QueuedCopies {
 
     /// Copies the next page. If calls fail, it is requested up to [`PAGE_TRIES_MAX`] times.
     async fn next_page(
-        &mut self,
+        &self,
         copy: &mut SlotCopy,
         slots: &BTreeMap<Slot, SlotStatus>,
     ) -> Result<CopiedPage, CopyError> {
@@ -176,12 +202,12 @@ impl QueuedCopies {
                 |records, page: &_, now| replica.take_over_page(roots(slots), (records, page), now);
             let page = async {
                 let page = with_timeout(&**clock, copy.request_page(&self.context)).await?;
-                (copy.merge_page(page, (&self.context, &mut self.limiter), merge)).await
+                (copy.merge_page(page, (&self.context, &self.limiter), merge)).await
             };
             match page.await {
                 Err(CopyError::Call(_)) if tries < PAGE_TRIES_MAX => {
                     tries += 1;
-                    let pause = backoff.fail(clock.monotonic(), &mut self.rng);
+                    let pause = backoff.fail(clock.monotonic(), &mut lock(&self.rng));
                     clock.sleep(pause).await;
                 }
                 result => return result,
