@@ -26,8 +26,8 @@ pub mod resp;
 #[cfg(feature = "planted-bugs")]
 pub use shard_cache_core::planted;
 pub use shard_cache_core::{
-    collections, event, intent, key, operation, patch, protocol, quorum, ring, slot_set, store,
-    survey, trace, tree, update, value, version,
+    collections, event, intent, key, operation, patch, proposal, protocol, quorum, ring, slot_set,
+    store, survey, trace, tree, update, value, version,
 };
 use shard_cache_core::{pattern, scale, sync};
 pub use shard_cache_rdb as rdb;

@@ -108,6 +108,11 @@ const CASES: &[Case] = &[
 /// Bugs whose runs need all clients of their seed, each with the seed and the number of seconds.
 const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
     (PlantedBug::PlainForgotten, 4, 30),
+    (PlantedBug::OwnCopyFirst, 4, 30),
+    (PlantedBug::BaseIgnored, 4, 30),
+    (PlantedBug::TombstoneIgnored, 4, 30),
+    (PlantedBug::ListIgnored, 4, 30),
+    (PlantedBug::ProposalPastPromise, 4, 30),
     (PlantedBug::ConfirmedPastPromise, 30, 30),
     (PlantedBug::FetchStored, 51, 30),
     (PlantedBug::AnyConfiguration, 8, 30),
@@ -138,7 +143,10 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::MarksNotCopied, OUTDATED_OWNER),
     (PlantedBug::OutdatedKept, OUTDATED_OWNER),
     (PlantedBug::MissTrusted, "updates-in-a-full-cache.yaml"),
-    (PlantedBug::IntentsNotValidated, SHORT_LEASES),
+    (PlantedBug::IntentSuperseded, SHORT_LEASES),
+    (PlantedBug::LockIgnored, SHORT_LEASES),
+    (PlantedBug::LockTakenOver, SHORT_LEASES),
+    (PlantedBug::ReadsNotCompared, SHORT_LEASES),
     (PlantedBug::ReadsValidatedEarly, SHORT_LEASES),
     (PlantedBug::PendingIntentRead, "slow-resolving.yaml"),
     (PlantedBug::RollbackUndecided, SHORT_LEASES),

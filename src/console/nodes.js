@@ -11,6 +11,7 @@ export function stateOf({ member, report }) {
   if (!report) return element('span', { class: 'critical' }, '✕ unreachable');
   const [problem] = report.problems;
   if (problem) return element('span', { class: 'critical' }, `● up, ${problem.kind.replaceAll('_', ' ')}`);
+  if (report.slow) return element('span', { class: 'warning' }, '● up, slow');
   // All nodes are degraded while one is unreachable, although nothing is wrong with them.
   const isOk = report.status === 'ok' || (report.status === 'degraded' && cluster.latest.status.nodes.some((it) => !it.report));
   return [

@@ -76,16 +76,34 @@ impl RequestGuard {
     ///
     /// The duration is measured from `arrived`. `span` is `None` if the request is not sampled. The caller pins `work`.
     /// If `work` were passed by value, the future of this method would contain two copies of it and be twice as large.
-    pub(crate) async fn execute(
+    pub(crate) fn execute(
         &self,
         api: Api,
         op: Op,
         arrived: Monotonic,
         span: Option<Box<Span>>,
         work: Pin<&mut impl Future<Output = Result<CommandResult, ApiError>>>,
+    ) -> impl Future<Output = Result<CommandResult, ApiError>> {
+        self.execute_admitted(
+            self.admit(Requests::Single(op)),
+            (api, op),
+            arrived,
+            span,
+            work,
+        )
+    }
+
+    /// As [`Self::execute`], after the admission.
+    pub(crate) async fn execute_admitted(
+        &self,
+        admitted: Result<Permit<'_>, ApiError>,
+        (api, op): (Api, Op),
+        arrived: Monotonic,
+        span: Option<Box<Span>>,
+        work: Pin<&mut impl Future<Output = Result<CommandResult, ApiError>>>,
     ) -> Result<CommandResult, ApiError> {
         let mut recorder = Recorder::begin(self, (api, op), arrived, 1, span);
-        let _permit = match self.admit(Requests::Single(op)) {
+        let _permit = match admitted {
             Ok(permit) => permit,
             Err(error) => {
                 let rejected = Err(error);
@@ -132,8 +150,7 @@ impl RequestGuard {
         rejected.err()
     }
 
-    /// Admits requests. Every client request passes through this method, so it would also be the place for a limit per
-    /// user.
+    /// Admits requests, or sheds them.
     ///
     /// # Errors
     /// The node is overloaded or draining.

@@ -219,12 +219,27 @@ impl ClusterQueries for NodeStatus {
         let hints = self.hints.stats();
         let slots = self.slots.counts();
         let (mode, secrets) = self.security.peers.mode_and_secrets();
+        let slow = self
+            .coordinator
+            .round_trip()
+            .filter(|_| self.coordinator.is_slow());
+        let slowness = slow.map(|it| {
+            format!(
+                "slow: round trips to other members take {} ms",
+                it.as_millis()
+            )
+        });
+        let reasons = Some(health.reason.clone())
+            .filter(|it| !it.is_empty())
+            .into_iter()
+            .chain(slowness);
         pb::NodeReport {
+            slow: slow.is_some(),
             redis_address: address_text(Some(&self.redis_node.address)),
             redis_cluster_address: address_text(self.redis_node.cluster_address.as_ref()),
             redis_sentinel_address: address_text(self.redis_node.sentinel_address.as_ref()),
             status: health.condition.as_str().to_owned(),
-            reason: health.reason.clone(),
+            reason: Vec::from_iter(reasons).join("; "),
             version: health.version.to_owned(),
             uptime_seconds: health.uptime_seconds,
             entries: stats.entries as u64,

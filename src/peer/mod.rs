@@ -213,7 +213,9 @@ impl PeerParts {
     }
 
     fn execute(&self, operation: Operation, now: Now, accepts_trees: bool) -> OperationReply {
-        if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) = operation.kind {
+        if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) | Kind::Sequence(_) =
+            operation.kind
+        {
             return self.coordinator.receive(operation);
         }
         let (mut reply, staging) = (self.replica.handle(&operation, now), self.replica.staging());
@@ -264,6 +266,10 @@ impl PeerParts {
             replies,
             wall_millis,
             durable_mark: 0,
+            round_trip_micros: self
+                .coordinator
+                .round_trip()
+                .map_or(0, |it| u32::try_from(it.as_micros()).unwrap_or(u32::MAX)),
         }
     }
 }

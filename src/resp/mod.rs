@@ -30,9 +30,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::{
     clients::Clients,
+    commands::entry::Caller,
     connection::{Connection, unread::UnreadBudget},
-    execute::{blocking::Waiters, transactions::queues::TransactionQueues},
+    execute::{blocking::Waiters, transactions::scheduler::Scheduler},
     scripts::cache::Scripts,
+    wire::reply::Protocol,
 };
 pub use self::{
     clients::PortKind, connection::in_process::InProcessClient, execute::remote::decode_function,
@@ -62,7 +64,7 @@ pub struct Port {
     scripts: Arc<Scripts>,
     /// The clients that wait in blocking commands.
     waiters: Waiters,
-    transactions: TransactionQueues,
+    transactions: Scheduler,
     monitoring: monitoring::Monitoring,
     /// `server.resp.script_timeout`, in milliseconds.
     script_timeout_millis: u32,
@@ -82,7 +84,7 @@ impl Port {
         // Nodes that start at the same time must not draw the same random numbers.
         let seed = xxh3_64_with_seed(guard.node.as_bytes(), guard.clock.system_millis() << 20);
         let script_timeout = guard.limits.script_timeout.as_millis();
-        Arc::new(Self {
+        let port = Arc::new(Self {
             script_timeout_millis: u32::try_from(script_timeout).unwrap_or(u32::MAX),
             unread: UnreadBudget::new(memory_bytes, guard.metrics.unread_bytes.clone()),
             clients: Clients::new(seed),
@@ -96,9 +98,11 @@ impl Port {
             number,
             discovery: discovery::Discovery::default(),
             waiters: Waiters::default(),
-            transactions: TransactionQueues::default(),
+            transactions: Scheduler::default(),
             seed: AtomicU64::new(seed),
-        })
+        });
+        port.take_forwards();
+        port
     }
 
     /// Whether a client is connected to the cluster port.
@@ -107,6 +111,23 @@ impl Port {
             .list()
             .iter()
             .any(|it| it.port_kind() == PortKind::Cluster)
+    }
+
+    /// The settings of this node for a batch of commands in RESP2.
+    fn caller(&self) -> Caller {
+        let (guard, coordinator) = (&self.guard, &self.guard.coordinator);
+        let has_streams = coordinator.supports_streams();
+        Caller {
+            has_streams,
+            has_large_elements: coordinator.supports_large_elements(),
+            has_events: has_streams && guard.has_events(),
+            protocol: Protocol::Resp2,
+            system_offset: coordinator.system_offset(),
+            has_collections: coordinator.supports_functions(),
+            seed: self.next_seeds(),
+            script_timeout_millis: self.script_timeout_millis,
+            value_bytes_max: guard.resp_value_bytes_max().map_or(0, |max| max as u32),
+        }
     }
 
     /// The first of [`SEEDS`] seeds that no other batch gets.

@@ -33,7 +33,17 @@ pub(super) fn health(wait: WaitArguments, query: &QueryArguments) -> Result<Exit
     for problem in &problems {
         text.push_str(&format!("\n{problem}"));
     }
-    let document = json!({ "healthy": is_healthy, "problems": problems });
+    // The others do not wait for a slow node, so the cluster is healthy.
+    let nodes = status
+        .nodes
+        .iter()
+        .filter_map(|it| it.member.as_ref().zip(it.report.as_ref()));
+    let slow = Vec::from_iter(nodes.filter(|(_, report)| report.slow));
+    for (member, report) in slow.iter().filter(|(_, report)| report.status == "ok") {
+        text.push_str(&format!("\n{}: {}", member.name, report.reason));
+    }
+    let slow = Vec::from_iter(slow.iter().map(|(member, _)| &member.name));
+    let document = json!({ "healthy": is_healthy, "problems": problems, "slow": slow });
     query.output.print(&text, &document)?;
     Ok(if is_healthy { Exit::Ok } else { Exit::Degraded })
 }

@@ -97,6 +97,40 @@ impl Decision {
     }
 }
 
+/// The value of a reply record, which lets a node forward transactions to the sequencer exactly once. It begins like a
+/// [`Decision`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReplyRecord {
+    /// Forwards up to this number are executed or fenced.
+    pub number: u64,
+    /// The encoded results of the forward with this number. `None` if it was fenced.
+    pub replies: Option<Bytes>,
+}
+
+impl ReplyRecord {
+    pub fn encode(&self) -> Value {
+        let replies = self.replies.as_deref();
+        let parts = [
+            &self.number.to_le_bytes()[..],
+            &[replies.is_some().into()],
+            replies.unwrap_or_default(),
+        ];
+        Value::Flat {
+            bytes: parts.concat().into(),
+            form: Form::Bytes,
+        }
+    }
+
+    pub fn decode(value: &Value) -> Option<Self> {
+        let mut bytes = value.flat()?.clone();
+        let (number, has_replies) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u8().ok()? != 0);
+        Some(Self {
+            number,
+            replies: has_replies.then_some(bytes),
+        })
+    }
+}
+
 /// What a coordinator must know of a large old value to build an intent without that value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Outline {

@@ -18,6 +18,7 @@ pub mod patch;
 pub mod pattern;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
+pub mod proposal;
 pub mod protocol;
 pub mod quorum;
 pub mod receipts;

@@ -13,8 +13,10 @@ use shard_cache_membership::identity::NodeId;
 
 pub use crate::store::Origin;
 use crate::{
+    intent::TransactionId,
     key::{Key, Slot},
     patch::Patch,
+    proposal::{Base, ProposedKey, TransactionProposal},
     receipts::ReceiptList,
     ring::{SlotConfiguration, slot::Vote},
     store::{Absence, Holder, MissCause, Record},
@@ -54,6 +56,8 @@ pub enum Kind {
         substitute: Option<Arc<Substitute>>,
         /// Only in an accept round.
         receipts: Option<Arc<ReceiptList>>,
+        /// Set if the accept round is a proposal. The owner then stores the record only if its copy confirms this base.
+        base: Option<Box<Base>>,
     },
     Read {
         key: Key,
@@ -88,6 +92,9 @@ pub enum Kind {
     UpdateResults(Box<UpdateResults>),
     Turn(Box<TurnRequest>),
     NoteQuery(Box<NoteQuery>),
+    /// The operation's own slot and configuration are those of the first key. The owner answers as to a write.
+    Transaction(Arc<TransactionProposal>),
+    Sequence(Box<ForwardedTransactions>),
 }
 
 /// Asks an owner whether it has noted a plain write. It answers as if the note were a record with that version.
@@ -108,8 +115,18 @@ pub struct KeyRead {
     pub projection: Projection,
 }
 
-/// Asks the first reachable owner of a contended key for a *turn*: the right to run the next transaction on it. The owner
-/// grants it with empty [`UpdateResults`].
+/// Transactions that a node forwards to the sequencer, which answers with [`UpdateResults`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForwardedTransactions {
+    pub reply_to: NodeId,
+    /// The reply record, and its next number.
+    pub id: TransactionId,
+    /// The encoded transactions.
+    pub payload: Bytes,
+}
+
+/// The request of an older release for a *turn*: the right to run the next transaction on a key. This release grants each one
+/// at once, with empty [`UpdateResults`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TurnRequest {
     pub key: Key,
@@ -128,6 +145,9 @@ pub struct TurnRequest {
 pub struct Lease {
     pub holder: Holder,
     pub is_released: bool,
+    /// Whether the promise also locks the key. The owner then serves no read of it until the promise ends, or until the holder
+    /// releases the lease.
+    pub locks: bool,
 }
 
 /// What a write carries instead of its value. The record of a received write then has an empty value.
@@ -141,6 +161,19 @@ pub enum Substitute {
     Reference(NodeId),
     /// A patch of an older release. The owner answers [`Failure::NoBase`], and then gets the whole value.
     OlderPatch,
+    /// A [delta](crate::patch). If the owner lacks the base, the transport sends the write again with the value.
+    Delta(Patch),
+}
+
+impl Substitute {
+    /// The size of the changes in bytes.
+    #[must_use]
+    pub const fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Patch(patch) | Self::BarePatch(patch) | Self::Delta(patch) => patch.changes.len(),
+            Self::Reference(_) | Self::OlderPatch => 0,
+        }
+    }
 }
 
 /// An update that a node executes directly in its own store, because it is the only owner of the key.
@@ -199,7 +232,9 @@ impl Kind {
             | Self::Updates(_)
             | Self::UpdateResults(_)
             | Self::Turn(_)
-            | Self::NoteQuery(_) => None,
+            | Self::NoteQuery(_)
+            | Self::Transaction(_)
+            | Self::Sequence(_) => None,
         }
     }
 
@@ -225,7 +260,9 @@ impl Kind {
             | Self::Updates(_)
             | Self::UpdateResults(_)
             | Self::Turn(_)
-            | Self::NoteQuery(_) => false,
+            | Self::NoteQuery(_)
+            | Self::Sequence(_) => false,
+            Self::Transaction(_) => true,
         }
     }
 
@@ -247,13 +284,9 @@ impl Kind {
                 receipts,
                 ..
             } => {
-                let value = match substitute.as_deref() {
-                    None => record.payload_bytes(),
-                    Some(Substitute::Patch(patch) | Substitute::BarePatch(patch)) => {
-                        patch.changes.len()
-                    }
-                    Some(Substitute::Reference(_) | Substitute::OlderPatch) => 0,
-                };
+                let value = substitute
+                    .as_ref()
+                    .map_or(record.payload_bytes(), |it| it.payload_bytes());
                 key.bytes().len() + value + receipts.as_ref().map_or(0, |it| it.memory_bytes())
             }
             Self::Read { key, function, .. } => {
@@ -267,6 +300,10 @@ impl Kind {
             }
             Self::NoteQuery(query) => query.key.bytes().len(),
             Self::Turn(turn) => turn.key.bytes().len(),
+            Self::Transaction(proposal) => {
+                proposal.keys.iter().map(ProposedKey::payload_bytes).sum()
+            }
+            Self::Sequence(forwarded) => forwarded.payload.len(),
             Self::UpdateResults(updated) => {
                 let resolved = updated.results.iter().flatten();
                 resolved.map(UpdateOutcome::payload_bytes).sum()

@@ -3,14 +3,21 @@
 //! An update of a large value sends a patch to the other owners, which apply it to their copy of the previous value,
 //! the *base*. A version identifies exactly one value, so an owner that holds the version of the base reconstructs
 //! exactly the coordinator's new value.
+//!
+//! A *delta* does the same for a flat value. It has the lengths of the prefix and the suffix that both values share, each in
+//! four bytes, and then the bytes between them. An empty delta of an intent stands for its new value.
 
-use bytes::Bytes;
+use bytes::{Buf as _, BufMut as _, Bytes};
 
 use crate::{
+    intent::{Intent, Outcome},
     tree::{Format, Tree, changes_to_intent},
     value::{FLAT_BYTES_MAX, Value, tree_of},
     version::Version,
 };
+
+/// A shorter value is always sent whole. In bytes.
+pub const DELTA_VALUE_BYTES_MIN: usize = 256;
 
 /// How a value differs from an earlier one.
 #[derive(Clone, PartialEq, Eq)]
@@ -64,6 +71,65 @@ pub fn patched(base: Value, changes: &[u8]) -> Option<Value> {
             .filter(Tree::is_intent)
             .map(Value::Tree),
     }
+}
+
+/// The delta between two flat values. `None` if it would save less than a quarter of `new`.
+pub fn delta_between(base: &Value, new: &Value) -> Option<Bytes> {
+    let (old, bytes) = (base.flat()?, new.flat()?);
+    if bytes.len() < DELTA_VALUE_BYTES_MIN || base.form() != new.form() {
+        return None;
+    }
+    let prefix = shared_bytes(old.chunks(16).zip(bytes.chunks(16)), |a, b| {
+        a.iter().zip(b).take_while(|it| it.0 == it.1).count()
+    });
+    let (old, rest) = (&old[prefix..], &bytes[prefix..]);
+    let suffix = shared_bytes(old.rchunks(16).zip(rest.rchunks(16)), |a, b| {
+        a.iter()
+            .rev()
+            .zip(b.iter().rev())
+            .take_while(|it| it.0 == it.1)
+            .count()
+    });
+    (prefix + suffix >= bytes.len() / 4).then(|| {
+        let middle = &rest[..rest.len() - suffix];
+        let mut delta = Vec::with_capacity(8 + middle.len());
+        delta.put_u32_le(prefix as u32);
+        delta.put_u32_le(suffix as u32);
+        delta.extend_from_slice(middle);
+        delta.into()
+    })
+}
+
+/// The number of bytes before the first difference. `within` counts them in the first pair of chunks that differ.
+fn shared_bytes<'a>(
+    chunks: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    within: impl Fn(&[u8], &[u8]) -> usize,
+) -> usize {
+    let mut shared = 0;
+    for (one, other) in chunks {
+        if one != other {
+            return shared + within(one, other);
+        }
+        shared += one.len();
+    }
+    shared
+}
+
+/// Applies a delta to its base. Returns `None` if it is malformed or does not fit.
+pub fn with_delta(base: &Value, mut delta: &[u8]) -> Option<Value> {
+    if delta.is_empty() {
+        return Some(Intent::of(base)?.resolved(Outcome::Committed)?.0);
+    }
+    let (prefix, suffix) = (
+        delta.try_get_u32_le().ok()? as usize,
+        delta.try_get_u32_le().ok()? as usize,
+    );
+    let (head, rest) = base.flat()?.split_at_checked(prefix)?;
+    let tail = &rest[rest.len().checked_sub(suffix)?..];
+    Some(Value::Flat {
+        bytes: [head, delta, tail].concat().into(),
+        form: base.form(),
+    })
 }
 
 /// Shows only the size, because values may be personal data and must not appear in logs.

@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 17;
+pub const NEWEST: u8 = 18;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,6 +53,9 @@ pub enum Feature {
     /// Receipts, fences and proposals. With older members, a plain write can take effect twice, and the failure of a node
     /// can leave the outcome of other nodes' updates unknown.
     Receipts = 17,
+    /// Proposals of updates and transactions, locks, deltas, and the sequencer. With older members, an update takes two round
+    /// trips, and a transaction up to six.
+    Proposals = 18,
 }
 
 impl Feature {
@@ -90,6 +93,7 @@ mod tests {
             Feature::Transactions,
             Feature::Streams,
             Feature::Reads,
+            Feature::Proposals,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }

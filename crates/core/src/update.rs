@@ -279,6 +279,8 @@ pub enum NotUpdated {
     Contended { tries: u32 },
     #[error("late: the deadline passed before the update could be applied")]
     Late,
+    #[error("late: a transaction has held the key for too long")]
+    Leased,
     #[error(
         "overloaded: the node that executes this key's updates has too many pending requests to other nodes"
     )]
@@ -303,7 +305,7 @@ impl NotUpdated {
             Self::QueueFull { .. } => "queue_full",
             Self::PromisesFull => "promises_full",
             Self::Contended { .. } => "contended",
-            Self::Late => "late",
+            Self::Late | Self::Leased => "late",
             Self::Overloaded => "overloaded",
             Self::OutOfMemory => "out_of_memory",
             Self::TombstonesFull => "tombstones_full",

@@ -7,6 +7,7 @@
 //! of another root than their own. `docs/glossary.md` defines the other terms, such as
 //! full owner, ghost and promise.
 
+mod proposals;
 mod reads;
 mod survey;
 
@@ -22,11 +23,12 @@ use crate::{
         Failure, Kind, Lease, NoteQuery, Operation, OperationReply, Origin, OwnUpdate, Projection,
         ReadReply, RecordReply, Substitute, WriteReply,
     },
+    patch::with_delta,
     receipts::Note,
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     staging::{Purpose, Staging, StagingLimits, Wanted},
     store::{
-        Absence, Applied, Eviction, Fingerprint, Holder, Inventory, Lookup, NotPromised, Record,
+        Absence, Applied, Body, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record,
         Remnants, ScanPage, Sender, SlotSet, Store, ValuesDigest,
     },
     telemetry::traces::{KeyValue, Tracer},
@@ -124,11 +126,16 @@ impl Replica {
         let (name, verb, key) = match &operation.kind {
             Kind::Write { key, .. } => ("replica.write", "write", key),
             Kind::Read { key, .. } => ("replica.read", "read", key),
+            Kind::Transaction(proposal) => match proposal.keys.first() {
+                Some(first) => ("replica.write", "write", &first.key),
+                None => return self.execute(operation, now),
+            },
             Kind::Reads { .. }
             | Kind::Updates(_)
             | Kind::UpdateResults(_)
             | Kind::Turn(_)
-            | Kind::NoteQuery(_) => {
+            | Kind::NoteQuery(_)
+            | Kind::Sequence(_) => {
                 return self.execute(operation, now);
             }
         };
@@ -172,9 +179,29 @@ impl Replica {
             Kind::Write {
                 key,
                 record,
+                substitute,
+                receipts,
+                base: Some(base),
+                ..
+            } => {
+                return match (vote, receipts) {
+                    (Some(vote), Some(list)) => self.accept_proposal(
+                        (key, record, substitute.as_deref()),
+                        (base, list),
+                        vote,
+                        wall_millis,
+                    ),
+                    _ => OperationReply::Failed(Failure::WrongConfig),
+                };
+            }
+            Kind::Transaction(proposal) => return self.accept_transaction(proposal, wall_millis),
+            Kind::Write {
+                key,
+                record,
                 origin,
                 substitute,
                 receipts,
+                base: None,
             } => {
                 if let Err(failure) = self.admit(record.version, wall_millis) {
                     return OperationReply::Failed(failure);
@@ -237,7 +264,7 @@ impl Replica {
                 let Some(vote) = vote else {
                     // Leases and reservations outlast a configuration, and would block the key until they expire.
                     if let Some(lease) = lease.as_ref().filter(|it| it.is_released) {
-                        self.store.release(key, lease.holder.id, now_millis);
+                        self.store.release(key, lease.holder, now_millis);
                     }
                     return OperationReply::Failed(Failure::WrongConfig);
                 };
@@ -264,11 +291,10 @@ impl Replica {
                         self.lease(key, **lease, *projection, (now_millis, vote))
                     }
                     (Some(ballot), lease, _) => {
-                        let holder = lease.as_ref().map(|lease| lease.holder);
                         // A round blocks changes of the configuration, so it needs no second check.
                         return self.promise(
                             key,
-                            ((*ballot, *wants_receipts), holder),
+                            ((*ballot, *wants_receipts), lease.as_deref()),
                             *projection,
                             (wall_millis, vote),
                         );
@@ -299,7 +325,7 @@ impl Replica {
                 None => OperationReply::Failed(Failure::WrongConfig),
             },
             // These operations are for coordinators and never reach a replica.
-            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => {
+            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) | Kind::Sequence(_) => {
                 return OperationReply::Failed(Failure::Broken);
             }
         };
@@ -349,6 +375,11 @@ impl Replica {
             }
             Substitute::Reference(_) => self.staging.construct(key, record.version),
             Substitute::OlderPatch => None,
+            Substitute::Delta(delta) => {
+                let base = self.store.held_value(key, Some(delta.base))?;
+                let body = Body::Value(with_delta(base.value()?, &delta.changes)?);
+                Some(Record { body, ..*record })
+            }
         }
     }
 
@@ -660,7 +691,7 @@ impl Replica {
     fn promise(
         &self,
         key: &Key,
-        (ballot, holder): ((Version, bool), Option<Holder>),
+        (ballot, lease): ((Version, bool), Option<&Lease>),
         projection: Projection,
         (wall_millis, vote): (u64, Vote),
     ) -> OperationReply {
@@ -671,7 +702,12 @@ impl Replica {
             return OperationReply::Read(ReadReply::Failed(failure));
         }
         let now_millis = self.clock.now(wall_millis).millis();
-        let (found, list) = match self.store.promise_to(holder, key, ballot, now_millis) {
+        let holder = lease.map(|it| it.holder);
+        let promised = match lease.filter(|it| it.locks) {
+            Some(lease) => self.store.lock_for(lease.holder, key, ballot, now_millis),
+            None => self.store.promise_to(holder, key, ballot, now_millis),
+        };
+        let (found, list) = match promised {
             Ok(promised) => promised,
             Err(reason) => return OperationReply::Read(refusal(reason)),
         };
@@ -696,7 +732,7 @@ impl Replica {
         (now_millis, vote): (u64, Vote),
     ) -> ReadReply {
         let found = match lease.is_released {
-            true => Ok(self.store.release(key, lease.holder.id, now_millis)),
+            true => Ok(self.store.release(key, lease.holder, now_millis)),
             false => self.store.lease(key, lease.holder, now_millis),
         };
         found.map_or_else(refusal, |found| match lease.holder.uses_intents() {

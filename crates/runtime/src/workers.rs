@@ -65,6 +65,11 @@ pub trait Workers: Send + Sync + 'static {
         job();
     }
 
+    /// Whether a job of [`Self::compute`] may wait for tasks.
+    fn has_compute_threads(&self) -> bool {
+        false
+    }
+
     /// Cancels all tasks and waits until they have ended. Tasks that are started afterwards end at once.
     fn stop(&self) -> BoxFuture<()>;
 }
@@ -293,6 +298,10 @@ impl Workers for TokioWorkers {
 
     fn compute(&self, job: Box<dyn FnOnce() + Send>) {
         drop(self.runtime.spawn_blocking(job));
+    }
+
+    fn has_compute_threads(&self) -> bool {
+        true
     }
 
     fn stop(&self) -> BoxFuture<()> {

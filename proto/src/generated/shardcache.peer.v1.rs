@@ -41,7 +41,10 @@ pub struct Operation {
     /// W3C trace context. Only present for sampled requests.
     #[prost(bytes = "bytes", tag = "5")]
     pub trace_context: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(
+        oneof = "operation::Kind",
+        tags = "6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+    )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -74,6 +77,20 @@ pub mod operation {
         /// Since version 17 of the protocol between nodes.
         #[prost(message, tag = "14")]
         NoteQuery(super::NoteQuery),
+        /// The further kinds exist since version 18 of the protocol between nodes. Older receivers reject them, whereas they would
+        /// ignore a new field of a known kind.
+        ///
+        /// A write with `proposal` or `delta`.
+        #[prost(message, tag = "15")]
+        BasedWrite(super::Write),
+        /// `slot` and `configuration` are those of the first key.
+        #[prost(message, tag = "16")]
+        TransactionProposal(super::TransactionProposal),
+        /// A read with `ballot` and `lease_holder`, whose promise also locks the key.
+        #[prost(message, tag = "17")]
+        Lock(super::Read),
+        #[prost(message, tag = "18")]
+        Sequence(super::Sequence),
     }
 }
 /// A configuration of a slot: a numbered list of its owners. `root` identifies the lineage of the slot's data, and
@@ -115,6 +132,13 @@ pub struct Write {
     /// Only with `update`.
     #[prost(message, optional, boxed, tag = "8")]
     pub receipts: ::core::option::Option<::prost::alloc::boxed::Box<ReceiptList>>,
+    /// This field and the next exist since version 18 of the protocol between nodes. If it is set, the update had no prepare
+    /// round. The receiver stores the record only if its own copy does not change this base.
+    #[prost(message, optional, tag = "9")]
+    pub proposal: ::core::option::Option<Base>,
+    /// With `base`: the value of the record is a delta, in the encoding of crates/core/src/patch.rs.
+    #[prost(bool, tag = "10")]
+    pub delta: bool,
 }
 /// Nested message and enum types in `Write`.
 pub mod write {
@@ -158,6 +182,311 @@ pub mod write {
                 _ => None,
             }
         }
+    }
+}
+/// The copy of a key from which an owner has computed a proposal.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Base {
+    #[prost(enumeration = "base::Kind", tag = "1")]
+    pub kind: i32,
+    #[prost(fixed64, tag = "2")]
+    pub stamp: u64,
+    #[prost(fixed64, tag = "3")]
+    pub writer: u64,
+    /// The ballot of the owner's receipt list.
+    #[prost(fixed64, tag = "4")]
+    pub list_stamp: u64,
+    #[prost(fixed64, tag = "5")]
+    pub list_writer: u64,
+}
+/// Nested message and enum types in `Base`.
+pub mod base {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// The key has no record. The version is a mark, or 0.
+        Nothing = 0,
+        Value = 1,
+        /// The value with this version was deleted, has expired or was evicted.
+        Gone = 2,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Nothing => "NOTHING",
+                Self::Value => "VALUE",
+                Self::Gone => "GONE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NOTHING" => Some(Self::Nothing),
+                "VALUE" => Some(Self::Value),
+                "GONE" => Some(Self::Gone),
+                _ => None,
+            }
+        }
+    }
+}
+/// A transaction that the sender has executed on its own copies. If the receiver's copies agree, it stores an intent for each
+/// changed key. docs/internals/transactions.md has the rules.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TransactionProposal {
+    #[prost(message, optional, tag = "1")]
+    pub lease_holder: ::core::option::Option<Ballot>,
+    #[prost(uint32, tag = "2")]
+    pub lease_millis: u32,
+    /// The id of the transaction. Absent if it changes no key.
+    #[prost(message, optional, tag = "3")]
+    pub record: ::core::option::Option<Ballot>,
+    #[prost(uint64, tag = "4")]
+    pub number: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub keys: ::prost::alloc::vec::Vec<transaction_proposal::Key>,
+}
+/// Nested message and enum types in `TransactionProposal`.
+pub mod transaction_proposal {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Key {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key: ::prost::bytes::Bytes,
+        #[prost(uint32, tag = "2")]
+        pub slot: u32,
+        #[prost(message, optional, tag = "3")]
+        pub configuration: ::core::option::Option<super::Configuration>,
+        #[prost(message, optional, tag = "4")]
+        pub base: ::core::option::Option<super::Base>,
+        /// The further fields are only set for a changed key. The record is its intent, or the new value from which the receiver
+        /// builds the intent. Its version is the ballot.
+        #[prost(message, optional, tag = "5")]
+        pub record: ::core::option::Option<super::Record>,
+        #[prost(message, optional, tag = "6")]
+        pub receipts: ::core::option::Option<super::ReceiptList>,
+        /// The value of the record is a patch of the base, or a delta.
+        #[prost(bool, tag = "7")]
+        pub patch: bool,
+        #[prost(bool, tag = "8")]
+        pub delta: bool,
+    }
+}
+/// Transactions for the sequencer. It replies with TAKEN at once, and later sends one result in the operation Updated. The
+/// reply of this result is an encoded ForwardReplies.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sequence {
+    #[prost(fixed64, tag = "1")]
+    pub asker: u64,
+    /// The name of the reply record, and its next number.
+    #[prost(message, optional, tag = "2")]
+    pub record: ::core::option::Option<Ballot>,
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+    /// An encoded Forward.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub forward: ::prost::bytes::Bytes,
+}
+/// Redis transactions that the sequencer executes in order.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Forward {
+    #[prost(message, repeated, tag = "1")]
+    pub transactions: ::prost::alloc::vec::Vec<forward::Transaction>,
+    /// The texts of their scripts.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub scripts: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Hashes of keys that their scripts have used without declaring them.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub found_keys: ::prost::alloc::vec::Vec<u64>,
+}
+/// Nested message and enum types in `Forward`.
+pub mod forward {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Transaction {
+        /// The settings of the client. It has no commands.
+        #[prost(message, optional, tag = "1")]
+        pub caller: ::core::option::Option<super::Function>,
+        /// The reply is an array with the replies of all items.
+        #[prost(bool, tag = "2")]
+        pub exec: bool,
+        #[prost(message, repeated, tag = "3")]
+        pub watched: ::prost::alloc::vec::Vec<Watched>,
+        #[prost(message, repeated, tag = "4")]
+        pub items: ::prost::alloc::vec::Vec<Item>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Watched {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key: ::prost::bytes::Bytes,
+        /// Absent if WATCH has failed.
+        #[prost(message, optional, tag = "2")]
+        pub state: ::core::option::Option<super::function::Watched>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Item {
+        /// Stored keys, which include their database.
+        #[prost(bytes = "bytes", repeated, tag = "1")]
+        pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+        #[prost(oneof = "item::Kind", tags = "2, 3, 4, 5")]
+        pub kind: ::core::option::Option<item::Kind>,
+    }
+    /// Nested message and enum types in `Item`.
+    pub mod item {
+        #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+        pub enum Kind {
+            /// An encoded reply.
+            #[prost(bytes, tag = "2")]
+            Answer(::prost::bytes::Bytes),
+            #[prost(message, tag = "3")]
+            Call(super::super::function::Command),
+            #[prost(message, tag = "4")]
+            Plain(super::Plain),
+            #[prost(message, tag = "5")]
+            Script(super::Script),
+        }
+    }
+    /// GET, EXISTS, DEL or an unconditional SET.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Plain {
+        #[prost(enumeration = "plain::Kind", tag = "1")]
+        pub kind: i32,
+        /// For SET: the value, and its time to live. 0 for no expiry.
+        #[prost(bytes = "bytes", tag = "2")]
+        pub value: ::prost::bytes::Bytes,
+        #[prost(uint64, tag = "3")]
+        pub ttl_millis: u64,
+        /// For DELETE: the reply is OK, because the command is a SET whose expiry has passed.
+        #[prost(bool, tag = "4")]
+        pub replies_ok: bool,
+    }
+    /// Nested message and enum types in `Plain`.
+    pub mod plain {
+        #[derive(
+            Clone,
+            Copy,
+            Debug,
+            PartialEq,
+            Eq,
+            Hash,
+            PartialOrd,
+            Ord,
+            ::prost::Enumeration
+        )]
+        #[repr(i32)]
+        pub enum Kind {
+            Get = 0,
+            Exists = 1,
+            Set = 2,
+            Delete = 3,
+        }
+        impl Kind {
+            /// String value of the enum field names used in the ProtoBuf definition.
+            ///
+            /// The values are not transformed in any way and thus are considered stable
+            /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+            pub fn as_str_name(&self) -> &'static str {
+                match self {
+                    Self::Get => "GET",
+                    Self::Exists => "EXISTS",
+                    Self::Set => "SET",
+                    Self::Delete => "DELETE",
+                }
+            }
+            /// Creates an enum from field names used in the ProtoBuf definition.
+            pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+                match value {
+                    "GET" => Some(Self::Get),
+                    "EXISTS" => Some(Self::Exists),
+                    "SET" => Some(Self::Set),
+                    "DELETE" => Some(Self::Delete),
+                    _ => None,
+                }
+            }
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Script {
+        /// An index into `scripts`.
+        #[prost(uint32, tag = "1")]
+        pub text: u32,
+        #[prost(bytes = "bytes", repeated, tag = "2")]
+        pub arguments: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+        #[prost(bool, tag = "3")]
+        pub read_only: bool,
+        #[prost(uint32, tag = "4")]
+        pub database: u32,
+        #[prost(fixed64, tag = "5")]
+        pub seed: u64,
+        /// Absent if the client may use all keys.
+        #[prost(message, optional, tag = "6")]
+        pub rights: ::core::option::Option<Rights>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Rights {
+        #[prost(bool, tag = "1")]
+        pub reads: bool,
+        #[prost(bool, tag = "2")]
+        pub writes: bool,
+        /// The user may only use keys with one of `prefixes`.
+        #[prost(bool, tag = "3")]
+        pub has_prefixes: bool,
+        #[prost(string, repeated, tag = "4")]
+        pub prefixes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
+}
+/// The results of a Forward.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ForwardReplies {
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<forward_replies::Result>,
+    /// Hashes of the keys that other nodes use too. A reply record does not have them.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub shared_keys: ::prost::alloc::vec::Vec<u64>,
+}
+/// Nested message and enum types in `ForwardReplies`.
+pub mod forward_replies {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Result {
+        /// The encoded reply, or with `array` the encoded reply of each item. Empty without `array` if a watched
+        /// key has changed.
+        #[prost(bytes = "bytes", repeated, tag = "1")]
+        pub replies: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+        #[prost(bool, tag = "2")]
+        pub array: bool,
+        /// What the asker publishes after the commit.
+        #[prost(message, repeated, tag = "3")]
+        pub messages: ::prost::alloc::vec::Vec<Message>,
+        #[prost(message, repeated, tag = "4")]
+        pub events: ::prost::alloc::vec::Vec<Event>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Message {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub channel: ::prost::bytes::Bytes,
+        #[prost(bool, tag = "2")]
+        pub shard: bool,
+        #[prost(bytes = "bytes", tag = "3")]
+        pub payload: ::prost::bytes::Bytes,
+    }
+    /// A keyspace event.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Event {
+        #[prost(bytes = "bytes", tag = "1")]
+        pub key: ::prost::bytes::Bytes,
+        #[prost(string, tag = "2")]
+        pub name: ::prost::alloc::string::String,
     }
 }
 /// The requests that have recently changed a key.
@@ -247,6 +576,10 @@ pub struct Read {
     /// Return the key's receipt list with the promise. Since version 17 of the protocol between nodes.
     #[prost(bool, tag = "12")]
     pub wants_receipts: bool,
+    /// Set if the transaction has lost earlier attempts: the stamp of the first one. The receiver keeps the key for the oldest
+    /// such transaction. Since version 18 of the protocol between nodes.
+    #[prost(fixed64, tag = "13")]
+    pub waiting_since: u64,
 }
 /// Plain reads of several keys. The reply has `reads`, unless the whole operation has failed.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -285,8 +618,8 @@ pub struct ReadReplies {
     #[prost(message, repeated, tag = "2")]
     pub others: ::prost::alloc::vec::Vec<Reply>,
 }
-/// Asks for the right to run the next transaction on a contended key. The receiver replies with TAKEN at once, and grants
-/// the turn later with the operation Updated.
+/// Asks for the right to run the next transaction on a contended key. The receiver replies with TAKEN, and grants the turn with
+/// the operation Updated. Only versions 13 to 17 of the protocol between nodes send it. Later ones grant each turn at once.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Turn {
     #[prost(bytes = "bytes", tag = "1")]
@@ -465,6 +798,8 @@ pub mod updated {
         Declined = 16,
         /// The asker has applied the request itself, with the ballot in `version`.
         AppliedBefore = 17,
+        /// A transaction holds the lease of the key. Since version 18 of the protocol between nodes.
+        Leased = 18,
     }
     impl Outcome {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -491,6 +826,7 @@ pub mod updated {
                 Self::TombstonesFull => "TOMBSTONES_FULL",
                 Self::Declined => "DECLINED",
                 Self::AppliedBefore => "APPLIED_BEFORE",
+                Self::Leased => "LEASED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -514,6 +850,7 @@ pub mod updated {
                 "TOMBSTONES_FULL" => Some(Self::TombstonesFull),
                 "DECLINED" => Some(Self::Declined),
                 "APPLIED_BEFORE" => Some(Self::AppliedBefore),
+                "LEASED" => Some(Self::Leased),
                 _ => None,
             }
         }
@@ -706,6 +1043,10 @@ pub struct ReplyBatch {
     /// The position up to which the sender has synced its write-ahead log. 0 without a data directory.
     #[prost(fixed64, tag = "5")]
     pub durable_mark: u64,
+    /// The lower median of the sender's round-trip times to its peers, in microseconds. 0 if it is not known. Since version 18 of
+    /// the protocol between nodes.
+    #[prost(uint32, tag = "6")]
+    pub round_trip_micros: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reply {

@@ -6,7 +6,7 @@
 //! `crate::known_bugs` has a run that reveals the bug.
 //!
 //! - `wire`: messages from peers and the replies to them, including those of atomic updates
-//! - `transactions`: the same for transactions
+//! - `proposals`, `transactions`: the same for the proposals of updates, and for transactions
 //! - `slots`: replies about slots
 //! - `marks`: what an owner does when it is sealed
 //! - this file: the node's settings and boot id. `crate::disk` has the bug that concerns the disk, and
@@ -14,6 +14,7 @@
 
 pub(crate) mod log;
 pub(crate) mod marks;
+mod proposals;
 pub(crate) mod slots;
 mod split_reads;
 pub(crate) mod transactions;
@@ -103,6 +104,16 @@ pub enum PlantedBug {
     PlainForgotten,
     /// An owner confirms an accept round although it has promised a higher ballot.
     ConfirmedPastPromise,
+    /// A proposer stores its own copy before a peer has accepted it.
+    OwnCopyFirst,
+    /// A peer accepts a proposal although it has another value than its base.
+    BaseIgnored,
+    /// A peer accepts a proposal although it has a newer tombstone than its base.
+    TombstoneIgnored,
+    /// A peer accepts a proposal although it has a newer receipt list.
+    ListIgnored,
+    /// A peer accepts a proposal although it has promised a higher ballot.
+    ProposalPastPromise,
     /// The node forgets which keys a Redis client watches, so EXEC succeeds although they have changed.
     WatchForgotten,
     /// EXEC returns null because a watched key has changed, but executes the transaction.
@@ -141,8 +152,15 @@ pub enum PlantedBug {
     OutdatedKept,
     /// If a read finds no value, the node reports a conditional update as not applied, and stores no tombstone.
     MissTrusted,
-    /// A transaction does not check that its keys still have its intents before it commits.
-    IntentsNotValidated,
+    /// An owner confirms an intent although it has a newer record.
+    IntentSuperseded,
+    /// An owner answers a read or a check of a locked key.
+    LockIgnored,
+    /// An owner lets a transaction lock a key that another one has locked.
+    LockTakenOver,
+    /// A peer accepts the proposal of a transaction without comparing the keys that it only reads.
+    ReadsNotCompared,
+
     /// A transaction checks the keys that it only reads before it has stored its intents.
     ReadsValidatedEarly,
     /// A read returns the old value of an intent.
@@ -219,6 +237,11 @@ impl PlantedBug {
             | Self::ReceiptIgnored
             | Self::PlainForgotten
             | Self::ConfirmedPastPromise
+            | Self::OwnCopyFirst
+            | Self::BaseIgnored
+            | Self::TombstoneIgnored
+            | Self::ListIgnored
+            | Self::ProposalPastPromise
             | Self::WrongBase
             | Self::StagedCounted
             | Self::FetchStored
@@ -226,7 +249,10 @@ impl PlantedBug {
             | Self::MissTrusted
             | Self::WatchForgotten
             | Self::AbortedExecApplied => Invariant::Linearizable,
-            Self::IntentsNotValidated
+            Self::IntentSuperseded
+            | Self::LockIgnored
+            | Self::LockTakenOver
+            | Self::ReadsNotCompared
             | Self::ReadsValidatedEarly
             | Self::PendingIntentRead
             | Self::RollbackUndecided
@@ -238,6 +264,10 @@ impl PlantedBug {
             Self::FlushForgotten => Invariant::FlushFinal,
             Self::KeysLeftOut => Invariant::ScanComplete,
         }
+    }
+
+    fn concerns_proposals(self) -> bool {
+        (Self::OwnCopyFirst..=Self::ProposalPastPromise).contains(&self)
     }
 
     /// Whether only runs with blackouts can reveal the bug.

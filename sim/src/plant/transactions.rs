@@ -9,6 +9,7 @@ use shard_cache_node::{
     key::{Database, Slot},
     peer::PeerParts,
     store::Record,
+    transport::wire,
 };
 use shard_cache_proto::peer::{self, operation::Kind, reply::Outcome};
 
@@ -29,7 +30,6 @@ pub(crate) struct LinkMemory {
 /// An operation on a key as the peer has sent it, and what the owner held before.
 struct Received {
     sender: u64,
-    slot: Slot,
     key: Bytes,
     kind: Kind,
     held: Option<Record>,
@@ -72,9 +72,12 @@ impl LinkMemory {
     ) {
         let mut all = BTreeMap::new();
         for operation in &mut batch.operations {
+            change_transaction(plant, operation);
             let key = match &operation.kind {
-                Some(Kind::Read(read)) => read.key.clone(),
-                Some(Kind::Write(write) | Kind::LargeWrite(write)) => write.key.clone(),
+                Some(Kind::Read(read) | Kind::Lock(read)) => read.key.clone(),
+                Some(Kind::Write(write) | Kind::LargeWrite(write) | Kind::BasedWrite(write)) => {
+                    write.key.clone()
+                }
                 _ => continue,
             };
             let (Some(kind), Ok(slot)) =
@@ -84,7 +87,6 @@ impl LinkMemory {
             };
             let received = Received {
                 sender: batch.sender,
-                slot,
                 held: look_up(parts, slot, &key),
                 key,
                 kind: kind.clone(),
@@ -101,9 +103,11 @@ impl LinkMemory {
                 Kind::Read(read) if received.is_from_creator().is_some() => {
                     change_decision(plant, &received, read, reply);
                 }
-                Kind::Read(read) => self.change_read(plant, &received, read, reply),
-                Kind::Write(write) | Kind::LargeWrite(write) => {
-                    self.change_write(plant, parts, &received, write, reply);
+                Kind::Read(read) | Kind::Lock(read) => {
+                    self.change_read(plant, &received, read, reply)
+                }
+                Kind::Write(write) | Kind::LargeWrite(write) | Kind::BasedWrite(write) => {
+                    self.change_write(plant, &received, write, reply);
                 }
                 _ => {}
             }
@@ -115,7 +119,7 @@ impl LinkMemory {
             plant == PlantedBug::RollbackUndecided && received.is_from_creator() == Some(false);
         match kind {
             Kind::Read(read) if is_abort => read.ballot = None,
-            Kind::Write(write) if is_abort => {
+            Kind::Write(write) | Kind::BasedWrite(write) if is_abort => {
                 let key = write.key.clone();
                 *kind = Kind::Read(peer::Read {
                     key,
@@ -150,7 +154,6 @@ impl LinkMemory {
         let is_answer = matches!(reply.outcome(), Outcome::Ok | Outcome::Miss);
         let is_plain = !is_prepare && read.lease_holder.is_none();
         let (is_first, is_second) = match plant {
-            PlantedBug::IntentsNotValidated => (false, is_prepare && read.version_only),
             PlantedBug::ReadsValidatedEarly => {
                 (!is_plain && !read.releases_lease, read.releases_lease)
             }
@@ -170,7 +173,16 @@ impl LinkMemory {
             }
             return;
         }
+        let is_refused = matches!(reply.outcome(), Outcome::Unsettled | Outcome::Leased);
         match (plant, received.intent(), &received.held) {
+            (PlantedBug::LockIgnored, None, held) if !is_prepare && is_refused => {
+                answer_read(reply, held.clone(), read.version_only)
+            }
+            (PlantedBug::LockTakenOver, None, held)
+                if matches!(received.kind, Kind::Lock(_)) && is_refused =>
+            {
+                answer_read(reply, held.clone(), read.version_only)
+            }
             (PlantedBug::PendingIntentRead, Some(intent), Some(held)) if is_plain => {
                 let old = Record::of_content(held.version, intent.resolved(Decided::Aborted));
                 answer_read(reply, Some(old), read.version_only);
@@ -193,7 +205,6 @@ impl LinkMemory {
     fn change_write(
         &mut self,
         plant: PlantedBug,
-        parts: &PeerParts,
         received: &Received,
         write: &peer::Write,
         reply: &mut peer::Reply,
@@ -204,19 +215,30 @@ impl LinkMemory {
             PlantedBug::RollbackUndecided if received.is_from_creator() == Some(false) => {
                 claim_stored(reply)
             }
-            PlantedBug::IntentsNotValidated => {
-                let is_intent = look_up(parts, received.slot, key).is_some_and(|it| it.is_intent());
-                match is_intent && reply.outcome() == Outcome::Ok {
-                    true => self.answers.insert(key.clone(), write.record.clone()),
-                    false => self.answers.remove(key),
-                };
-            }
+            PlantedBug::IntentSuperseded if is_refused && is_intent(write) => claim_stored(reply),
             PlantedBug::NoRestart if write.update && self.resolving.remove(key) && is_refused => {
                 self.answers.insert(key.clone(), write.record.clone());
                 claim_stored(reply);
             }
             _ => {}
         }
+    }
+}
+
+fn is_intent(write: &peer::Write) -> bool {
+    write
+        .record
+        .clone()
+        .is_some_and(|it| wire::decode_record(it).is_ok_and(|it| it.is_intent()))
+}
+
+/// Changes an operation on several keys.
+fn change_transaction(plant: PlantedBug, operation: &mut peer::Operation) {
+    if let (PlantedBug::ReadsNotCompared, Some(Kind::TransactionProposal(proposal))) =
+        (plant, &mut operation.kind)
+        && proposal.record.is_some()
+    {
+        proposal.keys.retain(|it| it.record.is_some());
     }
 }
 

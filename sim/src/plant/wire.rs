@@ -16,7 +16,7 @@ use shard_cache_node::{
 use shard_cache_proto::peer::{self, operation::Kind, reply::Outcome};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{PlantedBug, split_reads::SplitReads};
+use super::{PlantedBug, proposals, split_reads::SplitReads};
 
 /// With the bug `AckBeforeStore`, one in this many writes is acknowledged without being stored.
 const FORGOTTEN_ONE_IN: u64 = 4;
@@ -77,10 +77,10 @@ pub(crate) fn handle_batch(
 }
 
 /// Changes the reply to an operation.
-type ReplyChange = Box<dyn FnOnce(&PeerParts, &mut peer::Reply)>;
+pub(super) type ReplyChange = Box<dyn FnOnce(&PeerParts, &mut peer::Reply)>;
 
 /// Returns a `ReplyChange` that applies `change` only if the reply has one of `outcomes`.
-fn on(
+pub(super) fn on(
     outcomes: &'static [Outcome],
     change: impl FnOnce(&PeerParts, &mut peer::Reply) + 'static,
 ) -> Option<ReplyChange> {
@@ -101,11 +101,25 @@ fn tamper(
     let slot = Slot(u16::try_from(operation.slot).ok()?);
     let root = operation.configuration.as_ref().map(|it| it.root);
     match operation.kind.as_mut()? {
-        Kind::Read(read) => tamper_read(plant, parts, slot, root, read),
+        Kind::Read(read) | Kind::Lock(read) => tamper_read(plant, parts, slot, root, read),
         Kind::LargeWrite(write) if plant.needs_references() => {
             tamper_large_write(plant, parts, root, write)
         }
-        Kind::Write(write) | Kind::Patch(write) | Kind::LargeWrite(write) => {
+        Kind::BasedWrite(write) if plant.concerns_proposals() => {
+            proposals::tamper(plant, parts, (slot, root), write)
+        }
+        Kind::TransactionProposal(proposal) => {
+            proposal
+                .keys
+                .iter_mut()
+                .flat_map(|it| &mut it.receipts)
+                .for_each(|it| it.tamper(plant));
+            None
+        }
+        Kind::Write(write)
+        | Kind::Patch(write)
+        | Kind::LargeWrite(write)
+        | Kind::BasedWrite(write) => {
             write.receipts.iter_mut().for_each(|it| it.tamper(plant));
             let record = write.record.as_mut()?;
             // If the sender is not the coordinator that issued the record's version, the write is a repair, such as the
@@ -138,6 +152,7 @@ fn tamper(
         | Kind::Updates(_)
         | Kind::Updated(_)
         | Kind::Turn(_)
+        | Kind::Sequence(_)
         | Kind::NoteQuery(_) => None,
     }
 }

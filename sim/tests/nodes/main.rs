@@ -4,7 +4,10 @@
 mod clocks;
 mod configurations;
 mod durable_marks;
+mod redis_cluster;
 mod restarts;
+mod round_trips;
+mod sequencer;
 mod strangers;
 
 use std::{sync::Arc, time::Duration};

@@ -1,4 +1,4 @@
-//! Batches of reads and of Sets. The requests of a batch share one admission permit, one deadline and one measurement of
+//! Batches of reads, Sets and updates. The requests of a batch share one admission permit, one deadline and one measurement of
 //! their duration. The metrics count each of them.
 
 use std::pin::pin;
@@ -12,6 +12,7 @@ use crate::{
     frontend::ApiError,
     key::Key,
     telemetry::{Api, Code, Op},
+    update::{Change, Condition},
 };
 
 impl RequestGuard {
@@ -39,16 +40,16 @@ impl RequestGuard {
         &self,
         (api, op): (Api, Op),
         keys: &[Key],
-        options: RequestOptions,
+        mut options: RequestOptions,
     ) -> Vec<BatchedRead> {
+        let arrived = options.arrived;
         if tracing::enabled!(tracing::Level::DEBUG) {
             return vec![None; keys.len()];
         }
-        let Some(_permit) = self.admit_batch(api, keys.len(), &options).await else {
+        let Some(_permit) = self.admit_batch(api, keys.len(), &mut options).await else {
             return vec![None; keys.len()];
         };
-        let mut recorder =
-            Recorder::begin(self, (api, op), options.arrived, keys.len() as u64, None);
+        let mut recorder = Recorder::begin(self, (api, op), arrived, keys.len() as u64, None);
         let reads = pin!(self.coordinator.read_batch(op, keys, options));
         let (mut results, needed) = logged::run(&self.wal, op, reads).await;
         if !self.wal.is_written(needed) {
@@ -86,6 +87,46 @@ impl RequestGuard {
             && self.coordinator.may_batch(arrived)
     }
 
+    /// Executes updates of different keys for Redis clients, and returns the results in order. `None` if the node cannot admit
+    /// them as a group.
+    pub(crate) async fn update_batch(
+        &self,
+        arrived: Monotonic,
+        keys: &[Key],
+        updates: impl Iterator<Item = (Condition, Change)>,
+    ) -> Option<Vec<Result<CommandResult, ApiError>>> {
+        let mut options = self.default_options(arrived).ok()?;
+        let _permit = self
+            .admit_batch(Api::Resp, keys.len(), &mut options)
+            .await?;
+        let mut recorder = Recorder::begin(
+            self,
+            (Api::Resp, Op::Update),
+            arrived,
+            keys.len() as u64,
+            None,
+        );
+        let updates = pin!(self.coordinator.update_batch(keys, updates, options));
+        let (mut results, needed) = logged::run(&self.wal, Op::Update, updates).await;
+        if !self.wal.is_written(needed) {
+            self.write_log().await;
+        }
+        if self.wal.is_behind()
+            && let Err(timeout) = Box::pin(self.await_disk(Op::Update, needed)).await
+        {
+            results
+                .iter_mut()
+                .filter(|it| it.is_ok())
+                .for_each(|it| *it = Err(timeout.clone()));
+        }
+        recorder.code = Code::Ok;
+        let results = results.into_iter().map(|it| {
+            it.map_err(ApiError::from)
+                .inspect_err(|error| recorder.fail_one(error.statuses().label))
+        });
+        Some(results.collect())
+    }
+
     /// Executes a batch. Returns the results in the order of `sets`. The caller must write the write-ahead log before it
     /// sends them.
     ///
@@ -98,10 +139,10 @@ impl RequestGuard {
         arrived: Monotonic,
         sets: Vec<Set>,
     ) -> Result<Vec<Result<CommandResult, ApiError>>, Vec<Set>> {
-        let Ok(options) = self.default_options(arrived) else {
+        let Ok(mut options) = self.default_options(arrived) else {
             return Err(sets);
         };
-        let Some(_permit) = self.admit_batch(api, sets.len(), &options).await else {
+        let Some(_permit) = self.admit_batch(api, sets.len(), &mut options).await else {
             return Err(sets);
         };
         let count = sets.len() as u64;

@@ -1,55 +1,77 @@
-//! Retries of shed Redis commands. The node retries, because few Redis clients would do so by themselves.
+//! Redis commands wait for their admission instead of being shed, because few Redis clients would retry. Their connections
+//! meanwhile stop reading.
 
 use super::{RequestGuard, Requests};
 use crate::{
     clock::Monotonic,
     coordinator::RequestOptions,
+    frontend::ApiError,
     overload::{Overloaded, Permit},
     telemetry::{Api, ShedReason},
 };
 
 impl RequestGuard {
-    /// Waits until shed requests, which need `places` below the limit on requests in flight, should be retried. Returns
-    /// `false` at once if their deadline is too near.
-    pub(crate) async fn await_retry(
+    /// Admits Redis commands in the order of their arrival. Also returns the time from which their deadlines count.
+    ///
+    /// # Errors
+    /// The node is draining, or has had no places for `server.limits.max_request_timeout`.
+    #[inline]
+    pub(crate) async fn admit_in_order(
         &self,
-        overloaded: Overloaded,
         places: usize,
-        (arrived, deadline): (Monotonic, Monotonic),
-    ) -> bool {
-        if self.clock.monotonic() + overloaded.pushback() >= deadline {
-            return false;
-        }
-        let lacks_places = matches!(overloaded, Overloaded::Concurrency { .. });
-        tokio::select! {
-            biased;
-            () = self.admission.await_places(arrived, places), if lacks_places => {}
-            () = self.clock.sleep(overloaded.pushback()) => {}
-        }
-        true
+        arrived: Monotonic,
+    ) -> Result<(Permit<'_>, Monotonic), ApiError> {
+        let admitted = match self.admission.admit_in_order(places, false) {
+            Ok(permit) => (permit, arrived),
+            Err(overloaded) => (
+                Box::pin(self.await_admission(places, arrived, overloaded)).await?,
+                self.clock.monotonic(),
+            ),
+        };
+        // See `admit` for the order.
+        self.coordinator.check_admitting()?;
+        Ok(admitted)
     }
 
-    /// Admits requests as a group. A group of Redis commands waits for its places.
+    async fn await_admission(
+        &self,
+        places: usize,
+        arrived: Monotonic,
+        mut overloaded: Overloaded,
+    ) -> Result<Permit<'_>, Overloaded> {
+        self.metrics
+            .requests_shed
+            .get(ShedReason::Concurrency)
+            .inc_by(places as u64);
+        while self.clock.monotonic() < arrived + self.limits.max_request_timeout {
+            tokio::select! {
+                biased;
+                () = self.admission.await_places(arrived, places) => {}
+                () = self.clock.sleep(overloaded.pushback()) => {}
+            }
+            match self.admission.admit_in_order(places, true) {
+                Ok(permit) => return Ok(permit),
+                Err(again) => overloaded = again,
+            }
+        }
+        Err(overloaded)
+    }
+
+    /// Admits requests as a group. Redis commands may wait, which moves their deadline.
     pub(super) async fn admit_batch(
         &self,
         api: Api,
         places: usize,
-        options: &RequestOptions,
+        options: &mut RequestOptions,
     ) -> Option<Permit<'_>> {
-        loop {
-            if let Ok(permit) = self.admit(Requests::Group { places }) {
-                return Some(permit);
-            }
-            if api != Api::Resp {
-                return None;
-            }
-            let overloaded = self.admission.group_rejection(places)?;
-            let shed = self.metrics.requests_shed.get(ShedReason::Concurrency);
-            shed.inc_by(places as u64);
-            let times = (options.arrived, options.deadline);
-            if !Box::pin(self.await_retry(overloaded, places, times)).await {
-                return None;
-            }
+        if api != Api::Resp || !self.admission.may_wait_for(places) {
+            return self.admit(Requests::Group { places }).ok();
         }
+        let (permit, began) = self.admit_in_order(places, options.arrived).await.ok()?;
+        (options.arrived, options.deadline) = (
+            began,
+            options.deadline + began.saturating_sub(options.arrived),
+        );
+        Some(permit)
     }
 }

@@ -1,18 +1,23 @@
-//! Keeps the writes of a pipeline in their order. A write waits for earlier writes that use another command. If many commands
-//! would have to wait, the node commits them as one transaction instead.
+//! Keeps the writes of a pipeline in their order. A write waits for earlier writes that use another command, and a command on
+//! several keys for all earlier commands. If many commands would have to wait, the node commits them as one transaction instead.
 
 use std::task::Context;
 
 use super::{Connection, PendingCommand};
-use crate::resp::execute::{
-    access_set::{AccessSet, Order},
-    step::Step,
+use crate::{
+    config::Isolation,
+    resp::execute::{
+        access_set::{AccessSet, Order},
+        step::Step,
+    },
 };
 
 /// A transaction takes as many round trips as about this many waits.
-const WAITS_MIN: usize = 3;
+const WAITS_MIN: usize = 2;
 /// A transaction costs more for each key. With longer runs of one command, waiting is cheaper.
 const RUN_COMMANDS_MAX: usize = 12;
+/// Maximum number of declared keys in the transaction.
+const KEYS_MAX: usize = 256;
 
 impl Connection {
     #[inline]
@@ -21,45 +26,67 @@ impl Connection {
             .order(next.command, self.port.guard.limits.isolation)
     }
 
-    /// Starts the next commands as one transaction, if the first one has had to wait and many others would. Returns whether
-    /// it did.
+    /// Starts the next commands as one transaction, if many of them would wait. Returns whether it did.
     #[inline]
     pub(super) fn start_transaction(&mut self, context: &mut Context<'_>) -> bool {
-        std::mem::take(&mut self.has_waited) && self.start_if_cheaper(context)
+        let has_waited = std::mem::take(&mut self.has_waited);
+        self.pending.len() > 1
+            && (has_waited || self.window.is_empty())
+            && self.start_if_cheaper(has_waited, context)
     }
 
-    fn start_if_cheaper(&mut self, context: &mut Context<'_>) -> bool {
-        let (coordinator, protocol) = (&self.port.guard.coordinator, self.session.protocol);
-        let fits = |next: &&PendingCommand| {
-            next.step.is_on_one_key()
-                && next.span.is_none()
+    /// Whether a command can be part of the transaction. Returns the number of its keys, or 1.
+    fn weight_of(&self, next: &PendingCommand) -> Option<usize> {
+        next.step.combined_keys().filter(|_| {
+            next.span.is_none()
                 && next.reservation.is_empty()
-                && next.protocol == protocol
-        };
+                && next.protocol == self.session.protocol
+        })
+    }
+
+    /// The number of the next commands that fit into a transaction, and how often they would wait.
+    fn count_waits(&self) -> (usize, usize) {
+        let (mut count, mut waits, mut keys, mut last, mut follows_many) =
+            (0, 0, 0, Order::Free, false);
+        for next in self.pending.iter().take(self.window.available()) {
+            let Some(more) = self.weight_of(next).filter(|more| keys + more <= KEYS_MAX) else {
+                break;
+            };
+            let (order, is_many) = (self.order_of(next), !next.step.is_on_one_key());
+            waits += usize::from(order.follows(last) || count > 0 && (is_many || follows_many));
+            (count, keys, follows_many) = (count + 1, keys + more, is_many);
+            last = if order == Order::Free { last } else { order };
+        }
+        (count, waits)
+    }
+
+    fn start_if_cheaper(&mut self, has_waited: bool, context: &mut Context<'_>) -> bool {
+        let (mut count, mut waits) = self.count_waits();
+        let coordinator = &self.port.guard.coordinator;
         // Earlier reads and expiry commands may still be running.
-        if !coordinator.supports_transactions() || !self.window.admits(AccessSet::Many) {
+        if waits == 0 && !has_waited
+            || self.route.isolation() == Isolation::PerKey
+            || !self.window.admits(AccessSet::Many)
+        {
             return false;
         }
         // A local commit is cheap, and each wait may be one for the disk.
-        let is_local = (self.pending.front().and_then(|it| it.step.first_key()))
-            .is_some_and(|key| coordinator.is_only_owner(key));
-        if self.pending.iter().all(|next| fits(&next)) {
-            self.parse_up_to(self.window.available());
-        }
-        let (mut count, mut waits, mut last) = (0, 0, Order::Free);
-        for next in self
+        let is_local = self
             .pending
-            .iter()
-            .take(self.window.available())
-            .take_while(fits)
-        {
-            let order = self.order_of(next);
-            (count, waits) = (count + 1, waits + usize::from(order.follows(last)));
-            last = if order == Order::Free { last } else { order };
+            .front()
+            .and_then(|it| it.step.first_key())
+            .is_some_and(|key| coordinator.is_only_owner(key));
+        if is_local && !has_waited {
+            return false;
+        }
+        if count == self.pending.len() {
+            self.parse_up_to(self.window.available());
+            (count, waits) = self.count_waits();
         }
         if !(is_local && waits > 0 || waits >= WAITS_MIN && count <= waits * RUN_COMMANDS_MAX) {
             return false;
         }
+        let protocol = self.session.protocol;
         let commands = self.pending.drain(..count).map(|next| {
             (
                 next.step,

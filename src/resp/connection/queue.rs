@@ -1,15 +1,18 @@
 //! Commands that have entered the window and have not started. They wait there for two reasons:
 //!
-//! - GET, EXISTS and SET wait until the connection has admitted all commands that it can. They then start as batches.
-//! - A read or an expiry command waits for earlier commands on its key. Commands on other keys overtake it.
+//! - Commands that can join a batch wait until the connection has admitted all commands that it can.
+//! - A command waits for earlier commands on its key. Commands on other keys overtake it.
 
-use std::{sync::atomic::Ordering, task::Context};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    task::Context,
+};
 
 use super::{Connection, PendingCommand, window::Place};
 use crate::{
     coordinator::{BATCH_KEYS_MAX, Command, Set},
     resp::{
-        commands::command::Keys,
+        commands::{call::KeyFunction, command::Keys},
         execute::{
             access_set::{AccessSet, Order},
             many::CONCURRENT_MAX,
@@ -22,12 +25,22 @@ use crate::{
 /// Maximum number of keys of the MGETs that start together. As many GETs fit into the window.
 const MULTI_GET_KEYS_MAX: usize = 128;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Batch {
+    Set,
+    Update,
+    /// `Op::Get` or `Op::Exists`.
+    Read(Op),
+    /// Reads of one element.
+    Evaluate,
+}
+
 pub(super) struct QueuedCommand {
     place: Place,
     step: Step,
     span: Option<Box<Span>>,
     /// The kind of batch that the command can join.
-    batch: Option<Op>,
+    batch: Option<Batch>,
     /// An earlier command for which it waits.
     blocker: Option<Place>,
 }
@@ -48,7 +61,9 @@ impl Connection {
         let (batch, blocker) = match self.window.last_conflict(access) {
             None if self.pending.len() + self.queued.len() == 1 => return false,
             None => (self.batch_of(next), None),
-            Some((blocker, AccessSet::Key { .. })) if next.step.may_be_overtaken() => {
+            Some((blocker, AccessSet::Key { is_write, .. }))
+                if next.step.may_be_overtaken(is_write) =>
+            {
                 (self.batch_of(next), Some(blocker))
             }
             Some(_) => return false,
@@ -70,17 +85,39 @@ impl Connection {
         true
     }
 
-    fn batch_of(&self, next: &PendingCommand) -> Option<Op> {
+    fn batch_of(&self, next: &PendingCommand) -> Option<Batch> {
         let guard = &self.port.guard;
-        match &next.step {
-            _ if next.span.is_some() => None,
-            Step::Plain(_, Command::Get, _) => Some(Op::Get),
-            Step::Plain(_, Command::Exists, _) => Some(Op::Exists),
-            Step::Plain(_, Command::Set { value, .. }, _) => {
-                (guard.is_small(value) && guard.may_batch(self.arrived)).then_some(Op::Set)
+        let may_update = || {
+            next.reservation.is_empty()
+                && guard.may_batch(self.arrived)
+                && guard.coordinator.supports_proposals()
+        };
+        let (key, batch) = match &next.step {
+            _ if next.span.is_some() => return None,
+            Step::Plain(key, command @ (Command::Get | Command::Exists), _) => {
+                (key, Batch::Read(command.op()))
             }
-            _ => None,
-        }
+            Step::Plain(key, Command::Set { value, .. }, _)
+                if guard.is_small(value) && guard.may_batch(self.arrived) =>
+            {
+                (key, Batch::Set)
+            }
+            Step::Delete(key) if may_update() => (key, Batch::Update),
+            Step::Call(key, call, caller)
+                if call.is_write && !caller.has_events && may_update() =>
+            {
+                (key, Batch::Update)
+            }
+            // Another node would send the whole value.
+            Step::Call(key, call, _)
+                if call.reads_one() && guard.coordinator.owner_rank(key).is_some() =>
+            {
+                (key, Batch::Evaluate)
+            }
+            _ => return None,
+        };
+        let is_write = matches!(batch, Batch::Set | Batch::Update);
+        (!self.route.joins_transactions(key, is_write, self.arrived)).then_some(batch)
     }
 
     /// Starts consecutive MGETs together, so that they share their round trips. Returns `false` if there are fewer than two.
@@ -119,8 +156,14 @@ impl Connection {
     /// Starts the queued commands that wait for no other command.
     pub(super) fn start_queued(&mut self, context: &mut Context<'_>) {
         while self.unblock_queued() {
-            for op in [Op::Set, Op::Get, Op::Exists] {
-                while self.start_batch(op, context) {}
+            for batch in [
+                Batch::Set,
+                Batch::Update,
+                Batch::Read(Op::Get),
+                Batch::Read(Op::Exists),
+                Batch::Evaluate,
+            ] {
+                while self.start_batch(batch, context) {}
             }
             let mut queued = std::mem::take(&mut self.queued);
             for next in queued.extract_if(.., |it| it.blocker.is_none()) {
@@ -148,8 +191,8 @@ impl Connection {
     }
 
     /// Starts a batch of this kind. Returns `false` if fewer than two commands can join it.
-    fn start_batch(&mut self, op: Op, context: &mut Context<'_>) -> bool {
-        let can_join = |it: &QueuedCommand| it.batch == Some(op) && it.blocker.is_none();
+    fn start_batch(&mut self, batch: Batch, context: &mut Context<'_>) -> bool {
+        let can_join = |it: &QueuedCommand| it.batch == Some(batch) && it.blocker.is_none();
         let count = self
             .queued
             .iter()
@@ -167,22 +210,51 @@ impl Connection {
             places.push(it.place);
             it.step
         });
-        if op == Op::Set {
-            let mut sets = Vec::with_capacity(count);
-            sets.extend(steps.filter_map(|step| match step {
-                Step::Plain(key, Command::Set { value, ttl }, _) => Some(Set { key, value, ttl }),
-                _ => None,
-            }));
-            self.window
-                .start_batch(places, requests.set_batch(sets), context);
-        } else {
-            let mut keys = Vec::with_capacity(count);
-            keys.extend(steps.filter_map(|step| match step {
-                Step::Plain(key, ..) => Some(key),
-                _ => None,
-            }));
-            self.window
-                .start_batch(places, requests.read_batch(op, keys), context);
+        match batch {
+            Batch::Set => {
+                let mut sets = Vec::with_capacity(count);
+                sets.extend(steps.filter_map(|step| match step {
+                    Step::Plain(key, Command::Set { value, ttl }, _) => {
+                        Some(Set { key, value, ttl })
+                    }
+                    _ => None,
+                }));
+                self.window
+                    .start_batch(places, requests.set_batch(sets), context);
+            }
+            Batch::Read(op) => {
+                let mut keys = Vec::with_capacity(count);
+                keys.extend(steps.filter_map(|step| match step {
+                    Step::Plain(key, ..) => Some(key),
+                    _ => None,
+                }));
+                self.window
+                    .start_batch(places, requests.read_batch(op, keys), context);
+            }
+            Batch::Update => {
+                let mut updates = (Vec::with_capacity(count), Vec::with_capacity(count));
+                updates.extend(steps.filter_map(|step| match step {
+                    Step::Call(key, call, caller) => {
+                        Some((key, Some(Arc::new(KeyFunction::single(call, caller)))))
+                    }
+                    Step::Delete(key) => Some((key, None)),
+                    _ => None,
+                }));
+                self.window.start_batch(
+                    places,
+                    requests.update_batch(updates.0, updates.1),
+                    context,
+                );
+            }
+            Batch::Evaluate => {
+                let mut reads = (Vec::with_capacity(count), Vec::with_capacity(count));
+                reads.extend(steps.filter_map(|step| match step {
+                    Step::Call(key, call, caller) => Some((key, (call, caller))),
+                    _ => None,
+                }));
+                self.window
+                    .start_batch(places, requests.evaluate_batch(reads.0, reads.1), context);
+            }
         }
         true
     }

@@ -361,23 +361,7 @@ impl Session {
     /// Settings of this client and node for the next command, with a new random seed.
     pub(super) fn next_caller(&mut self) -> Caller {
         let port = &self.port;
-        let caller = self.caller.get_or_insert_with(|| {
-            let has_streams = port.guard.coordinator.supports_streams();
-            Caller {
-                has_streams,
-                has_large_elements: port.guard.coordinator.supports_large_elements(),
-                has_events: has_streams && port.guard.has_events(),
-                protocol: self.protocol,
-                system_offset: port.guard.coordinator.system_offset(),
-                has_collections: port.guard.coordinator.supports_functions(),
-                seed: port.next_seeds(),
-                script_timeout_millis: port.script_timeout_millis,
-                value_bytes_max: port
-                    .guard
-                    .resp_value_bytes_max()
-                    .map_or(0, |max| max as u32),
-            }
-        });
+        let caller = self.caller.get_or_insert_with(|| port.caller());
         caller.seed = caller.seed.wrapping_add(1);
         caller.protocol = self.protocol;
         *caller

@@ -18,9 +18,10 @@ use tokio::sync::{Mutex as FairMutex, Notify, oneshot};
 
 use super::{
     requests::Requests,
-    transactions::{Item, Transaction},
+    transactions::{CONCURRENT_REQUESTS, Item, Transaction},
 };
 use crate::{
+    coordinator::transaction::Need,
     key::Key,
     notifications::{Change, ClientId, Listener},
     resp::{
@@ -129,16 +130,52 @@ impl Blocked {
 
     /// Takes an element from the first key that has one.
     async fn take_any(&self, requests: &Requests, taking: &FairMutex<()>) -> Option<Reply> {
-        for attempt in &self.attempts {
-            let reply = match self.check(requests, attempt).await {
-                Ok(true) => self.take(requests, attempt, taking).await,
-                checked => checked.err(),
-            };
-            if reply.is_some() {
-                return reply;
+        let mut attempts = &self.attempts[..];
+        // Contended keys are mostly in transactions, where a check would cost as much as taking.
+        if let Some(first) = attempts.first().filter(|it| {
+            self.seems_ready(requests, it)
+                || requests.next_turn().joins_transactions(&it.0[0], true)
+        }) {
+            if let Some(reply) = self.take(requests, first, taking).await {
+                return Some(reply);
+            }
+            attempts = &attempts[1..];
+        }
+        for some in attempts.chunks(CONCURRENT_REQUESTS) {
+            for (attempt, checked) in some
+                .iter()
+                .zip(join_all(some.iter().map(|it| self.check(requests, it))).await)
+            {
+                let reply = match checked {
+                    Ok(true) => self.take(requests, attempt, taking).await,
+                    checked => checked.err(),
+                };
+                if reply.is_some() {
+                    return reply;
+                }
             }
         }
         None
+    }
+
+    /// Whether this node's own copy of the key has an element. Taking it then needs no check.
+    fn seems_ready(&self, requests: &Requests, (keys, source): &(Vec<Key>, Source)) -> bool {
+        let copy = self
+            .port
+            .guard
+            .coordinator
+            .own_copies()
+            .and_then(|it| it.read(&keys[0], Need::Presence).ok()?);
+        copy.and_then(|it| it.1).is_some_and(|hit| {
+            let reply = source.probe.apply_to_one(&mut requests.route.entry(
+                Some(hit),
+                Caller {
+                    has_events: false,
+                    ..self.caller
+                },
+            ));
+            !reply.is_error() && has_element(&reply)
+        })
     }
 
     /// Determines where the read begins in each stream, and then reads all of them.
@@ -189,6 +226,12 @@ impl Blocked {
         let alarm = Arc::new(Alarm::default());
         let listener = Arc::clone(&alarm) as Arc<dyn Listener>;
         loop {
+            // A change of this node's copy has rung the alarm, or the previous client has left an element.
+            if self.seems_ready(requests, attempt)
+                && let Some(reply) = self.take(requests, attempt, taking).await
+            {
+                return reply;
+            }
             guard.notifications.watch(key, place.id, &listener).await;
             match self.check(requests, attempt).await {
                 // As in Redis, a value of another type ends the wait only for XREADGROUP.
@@ -226,7 +269,7 @@ impl Blocked {
         );
         match requests.next_turn().read(keys[0].clone(), probe).await {
             error if error.is_error() => Err(error),
-            reply => Ok(!reply.is_null() && reply != Reply::Integer(0)),
+            reply => Ok(has_element(&reply)),
         }
     }
 
@@ -269,6 +312,11 @@ impl Blocked {
         };
         (!reply.is_null()).then_some(reply)
     }
+}
+
+/// Judges the reply to a probe.
+fn has_element(reply: &Reply) -> bool {
+    !reply.is_null() && *reply != Reply::Integer(0)
 }
 
 /// Counts a client as blocked until it is dropped.

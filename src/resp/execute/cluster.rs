@@ -1,6 +1,6 @@
 //! Commands on the whole cluster: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHDB, FLUSHALL and SCRIPT.
 
-use std::{pin::pin, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -18,7 +18,7 @@ use crate::{
         push::pubsub,
         wire::reply::{OK, Reply},
     },
-    telemetry::{Api, Op},
+    telemetry::Op,
 };
 
 /// Timeout of a command on the whole cluster. If `server.limits.request_timeout` is longer, that timeout applies.
@@ -185,16 +185,21 @@ impl Requests {
         ask: impl AsyncFnOnce(&Keyspace, Monotonic) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
         let guard = &self.route.guard;
-        let arrived = guard.clock.monotonic();
-        let deadline = guard.deadline(arrived, Some(TIMEOUT.max(guard.limits.request_timeout)))?;
+
         let mut answer = T::default();
         {
             let output = &mut answer;
-            let work = pin!(async move {
-                *output = ask(&guard.keyspace, deadline).await?;
+            let work = |began| async move {
+                // Counts and scans would take the intents of acknowledged transactions for values.
+                guard.coordinator.await_resolutions().await;
+                *output = ask(
+                    &guard.keyspace,
+                    guard.deadline(began, Some(TIMEOUT.max(guard.limits.request_timeout)))?,
+                )
+                .await?;
                 Ok(CommandResult::default())
-            });
-            guard.execute(Api::Resp, op, arrived, None, work).await?;
+            };
+            self.next_turn().execute(op, work).await?;
         }
         Ok(answer)
     }

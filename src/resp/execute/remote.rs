@@ -16,10 +16,9 @@ use crate::{
             entry::Caller,
             table,
         },
-        wire::{fault::Fault, parser::Arguments, reply::Protocol},
+        wire::{fault::Fault, parser::Arguments},
     },
     update::Function,
-    version::{Stamp, Version},
 };
 
 /// Decodes a forwarded *function*: Redis commands on one key that are executed together on its value.
@@ -33,19 +32,10 @@ pub fn decode_function(encoded: &Bytes) -> Option<Arc<dyn Function>> {
 
 /// Decodes a function that another node has encoded.
 fn decode(function: peer::Function) -> Option<KeyFunction> {
-    let replies = function.replies();
+    let (replies, caller) = (function.replies(), Caller::decode(&function));
     let calls = function.commands.into_iter().map(|command| {
         let command = Arguments::of_parts(&command.arguments);
         call(&command).ok()
-    });
-    let watched = function.watched.map(|watched| {
-        let version =
-            |ballot: peer::Ballot| Version::new(Stamp::from_raw(ballot.stamp), ballot.writer);
-        Box::new(WatchedState {
-            newest: watched.newest.map(version),
-            has_value: watched.has_value,
-            verified_millis: watched.verified_millis,
-        })
     });
     Some(KeyFunction {
         calls: calls.collect::<Option<_>>()?,
@@ -55,24 +45,10 @@ fn decode(function: peer::Function) -> Option<KeyFunction> {
             WireReplies::Pipeline => Replies::Pipeline,
         },
         may_fetch: true,
-        watched,
-        caller: Caller {
-            protocol: if function.resp3 {
-                Protocol::Resp3
-            } else {
-                Protocol::Resp2
-            },
-            system_offset: function.system_offset,
-            // Nodes forward functions only if all members run a release that supports them. Every such release also
-            // supports lists, sets and sorted sets.
-            has_collections: true,
-            has_streams: function.has_streams,
-            has_large_elements: function.has_large_elements,
-            has_events: function.has_events,
-            seed: function.seed,
-            script_timeout_millis: function.script_timeout_millis,
-            value_bytes_max: function.value_bytes_max,
-        },
+        watched: function
+            .watched
+            .map(|it| Box::new(WatchedState::decode(it))),
+        caller,
     })
 }
 

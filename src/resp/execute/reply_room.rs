@@ -90,6 +90,16 @@ impl Requests {
     /// Executes commands on one key that only read it. If the value is large and stored on other nodes, one of these nodes
     /// executes the commands. If their reply is large too, this node fetches the value, but not ahead of earlier replies.
     pub(in crate::resp) async fn read(&self, key: Key, mut function: KeyFunction) -> Reply {
+        if function.replies == Replies::Single
+            && self.joins_transactions(&key, false)
+            && !function.calls.iter().any(Call::is_backup)
+            && let Some(reply) = self
+                .join_function(&key, &function)
+                .await
+                .and_then(|mut it| it.pop())
+        {
+            return reply;
+        }
         if self.is_ahead() {
             let ahead = Arc::new(KeyFunction {
                 may_fetch: false,

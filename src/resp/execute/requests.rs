@@ -1,7 +1,7 @@
 //! Executes requests on keys, and turns their results into replies.
 
 use std::{
-    pin::{Pin, pin},
+    pin::pin,
     sync::{Arc, atomic::AtomicUsize},
 };
 
@@ -42,7 +42,7 @@ use crate::{
     },
     store::Value,
     telemetry::{Api, Op, traces::SpanScope},
-    update::{Change, Condition, NotUpdated, UnchangedReason},
+    update::{Change, Condition, NotUpdated},
 };
 
 /// Converts a key name from a client to the stored key, which includes the database. Fails if the name is too long.
@@ -220,34 +220,38 @@ impl Requests {
 
     /// The deadline of a request.
     pub(in crate::resp) fn deadline(&self, op: Op) -> Result<Monotonic, ApiError> {
+        self.deadline_from(self.arrived, op)
+    }
+
+    pub(super) fn deadline_from(&self, began: Monotonic, op: Op) -> Result<Monotonic, ApiError> {
         let guard = &self.route.guard;
         let timeout = guard.limits.request_timeout;
         let budget = (op == Op::Update).then(|| timeout.saturating_mul(UPDATE_TIMEOUT_FACTOR));
-        guard.deadline(self.arrived, budget)
+        guard.deadline(began, budget)
     }
 
-    /// Admits and executes `work` as one request. If the node sheds it, retries until the deadline.
-    pub(in crate::resp) async fn execute(
+    /// Waits for admission, and executes `work` as one request. `work` gets the time from which its deadline counts.
+    pub(in crate::resp) async fn execute<F: Future<Output = Result<CommandResult, ApiError>>>(
         &self,
         op: Op,
-        deadline: Monotonic,
-        mut work: Pin<&mut impl Future<Output = Result<CommandResult, ApiError>>>,
+        work: impl FnOnce(Monotonic) -> F,
     ) -> Result<CommandResult, ApiError> {
         let guard = &self.route.guard;
-        loop {
-            let outcome = guard.execute(Api::Resp, op, self.arrived, None, work.as_mut());
-            let overloaded = match outcome.await {
-                Err(ApiError::Overloaded(overloaded)) => overloaded,
-                outcome => {
-                    self.note_exemplar(op);
-                    return outcome;
-                }
-            };
-            if !Box::pin(guard.await_retry(overloaded, 1, (self.arrived, deadline))).await {
-                self.note_exemplar(op);
-                return Err(overloaded.into());
-            }
-        }
+        let (permit, began) = match guard.admit_in_order(1, self.arrived).await {
+            Ok((permit, began)) => (Ok(permit), began),
+            Err(refusal) => (Err(refusal), self.arrived),
+        };
+        let outcome = guard
+            .execute_admitted(
+                permit,
+                (Api::Resp, op),
+                self.arrived,
+                None,
+                pin!(work(began)),
+            )
+            .await;
+        self.note_exemplar(op);
+        outcome
     }
 
     fn note_exemplar(&self, op: Op) {
@@ -272,20 +276,46 @@ impl Requests {
         (key, command): (Key, Command),
         detail: Detail,
     ) -> Result<CommandResult, ApiError> {
-        let Self {
-            route,
-            arrived,
-            trace,
-            ..
-        } = self;
-        if let Some(tracked) = &route.tracked {
+        if let Some(tracked) = &self.route.tracked {
             return self
                 .ask_tracked(tracked.clone(), (key, command), detail)
                 .await;
         }
+        match self.ask_once((key.clone(), command.clone()), detail).await {
+            Err(refusal) if is_leased(&refusal) => {
+                Box::pin(self.ask_after_lease((key, command), detail)).await
+            }
+            result => result,
+        }
+    }
+
+    /// Repeats a request while a transaction renews the lease of its key, for `server.limits.max_request_timeout`.
+    pub(super) async fn ask_after_lease(
+        &self,
+        (key, command): (Key, Command),
+        detail: Detail,
+    ) -> Result<CommandResult, ApiError> {
+        loop {
+            let next = self.next_turn();
+            match next.ask_once((key.clone(), command.clone()), detail).await {
+                Err(refusal)
+                    if is_leased(&refusal)
+                        && next.arrived
+                            < self.arrived + self.route.guard.limits.max_request_timeout => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn ask_once(
+        &self,
+        (key, command): (Key, Command),
+        detail: Detail,
+    ) -> impl Future<Output = Result<CommandResult, ApiError>> {
+        let Self { route, trace, .. } = self;
         let (guard, op) = (&route.guard, command.op());
-        let deadline = self.deadline(op)?;
-        let work = pin!(async move {
+        self.execute(op, move |arrived| async move {
+            let deadline = self.deadline_from(arrived, op)?;
             let command = checked(command, guard)?;
             let degrade = match command {
                 Command::Update { .. } => Degrade::Refuse,
@@ -300,7 +330,7 @@ impl Requests {
             let options = RequestOptions {
                 consistency: Consistency::Quorum,
                 degrade,
-                arrived: *arrived,
+                arrived,
                 deadline,
                 update_grace_millis: if op == Op::Update {
                     0
@@ -322,18 +352,17 @@ impl Requests {
                 route.absent_watches.note_read(&key, done.found);
             }
             Ok(done)
-        });
-        self.execute(op, deadline, work).await
+        })
     }
 
     /// Deletes a key with an atomic update, and returns whether it had a value. A plain `Command::Delete` could not
     /// tell for certain, because it only learns what the first owners to answer had stored.
     pub(in crate::resp) async fn delete(&self, key: Key) -> Result<CommandResult, ApiError> {
-        let what = Box::new((Condition::Present, Change::Remove));
+        let what = Box::new(removal());
         let ttl = Ttl::Keep(None);
         match self.ask(key.clone(), Command::Update { what, ttl }).await {
             Ok(done) => Ok(CommandResult {
-                found: unmet(&done).is_none(),
+                found: was_present(&done),
                 ..CommandResult::default()
             }),
             // During an upgrade, an older member may not support atomic updates. A plain Delete still works.
@@ -353,6 +382,14 @@ impl Requests {
 
     /// Executes commands that may change one key, as one atomic update.
     pub(in crate::resp) async fn change(&self, key: Key, function: Arc<KeyFunction>) -> Reply {
+        if self.joins_transactions(&key, true)
+            && let Some(reply) = self
+                .join_function(&key, &function)
+                .await
+                .and_then(|mut it| it.pop())
+        {
+            return reply;
+        }
         let notified = function.has_events().then(|| Box::new(key.clone()));
         match self.ask(key, update_of(function)).await {
             Ok(done) => self.reply_of_update(done, notified),
@@ -417,8 +454,14 @@ pub(in crate::resp) fn checked(command: Command, guard: &RequestGuard) -> Result
     Ok(command)
 }
 
-fn unmet(done: &CommandResult) -> Option<UnchangedReason> {
-    done.updated.as_ref().and_then(|updated| updated.unmet)
+/// The update that executes DEL.
+pub(super) const fn removal() -> (Condition, Change) {
+    (Condition::Present, Change::Remove)
+}
+
+/// Whether a [`removal`] has found a value.
+pub(super) fn was_present(done: &CommandResult) -> bool {
+    done.updated.as_ref().is_none_or(|it| it.unmet.is_none())
 }
 
 /// The time to live as of now. `None` if the expiry time has passed.
@@ -464,6 +507,16 @@ pub(in crate::resp) fn refused(refusal: &ApiError) -> Reply {
             | RequestError::ReadTimeout { .. },
         ) => format!("{MASTERDOWN} shard-cache: {reason}, not applied ({refusal})"),
     })
+}
+
+/// Whether a request has had no effect, because a transaction holds its key.
+pub(super) const fn is_leased(refusal: &ApiError) -> bool {
+    matches!(
+        refusal,
+        ApiError::Request(RequestError::Unavailable(Unavailable::Update(
+            NotUpdated::Leased
+        )))
+    )
 }
 
 pub(in crate::resp) const fn may_be_applied(refusal: &ApiError) -> bool {

@@ -12,6 +12,7 @@ mod work;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use shard_cache_proto::peer::forward;
 
 pub(in crate::resp) use self::host::TransactionState;
 use self::{
@@ -41,7 +42,7 @@ use crate::{
             reply::{OK, Reply},
         },
     },
-    security::Access,
+    security::{Access, Rights},
     telemetry::Op,
 };
 
@@ -51,6 +52,7 @@ fn key_of_script(digest: &str) -> Key {
 }
 
 /// A script that is ready to be executed.
+#[derive(Clone)]
 pub(in crate::resp) struct ScriptStep {
     port: Arc<Port>,
     name: ScriptName,
@@ -146,6 +148,76 @@ impl ScriptStep {
         }
         state.work.add(&work);
         (result.unwrap_or_else(|error| Reply::error(error.0)), state)
+    }
+
+    /// The size of the text and the arguments in bytes. `None` if the text has not been found.
+    pub(in crate::resp) fn size(&self) -> Option<usize> {
+        Some(
+            self.script.get()?.text.len()
+                + self
+                    .names
+                    .iter()
+                    .chain(&self.arguments)
+                    .map(Bytes::len)
+                    .sum::<usize>(),
+        )
+    }
+
+    /// Encodes the call for the sequencer, and adds its text to `texts`.
+    pub(in crate::resp) fn encode(&self, texts: &mut Vec<Bytes>) -> Option<forward::Script> {
+        let text = &self.script.get()?.text;
+        let index = texts.iter().position(|it| it == text).unwrap_or_else(|| {
+            texts.push(text.clone());
+            texts.len() - 1
+        });
+        Some(forward::Script {
+            text: u32::try_from(index).ok()?,
+            arguments: self.arguments.clone(),
+            read_only: self.is_read_only,
+            database: self.database.number().into(),
+            seed: self.seed,
+            rights: self.access.rights().map(
+                |Rights {
+                     reads,
+                     writes,
+                     prefixes,
+                 }| forward::Rights {
+                    reads,
+                    writes,
+                    has_prefixes: prefixes.is_some(),
+                    prefixes: prefixes.unwrap_or_default(),
+                },
+            ),
+        })
+    }
+
+    pub(in crate::resp) fn decode(
+        port: &Arc<Port>,
+        call: forward::Script,
+        keys: Vec<Key>,
+        scripts: &[Arc<Script>],
+    ) -> Option<Self> {
+        let script = scripts.get(call.text as usize)?;
+        let rights = call.rights.map(|it| Rights {
+            reads: it.reads,
+            writes: it.writes,
+            prefixes: it.has_prefixes.then_some(it.prefixes),
+        });
+        Some(Self {
+            port: Arc::clone(port),
+            name: ScriptName::Text(script.text.clone()),
+            script: OnceLock::from(Arc::clone(script)),
+            names: keys
+                .iter()
+                .map(|it| it.bytes().slice_ref(Database::of_stored(it.bytes()).1))
+                .collect(),
+            keys,
+            arguments: call.arguments,
+            is_read_only: call.read_only,
+            database: Database::new(call.database.try_into().ok()?)?,
+            access: rights.map_or(Access::Open, Access::of_rights),
+            seed: call.seed,
+        })
     }
 
     /// Looks up the script on this node. Returns whether the node has it.

@@ -110,11 +110,13 @@ impl Step {
         }
     }
 
-    /// Whether later commands on other keys may start while this step waits for its key.
-    pub(in crate::resp) fn may_be_overtaken(&self) -> bool {
+    /// Whether later commands on other keys may start while this step waits for a read or a write of its key. Writes that wait
+    /// for a write are better executed together.
+    pub(in crate::resp) fn may_be_overtaken(&self, awaits_write: bool) -> bool {
         match self {
-            Self::Plain(_, command, _) => !command.op().is_write(),
-            Self::Call(_, call, _) => !call.is_write || call.is_expiry(),
+            Self::Plain(_, command, _) => !awaits_write || !command.op().is_write(),
+            Self::Call(_, call, _) => !awaits_write || !call.is_write || call.is_expiry(),
+            Self::Delete(_) => !awaits_write,
             _ => false,
         }
     }
@@ -144,10 +146,7 @@ impl Step {
         match self {
             Self::Answer(reply) => reply,
             Self::Plain(key, command, form) => requests.plain((key, command), form).await,
-            Self::Delete(key) => match requests.delete(key).await {
-                Ok(done) => Form::Found.reply(done),
-                Err(refusal) => refused(&refusal),
-            },
+            Self::Delete(key) => requests.delete_one(key).await,
             Self::Call(key, call, caller) if call.is_write => {
                 let function = Arc::new(KeyFunction::single(call, caller));
                 requests.change(key, function).await
@@ -220,7 +219,11 @@ impl Requests {
         if let Err(reply) = self.find_script(&script).await {
             return reply;
         }
-        if let Some((key, call)) = script.call() {
+        let is_joining = script
+            .keys
+            .first()
+            .is_some_and(|it| self.joins_transactions(it, !script.is_read_only));
+        if !is_joining && let Some((key, call)) = script.call() {
             let (key, function) = (key.clone(), KeyFunction::single(call, caller));
             let reply = if !function.is_write() {
                 self.read(key, function).await
@@ -243,6 +246,11 @@ impl Requests {
     /// Executes one request. Reserves memory for a large value in the reply. If no memory is available, the connection
     /// reads the value again after it has written all earlier replies.
     pub(super) async fn plain(&self, (key, command): (Key, Command), form: Form) -> Reply {
+        if self.joins_transactions(&key, command.op().is_write())
+            && let Some(reply) = Box::pin(self.join_plain(&key, &command, form)).await
+        {
+            return reply;
+        }
         let again = matches!(command, Command::Get).then(|| key.clone());
         let reply = match self.ask(key, command).await {
             Ok(done) => form.reply(done),
@@ -260,6 +268,18 @@ impl Requests {
             Some(key) => self.route.reserve(reply, &key),
             None => reply,
         }
+    }
+
+    pub(super) async fn delete_one(&self, key: Key) -> Reply {
+        if self.joins_transactions(&key, true)
+            && let Some(reply) =
+                Box::pin(self.join_plain(&key, &Command::Delete, Form::Found)).await
+        {
+            return reply;
+        }
+        self.delete(key)
+            .await
+            .map_or_else(|refusal| refused(&refusal), |done| Form::Found.reply(done))
     }
 
     /// Executes consecutive commands on one key as one atomic update. Returns an array with the reply to each, or a
@@ -289,6 +309,11 @@ impl Requests {
         key: Key,
         function: KeyFunction,
     ) -> Reply {
+        if self.joins_transactions(&key, true)
+            && let Some(replies) = self.join_function(&key, &function).await
+        {
+            return Reply::Array(replies);
+        }
         let (mut function, mut replies) = (Arc::new(function), Vec::new());
         loop {
             let next = self.change_together(key.clone(), Arc::clone(&function));

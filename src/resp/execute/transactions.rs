@@ -4,18 +4,29 @@
 //! from the key's value in one atomic update. All other transactions read their keys, execute their commands on these
 //! values, and commit the changes.
 //!
-//! - `run`: executes the commands once. `attempt`: reads, runs and commits. `retries`: repeats attempts.
-//! - `queues`: combines the transactions of this node that share a key.
+//! - `run`: executes the commands once. `group`: runs several transactions. `long_run`: does so on a separate thread.
+//!   `attempt`: reads, runs and commits. `retries`: repeats attempts.
+//! - `jobs`: executes the transactions that share a key as groups. `schedule`: forms the groups. `scheduler`: their shared state.
+//!   `joined`: commands on one key that join them.
+//! - `outbox`: forwards transactions to the sequencer. `sequencer`: takes them. `encoding`: their messages.
 //! - `inline`: transactions whose keys only this node owns.
 //! - `deletes`: commits a script that deletes very many keys. `per_key`: commits while a member runs an older release.
 
 mod attempt;
 mod deletes;
+mod encoding;
+mod group;
 mod inline;
+mod jobs;
+mod joined;
+mod long_run;
+mod outbox;
 mod per_key;
-pub(in crate::resp) mod queues;
 mod retries;
 mod run;
+mod schedule;
+pub(in crate::resp) mod scheduler;
+mod sequencer;
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -74,7 +85,7 @@ impl Watched {
 }
 
 /// A command of a transaction.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(in crate::resp) enum Item {
     /// A command whose reply is known without reading a key, such as PING or a rejected command.
     Answer(Reply),
@@ -275,8 +286,9 @@ impl Requests {
             if transaction.items.iter().any(is_question) {
                 return Box::pin(self.transact_in_parts(transaction)).await;
             }
-            let is_per_key =
-                transaction.single_key().is_some() || self.route.isolation() == Isolation::PerKey;
+            let is_alone = |key| !self.joins_transactions(key, transaction.may_write());
+            let is_per_key = transaction.single_key().is_some_and(is_alone)
+                || self.route.isolation() == Isolation::PerKey;
             if is_per_key && let Some(groups) = transaction.by_key() {
                 return self.transact_by_key(&transaction, groups).await;
             }

@@ -1,16 +1,19 @@
 //! The keys of a transaction or a script: what was read, and what has changed since.
 //!
-//! A command on a key that has not been read sees no value, and the workspace notes the key as *missing*. The result of such
-//! a run is discarded. It only finds the keys to read before the next run.
+//! A command on a key that has not been read gets this node's own copy, if that is allowed. Otherwise it sees no value, and the
+//! workspace notes the key as *missing*. The result of such a run is discarded. It only finds the keys to read before the next run.
 
 use std::{collections::HashMap, ops::RangeInclusive};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     coordinator::Hit,
-    coordinator::transaction::{Dependency, KeyChange, KeyRead, Need, Observed, TransactionKey},
+    coordinator::transaction::{
+        Dependency, KeyChange, KeyRead, Need, Observed, OwnCopies, Setback, TransactionKey,
+    },
     event::Event,
     key::{Database, Key},
     resp::{
@@ -71,8 +74,19 @@ impl KeyState {
     }
 }
 
+/// A key for which a long run waits.
+pub(in crate::resp) struct WantedKey {
+    pub(in crate::resp) key: Key,
+    pub(in crate::resp) need: Need,
+    pub(in crate::resp) answer: oneshot::Sender<KeyRead>,
+}
+
 #[derive(Debug)]
 pub(in crate::resp) struct Workspace {
+    /// Set if commands may read this node's own copies.
+    pub(in crate::resp) copies: Option<OwnCopies>,
+    /// Set if commands wait for other keys. Only a thread that serves no connection may do that.
+    pub(in crate::resp) wanted: Option<mpsc::Sender<WantedKey>>,
     /// The context of the running transaction.
     context: Context,
     /// Empty while there are at most `UNINDEXED_KEYS_MAX` keys.
@@ -109,6 +123,8 @@ pub(in crate::resp) struct ChangedKey<'a> {
 impl Workspace {
     pub(in crate::resp) fn new(context: Context) -> Self {
         Self {
+            copies: None,
+            wanted: None,
             context,
             places: HashMap::new(),
             keys: Vec::new(),
@@ -267,6 +283,60 @@ impl Workspace {
         self.read_bytes += self.entries[place].accessed_bytes();
     }
 
+    /// Reads this node's copies of the missing keys. Returns `false` and reads none, unless it has all of them.
+    pub(in crate::resp) fn read_copies(&mut self) -> Result<bool, Setback> {
+        let Some(copies) = self.copies.as_ref().filter(|it| {
+            self.missing
+                .iter()
+                .all(|place| it.has(&self.keys[*place].key))
+        }) else {
+            return Ok(false);
+        };
+        let states = self.missing.iter().map(|place| &self.keys[*place]);
+        let reads = states.map(|it| copies.read(&it.key, it.missing.unwrap_or(Need::Presence)));
+        let Some(reads) = reads.collect::<Result<Option<Vec<_>>, _>>()? else {
+            return Ok(false);
+        };
+        self.take_missing()
+            .into_iter()
+            .zip(reads)
+            .for_each(|((place, need), read)| self.store(place, need, read));
+        Ok(true)
+    }
+
+    /// Reads a key during a run, if that is possible.
+    fn supply(&mut self, place: usize, need: Need) {
+        let state = &self.keys[place];
+        // A second read must not replace a lease.
+        if state.missing.is_some() || state.known.is_some() && state.observed.is_leased() {
+            return;
+        }
+        let ask = |wanted: &mpsc::Sender<WantedKey>| {
+            let (answer, read) = oneshot::channel();
+            wanted
+                .blocking_send(WantedKey {
+                    key: state.key.clone(),
+                    need,
+                    answer,
+                })
+                .ok()?;
+            read.blocking_recv().ok()
+        };
+        let own = self
+            .copies
+            .as_ref()
+            .and_then(|it| it.read(&state.key, need).ok()?);
+        // Earlier commands of this run may depend on the first read.
+        let is_same = |it: &KeyRead| {
+            state.known.is_none()
+                || (it.0.version, it.0.has_value)
+                    == (state.observed.version, state.observed.has_value)
+        };
+        if let Some(read) = own.or_else(|| ask(self.wanted.as_ref()?)).filter(is_same) {
+            self.store(place, need, read);
+        }
+    }
+
     /// Counts memory that a script holds besides values, such as the names of its keys, towards the limit.
     pub(in crate::resp) const fn charge(&mut self, bytes: usize) {
         self.read_bytes += bytes;
@@ -312,6 +382,9 @@ impl Workspace {
         } else {
             need
         };
+        if self.keys[place].known < Some(need) {
+            self.supply(place, need);
+        }
         let was_missing = self.keys[place].missing >= Some(need);
         self.request(place, need);
         let (state, entry) = (&mut self.keys[place], &mut self.entries[place]);

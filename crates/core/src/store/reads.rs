@@ -24,10 +24,10 @@ impl Store {
         shards.prefetch(self, probes.clone(), purpose);
         for (read, probe) in reads.iter().zip(probes) {
             let shard = shards.of(self, &probe);
-            let found = match key_of(read).1 {
-                _ if shard.is_in_doubt(&probe) => Lookup::InDoubt,
-                true => shard.look_up_version(&probe, now_millis),
-                false => shard.look_up(&probe, now_millis, true),
+            let found = match (shard.blocked(&probe), key_of(read).1) {
+                (Some(blocked), _) => blocked,
+                (None, true) => shard.look_up_version(&probe, now_millis),
+                (None, false) => shard.look_up(&probe, now_millis, true),
             };
             let span = shard.span(probe.position.slot());
             visit(read, found, shard.intents.has_recent_change(span));

@@ -29,14 +29,22 @@ impl Store {
 
     /// Whether the policy allows evictions, and the values need at least seven eighths of one of their limits.
     pub fn is_about_to_evict(&self) -> bool {
+        self.eviction() != Eviction::None && self.is_nearly_full()
+    }
+
+    /// Whether the policy protects values from eviction, and the values need at least seven eighths of one of their limits.
+    pub fn may_lack_room(&self) -> bool {
+        self.eviction() != Eviction::All && self.is_nearly_full()
+    }
+
+    fn is_nearly_full(&self) -> bool {
         let Amount { entries, bytes } = self.capacity();
         let most = Amount {
             entries: entries - entries / 8,
             bytes: bytes - bytes / 8,
         };
         let held = self.totals.values.get();
-        self.eviction() != Eviction::None
-            && (held.entries >= most.entries || held.bytes >= most.bytes)
+        held.entries >= most.entries || held.bytes >= most.bytes
     }
 
     /// Whether a value that finds no room may be dropped on arrival, together with the older value of its key.
@@ -69,7 +77,10 @@ impl Store {
     ) -> Applied {
         let is_copy = match source {
             Source::WriteBack(_) | Source::Background(_) | Source::Handoff { .. } => true,
-            Source::Client | Source::Update(_) | Source::Replacement { .. } => false,
+            Source::Client
+            | Source::Update(_)
+            | Source::Proposal(..)
+            | Source::Replacement { .. } => false,
         };
         let is_admitted = |it: Intent<'_>| !it.grows() || self.eviction() == Eviction::All;
         let may_exceed = is_copy || Intent::of(entry.value).is_some_and(is_admitted);

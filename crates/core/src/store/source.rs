@@ -5,11 +5,11 @@ use std::sync::Arc;
 use super::{
     Applied,
     entry::{Position, Probe},
-    shard::{Shard, VersionOrder, Warmth},
+    shard::{Shard, VersionOrder, Warmth, bases},
 };
 #[cfg(feature = "planted-bugs")]
 use crate::planted;
-use crate::{receipts::ReceiptList, version::Version};
+use crate::{proposal::Base, receipts::ReceiptList, version::Version};
 
 /// Hints and repair are stored in spite of a promise of this age, in milliseconds. Settling has then failed repeatedly. It
 /// may wait for room for tombstones, which needs a higher mark, and thus equal values on the owners.
@@ -41,6 +41,8 @@ pub(super) enum Source<'a> {
     Client,
     /// A client's atomic update, which was computed from the stored value, and its receipt list.
     Update(Option<&'a Arc<ReceiptList>>),
+    /// An atomic update that a peer has computed from this base without a prepare round, and its receipt list.
+    Proposal(&'a Arc<ReceiptList>, &'a Base),
     /// An atomic update that needs no promise, because the key has only this owner.
     Replacement {
         version: Version,
@@ -70,6 +72,7 @@ impl Source<'_> {
             Self::Client
             | Self::Update(_)
             | Self::Replacement { .. }
+            | Self::Proposal(..)
             | Self::WriteBack(_)
             | Self::Handoff {
                 is_popular: true, ..
@@ -95,6 +98,9 @@ pub(super) fn rejection(
             if !shard.leases.admit_write(probe.position, now_millis) =>
         {
             Some(Applied::Leased)
+        }
+        (order, Source::Proposal(list, base)) => {
+            bases::rejection(shard, probe, base, (list.ballot, order), now_millis)
         }
         (VersionOrder::Higher, Source::Replacement { version, newest })
             if shard.begin_replacement(probe, newest, version) =>
@@ -166,6 +172,7 @@ impl Shard {
             Source::Update(None) => self.note_without_list(position.slot(), version),
             Source::Update(Some(list))
             | Source::WriteBack(Some(list))
+            | Source::Proposal(list, _)
             | Source::Background(Some(list))
             | Source::Handoff {
                 list: Some(list), ..

@@ -1,7 +1,9 @@
-//! What an owner does for the transactions of any coordinator: it grants leases, and reports intents.
+//! What an owner does for the transactions of any coordinator: it grants leases and locks, and reports intents.
+
+use std::sync::Arc;
 
 use super::{Holder, Lookup, NotPromised, Store, entry::Probe, shard::Shard};
-use crate::{key::Key, sync::lock, version::Version};
+use crate::{key::Key, receipts::ReceiptList, sync::lock, version::Version};
 
 impl Store {
     /// Grants the lease of a key to a transaction, and reads the key. An intent is a hit.
@@ -28,18 +30,43 @@ impl Store {
         }
     }
 
-    /// Ends the lease of a key, unless it has another holder, and reads the key. An intent is a hit.
+    /// Like [`Self::promise_to`], and locks the key.
+    ///
+    /// # Errors
+    /// [`NotPromised`]; the key is not locked.
+    pub fn lock_for(
+        &self,
+        holder: Holder,
+        key: &Key,
+        ballot: (Version, bool),
+        now_millis: u64,
+    ) -> Result<(Lookup, Option<Arc<ReceiptList>>), NotPromised> {
+        let probe = self.probe(key);
+        let mut shard = lock(self.shard(probe.position.slot()));
+        let promised = self.promise_in(
+            &mut shard,
+            Some(holder),
+            self.probe(key),
+            ballot,
+            now_millis,
+        )?;
+        shard.lock(&probe, holder.id);
+        Ok(promised)
+    }
+
+    /// Ends the lease and the lock of a key, unless they have another holder, and reads the key. An intent is a hit.
     ///
     /// Also ends the key's reservation, if it belongs to the holder's node. If the holder has no lease, this applies only to a
-    /// reservation whose ballot is below `holder`.
-    pub fn release(&self, key: &Key, holder: Version, now_millis: u64) -> Lookup {
+    /// reservation whose ballot is below the holder's id.
+    pub fn release(&self, key: &Key, holder: Holder, now_millis: u64) -> Lookup {
         let probe = self.probe(key);
         let mut shard = lock(self.shard(probe.position.slot()));
         if shard.leases.release(probe.position, holder, now_millis)
-            || (shard.promise_of(&probe)).is_some_and(|it| it.version < holder)
+            || (shard.promise_of(&probe)).is_some_and(|it| it.version < holder.id)
         {
-            shard.end_reservation(&probe, holder.writer);
+            shard.end_reservation(&probe, holder.id.writer);
         }
+        shard.unlock(&probe, holder.id);
         read_any(&mut shard, &probe, now_millis, false)
     }
 

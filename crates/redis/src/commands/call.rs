@@ -20,7 +20,7 @@ use crate::{
     store::Value,
     tree::Tree,
     update::{Effect, Function, Input},
-    version::{DRIFT_MAX_MILLIS, Version},
+    version::{DRIFT_MAX_MILLIS, Stamp, Version},
     wire::{
         fault::Fault,
         parser::Arguments,
@@ -290,6 +290,33 @@ impl Call {
         self.is_any_of(&NAMES) || self.is_any_of(&["set"]) && !(3..command.len()).any(is_condition)
     }
 
+    /// Whether the command only reads one element, or a property of the value.
+    pub fn reads_one(&self) -> bool {
+        const NAMES: [&str; 20] = [
+            "hget",
+            "hexists",
+            "hlen",
+            "hstrlen",
+            "lindex",
+            "llen",
+            "sismember",
+            "scard",
+            "zscore",
+            "zcard",
+            "zrank",
+            "zrevrank",
+            "xlen",
+            "strlen",
+            "getbit",
+            "ttl",
+            "pttl",
+            "type",
+            "expiretime",
+            "pexpiretime",
+        ];
+        self.is_any_of(&NAMES)
+    }
+
     /// Whether the command is the read of a backup, which does not count as an access.
     pub fn is_backup(&self) -> bool {
         self.parsed.count_listed.is_some() && self.is_any_of(&["dumpex"])
@@ -339,6 +366,27 @@ impl WatchedState {
     /// Marks do not matter for this long after a read. A quick transaction thus succeeds however fast marks rise. They replace
     /// tombstones only after 500 ms.
     const FRESH_MILLIS: u64 = 100;
+
+    pub fn encode(self) -> peer::function::Watched {
+        peer::function::Watched {
+            newest: self.newest.map(|it| peer::Ballot {
+                stamp: it.stamp.raw(),
+                writer: it.writer,
+            }),
+            has_value: self.has_value,
+            verified_millis: self.verified_millis,
+        }
+    }
+
+    pub fn decode(watched: peer::function::Watched) -> Self {
+        Self {
+            newest: watched
+                .newest
+                .map(|it| Version::new(Stamp::from_raw(it.stamp), it.writer)),
+            has_value: watched.has_value,
+            verified_millis: watched.verified_millis,
+        }
+    }
 
     /// Whether a mark could hide a change of the key by now.
     pub const fn needs_check(&self, now_millis: u64) -> bool {
@@ -516,6 +564,42 @@ impl KeyFunction {
     }
 }
 
+impl Caller {
+    /// A function without commands.
+    pub fn encode(&self) -> peer::Function {
+        peer::Function {
+            resp3: self.protocol == Protocol::Resp3,
+            system_offset: self.system_offset,
+            seed: self.seed,
+            script_timeout_millis: self.script_timeout_millis,
+            value_bytes_max: self.value_bytes_max,
+            has_streams: self.has_streams,
+            has_events: self.has_events,
+            has_large_elements: self.has_large_elements,
+            ..peer::Function::default()
+        }
+    }
+
+    pub const fn decode(function: &peer::Function) -> Self {
+        Self {
+            protocol: if function.resp3 {
+                Protocol::Resp3
+            } else {
+                Protocol::Resp2
+            },
+            system_offset: function.system_offset,
+            // Every release that supports functions also supports lists, sets and sorted sets.
+            has_collections: true,
+            has_streams: function.has_streams,
+            has_large_elements: function.has_large_elements,
+            has_events: function.has_events,
+            seed: function.seed,
+            script_timeout_millis: function.script_timeout_millis,
+            value_bytes_max: function.value_bytes_max,
+        }
+    }
+}
+
 impl Function for KeyFunction {
     fn apply(&self, input: &Input<'_>) -> Effect {
         let is_unchanged = |watched: &WatchedState| {
@@ -554,17 +638,6 @@ impl Function for KeyFunction {
         let commands = self.calls.iter().map(|call| peer::function::Command {
             arguments: call.parsed.command.bytes_from(0),
         });
-        let watched = self
-            .watched
-            .as_ref()
-            .map(|watched| peer::function::Watched {
-                newest: watched.newest.map(|newest| peer::Ballot {
-                    stamp: newest.stamp.raw(),
-                    writer: newest.writer,
-                }),
-                has_value: watched.has_value,
-                verified_millis: watched.verified_millis,
-            });
         let function = peer::Function {
             commands: commands.collect(),
             replies: match self.replies {
@@ -573,16 +646,8 @@ impl Function for KeyFunction {
                 Replies::Pipeline => WireReplies::Pipeline,
             }
             .into(),
-            resp3: self.caller.protocol == Protocol::Resp3,
-            system_offset: self.caller.system_offset,
-            seed: self.caller.seed,
-            watched,
-            script_timeout_millis: self.caller.script_timeout_millis,
-            value_bytes_max: self.caller.value_bytes_max,
-            has_streams: self.caller.has_streams,
-            has_events: self.caller.has_events,
-            has_large_elements: self.caller.has_large_elements,
-            removes_expired_fields: false,
+            watched: self.watched.as_deref().copied().map(WatchedState::encode),
+            ..self.caller.encode()
         };
         function.encode_to_vec().into()
     }

@@ -1,8 +1,10 @@
 //! Decision records: internal keys that hold the outcome of a transaction. `docs/internals/transactions.md` has the rules.
+//!
+//! The reply records of the sequencer are created and reused in the same way.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{
     clock::Monotonic,
@@ -14,8 +16,10 @@ use crate::{
         request::{RequestError, RequestOptions},
     },
     intent::{Decision, Outcome, TransactionId},
+    key::Key,
+    store::Lookup,
     sync::{Mutex, lock},
-    update::{Change, Condition, Expiry, NotUpdated, Update, UpdateError},
+    update::{Change, Condition, Expiry, NotUpdated, Update, UpdateError, UpdateOutcome},
 };
 
 /// Maximum number of transactions that this node commits at a time. Each needs a decision record.
@@ -27,91 +31,127 @@ const NAMES_MAX: usize = 256;
 /// Pause before the next attempt to read or store a decision.
 const RETRY_PAUSE: Monotonic = Monotonic::from_millis(10);
 
-/// The decision records of this process.
+/// The decision records of this process, or its reply records.
 pub(super) struct DecisionRecords {
     /// The last transaction of each record that is not in use.
-    idle: Mutex<Vec<TransactionId>>,
-    permits: Semaphore,
+    idle: Arc<Mutex<Vec<TransactionId>>>,
+    permits: Arc<Semaphore>,
+    /// A new record expires after this time. It is reused during the first half of it.
+    life: Duration,
 }
 
-impl Default for DecisionRecords {
-    fn default() -> Self {
+impl DecisionRecords {
+    pub(super) fn of_decisions() -> Self {
+        Self::with_life(RECORD_LIFE)
+    }
+
+    pub(super) fn with_life(life: Duration) -> Self {
         Self {
-            idle: Mutex::default(),
-            permits: Semaphore::new(RECORDS_MAX),
+            idle: Arc::default(),
+            permits: Arc::new(Semaphore::new(RECORDS_MAX)),
+            life,
         }
     }
 }
 
-/// The use of a decision record by one transaction. Dropping it abandons the record.
-pub(super) struct Claim<'a> {
-    records: &'a DecisionRecords,
+/// The use of a record by one transaction. Dropping it abandons the record.
+pub(super) struct Claim {
+    idle: Arc<Mutex<Vec<TransactionId>>>,
     pub(super) id: TransactionId,
-    _permit: Option<SemaphorePermit<'a>>,
+    /// Whether this node has a copy of the record, which thus exists.
+    pub(super) is_held: bool,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Claim<'_> {
-    /// Lets another transaction use the record. All intents of this one must be resolved, because a higher number in the
-    /// record makes them count as aborted.
+impl Claim {
+    /// Lets another transaction use the record. If this one has committed, all its intents must be resolved, because a higher
+    /// number in the record makes them count as aborted.
     pub(super) fn reuse(self) {
-        lock(&self.records.idle).push(self.id);
+        lock(&self.idle).push(self.id);
     }
 }
 
 impl Coordinator {
-    /// Takes an idle decision record, or creates one.
-    pub(super) async fn claim_decision_record(
+    /// Takes an idle record, or creates one.
+    pub(super) async fn claim_record(
         &self,
+        records: &DecisionRecords,
         timeout: Duration,
-    ) -> Result<Claim<'_>, UpdateError> {
-        let records = &self.decision_records;
-        let permit = records.permits.acquire().await.ok();
-        let idle = lock(&records.idle).pop();
-        let mut id = match idle {
+    ) -> Result<Claim, UpdateError> {
+        let permit = Arc::clone(&records.permits).acquire_owned().await.ok();
+        let is_held = |id: TransactionId| {
+            !matches!(
+                self.store.peek(&id.decision_key(), self.now_millis()),
+                Lookup::Miss(_)
+            )
+        };
+        let idle = std::iter::from_fn(|| lock(&records.idle).pop())
+            .map(|id| (id, is_held(id)))
+            .find(|(id, is_held)| {
+                id.record.expiry(records.life / 2) > self.now_millis()
+                    && (*is_held || self.owner_rank(&id.decision_key()).is_none())
+            });
+        let (mut id, is_held) = match idle {
             Some(last) => last,
-            None => Box::pin(self.create_decision_record(timeout)).await?,
+            None => Box::pin(self.create_record(records.life, timeout))
+                .await
+                .map(|id| (id, is_held(id)))?,
         };
         id.number += 1;
         Ok(Claim {
-            records,
+            idle: Arc::clone(&records.idle),
             id,
+            is_held,
             _permit: permit,
         })
     }
 
-    async fn create_decision_record(
+    async fn create_record(
         &self,
+        life: Duration,
         timeout: Duration,
     ) -> Result<TransactionId, UpdateError> {
         let new = || TransactionId {
             record: self.next_version(),
             number: 0,
         };
-        let is_own = |id: &TransactionId| {
-            self.placement(&id.decision_key())
-                .is_ok_and(|it| self.is_owner(&it))
-        };
+        let is_own = |id: &TransactionId| self.owner_rank(&id.decision_key()).is_some();
         let own = std::iter::repeat_with(new).take(NAMES_MAX).find(is_own);
         let id = own.unwrap_or_else(new);
         let now = self.clock.monotonic();
         let options = RequestOptions::quorum(now, now + timeout);
-        let update = store_decision(Condition::Always, id, false);
+        let update = Update {
+            expiry: Expiry::Replace(Some(life)),
+            ..store_decision(Condition::Always, id, false)
+        };
         self.metrics.decision_records_created.inc();
-        let key = id.decision_key();
+        self.repeat_update(&id.decision_key(), update, options)
+            .await
+            .map(|_| id)
+    }
+
+    /// Executes an update that does no harm if it is applied twice, without the key's queue.
+    pub(super) async fn repeat_update(
+        &self,
+        key: &Key,
+        update: Update,
+        options: RequestOptions,
+    ) -> Result<UpdateOutcome, UpdateError> {
         loop {
             match self
-                .update_directly(&key, update.clone(), options, None, None)
+                .update_directly(key, update.clone(), options, None, None)
                 .await
             {
-                // No intent refers to the record yet, so storing it twice does no harm.
-                Err(UpdateError::Unknown { .. }) if self.clock.monotonic() < options.deadline => {
-                    self.clock.sleep(RETRY_PAUSE).await
-                }
-                Err(UpdateError::Unknown { .. }) => {
-                    return Err(UpdateError::NotApplied(NotUpdated::Late));
-                }
-                result => return result.map(|_| id),
+                Err(
+                    UpdateError::Unknown { .. }
+                    | UpdateError::NotApplied(NotUpdated::Leased | NotUpdated::Contended { .. }),
+                ) => {}
+                result => return result,
             }
+            if self.clock.monotonic() >= options.deadline {
+                return Err(UpdateError::NotApplied(NotUpdated::Late));
+            }
+            self.clock.sleep(RETRY_PAUSE).await;
         }
     }
 

@@ -258,14 +258,14 @@ impl WriteBatch {
         self.change(place, |tally| tally.record_reply(position, reply));
     }
 
-    /// Passes each proposal that a peer has accepted to `send`, with the position byte of this node's copy.
+    /// Passes each proposal that a peer has accepted to `send`, with its index and the position byte of this node's copy.
     #[inline]
-    pub(super) fn release(&mut self, mut send: impl FnMut(u8, &WriteExchange)) {
+    pub(super) fn release(&mut self, mut send: impl FnMut(usize, u8, &WriteExchange)) {
         for (index, write) in self.writes.iter_mut().enumerate() {
             if let Some(position) = write.tally.release() {
                 self.open += usize::from(write.tally.outcome() == WriteOutcome::Open);
                 self.unanswered += 1;
-                send(batch_position(index, position), write);
+                send(index, batch_position(index, position), write);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Forwards the updates of a contended key to its first reachable owner, the *executor*. If that node fails, the origin
+//! Forwards the updates of a contended key to its [executor](super::executors). If that node fails, the origin
 //! repeats the request at the next owner, and finally executes it itself. Receipts keep it from being applied twice.
 
 use std::{
@@ -7,12 +7,13 @@ use std::{
     time::Duration,
 };
 
-use shard_cache_membership::{identity::NodeId, record::Phase};
+use shard_cache_membership::identity::NodeId;
 
 use crate::{
     clock::Monotonic,
     coordinator::{
         Coordinator,
+        executors::is_responsive,
         pending::Token,
         rounds::Tries,
         update_queue::{Group, SPAN_NAME},
@@ -23,18 +24,14 @@ use crate::{
         Failure, ForwardedUpdates, Kind, Operation, OperationReply, QueuedUpdate, UpdateResults,
     },
     receipts::is_recent,
-    ring::{RingMember, SlotConfiguration},
+    ring::SlotConfiguration,
     telemetry::traces::SpanScope,
-    transport::{Completions as _, LinkState, PeerHealth},
+    transport::{Completions as _, LinkState},
     update::{Change, Condition, NotUpdated, UpdateError, UpdateOutcome},
     value::FLAT_BYTES_MAX,
     version::Version,
 };
 
-/// Updates are not forwarded to an owner whose answers take longer, for example because they wait for a slow disk.
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
-/// An executor has failed if it has not answered for this long, and for twice its usual time.
-const SILENCE_MAX: Duration = Duration::from_millis(100);
 /// A node that waits for the results of forwarded updates checks its link to the executor at this interval.
 const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The origin repeats a request elsewhere after half of its remaining time, within these limits. An executor that
@@ -59,18 +56,20 @@ impl Coordinator {
             update.payload_bytes() > FLAT_BYTES_MAX
                 || update.is_function() && !self.supports_functions()
         };
-        if request.updates.iter().any(is_bound_here) || self.first_reachable(key, &[]).is_none() {
+        if request.updates.iter().any(is_bound_here) || self.executor_of(key, &[]).is_none() {
             return;
         }
         if self.is_cheaper_here(key, &request.updates) {
             self.execute_requests(key, slice::from_mut(request), Tries::Once, trace)
                 .await;
+            if request.is_open() {
+                self.note_contended(key);
+            }
         }
         let mut failed = Vec::new();
         while request.is_open()
-            && let Some(executor) = self.first_reachable(key, &failed)
+            && let Some(executor) = self.executor_of(key, &failed)
         {
-            self.queues.note_contended(key, self.clock.monotonic());
             self.forward(executor, key, request, trace).await;
             if request.is_open() {
                 self.metrics.forwards_repeated.inc();
@@ -86,26 +85,8 @@ impl Coordinator {
             return false;
         };
         let is_unconditional = update.condition == Condition::Always && !update.is_function();
-        !self.queues.is_contended(key, self.clock.monotonic())
+        !self.is_contended(key, self.clock.monotonic())
             && (is_unconditional || self.placement(key).is_ok_and(|it| self.is_owner(&it)))
-    }
-
-    /// Returns the first reachable owner that is not `excluded`, and neither joins nor leaves. `None` if that is this node, or
-    /// if there is none.
-    pub(super) fn first_reachable(&self, key: &Key, excluded: &[NodeId]) -> Option<NodeId> {
-        let placement = self.placement(key).ok()?;
-        let can_execute = |owner: &RingMember| {
-            let health = self
-                .transport
-                .peer_health(owner.node_id, self.clock.monotonic());
-            is_responsive(health)
-                && health.round_trip <= ROUND_TRIP_MAX
-                && !excluded.contains(&owner.node_id)
-                && !self.joins_or_leaves(owner)
-        };
-        let mut owners = placement.configuration.owners().iter();
-        let first = owners.find(|it| it.node_id == self.own || can_execute(it))?;
-        Some(first.node_id).filter(|it| *it != self.own)
     }
 
     /// Whether another owner of the key is late. Probes the owners, so that a later call can tell.
@@ -123,19 +104,6 @@ impl Coordinator {
     /// Sends an empty operation, because a link notices silence only by an unanswered one.
     fn probe(&self, peer: NodeId) {
         self.report((peer, Token::NONE.raw()), Vec::new());
-    }
-
-    fn joins_or_leaves(&self, owner: &RingMember) -> bool {
-        self.view
-            .borrow()
-            .member(owner.node_id)
-            .is_some_and(|member| {
-                member.boot_id != owner.boot_id
-                    || member
-                        .record
-                        .as_ref()
-                        .is_some_and(|it| it.phase != Phase::Active)
-            })
     }
 
     async fn forward(
@@ -220,8 +188,8 @@ impl Coordinator {
         }
     }
 
-    /// Accepts updates that another node has forwarded, the results of updates that this node has forwarded, or a
-    /// request for a turn.
+    /// Accepts updates that another node has forwarded, the results of updates that this node has forwarded, or
+    /// transactions for the sequencer.
     pub fn receive(&self, operation: Operation) -> OperationReply {
         match operation.kind {
             Kind::Updates(forwarded) => {
@@ -264,8 +232,16 @@ impl Coordinator {
                 self.in_flight
                     .complete(token, OperationReply::UpdateResults(results));
             }
-            Kind::Turn(turn) => self.receive_turn(&turn, operation.token),
-            Kind::Write { .. } | Kind::Read { .. } | Kind::Reads { .. } | Kind::NoteQuery(_) => {
+            Kind::Sequence(forwarded) => {
+                return self.receive_transactions(*forwarded, operation.token, operation.trace);
+            }
+            Kind::Turn(turn) if turn.is_over => {}
+            Kind::Turn(turn) => self.report((turn.reply_to, operation.token), Vec::new()),
+            Kind::Write { .. }
+            | Kind::Read { .. }
+            | Kind::Reads { .. }
+            | Kind::NoteQuery(_)
+            | Kind::Transaction(_) => {
                 return OperationReply::Failed(Failure::Broken);
             }
         }
@@ -274,11 +250,16 @@ impl Coordinator {
 
     /// Whether this node takes a forwarded request. It also advances its clock, because all ballots must exceed the id.
     fn may_execute(&self, id: Version, origin: NodeId) -> bool {
-        !self.draining.load(Ordering::SeqCst)
-            && is_responsive(self.transport.peer_health(origin, self.clock.monotonic()))
+        self.takes_forwards_of(origin)
             && self
                 .version_above(id)
                 .is_some_and(|now| is_recent(id, now.stamp.millis()))
+    }
+
+    /// Whether this node does not stop, and could return results to `origin`.
+    pub(super) fn takes_forwards_of(&self, origin: NodeId) -> bool {
+        !self.draining.load(Ordering::SeqCst)
+            && is_responsive(self.transport.peer_health(origin, self.clock.monotonic()))
     }
 
     /// Decodes the functions among forwarded updates. Fails if this release does not know one of them.
@@ -311,11 +292,6 @@ impl Coordinator {
             tracing::debug!(peer = %node, %error, "cannot return the results of updates to the node that forwarded them");
         }
     }
-}
-
-fn is_responsive(health: PeerHealth) -> bool {
-    let usual = health.late_after.unwrap_or_default();
-    health.reach == LinkState::Up && health.round_trip <= SILENCE_MAX.max(2 * usual)
 }
 
 /// An operation for the coordinator of another node. The slot and configuration are not used.

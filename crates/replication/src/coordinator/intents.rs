@@ -104,7 +104,7 @@ impl Coordinator {
     pub async fn settle_abandoned_keys(self: Arc<Self>) {
         loop {
             self.clock.tick(SETTLE_INTERVAL).await;
-            self.turns.expire(self.clock.monotonic());
+
             let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
             let old = now_millis.saturating_sub(ABANDONED_MILLIS);
             let intents = self.in_full_slots(self.store.intents_older_than(old, INTENTS_MAX));

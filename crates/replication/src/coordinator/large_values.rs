@@ -15,7 +15,7 @@ use crate::{
     },
     key::Key,
     operation::{Projection, Substitute},
-    patch::Patch,
+    patch::{Patch, delta_between},
     staging::{FetchResult, Purpose, Wanted, transfer_time},
     store::{Body, Form, Record, Value},
     tree::Tree,
@@ -60,21 +60,39 @@ impl Coordinator {
         count_owners(placement, |owner| owner == self.own) > 0
     }
 
-    /// Returns a patch from which the other owners can compute `new` from `base`, and adds it to the backlog. Returns
-    /// `None` if there are no other owners, if a member does not support patches, or if the patch would be too large.
+    /// Returns a delta or a patch from which the other owners can compute `new` from `base`. Adds a patch to the backlog.
+    /// Returns `None` if there are no other owners, if a member supports neither, or if it would be too large.
     pub(super) fn patch(
         &self,
         attempt: Attempt<'_>,
         base: &Record,
         new: &Record,
     ) -> Option<Arc<Substitute>> {
-        let has_peers = attempt.placement.configuration.sole_owner() != Some(self.own);
-        let is_large = base.payload_bytes() > self.updates.values.large_bytes;
-        if !(has_peers && is_large && self.supports_trees()) {
+        self.substitute_for((attempt.key, attempt.placement), base, new)
+    }
+
+    /// Like [`Self::patch`], without an attempt.
+    pub(super) fn substitute_for(
+        &self,
+        (key, placement): (&Key, &Placement),
+        base: &Record,
+        new: &Record,
+    ) -> Option<Arc<Substitute>> {
+        let (old, value) = (base.value()?, new.value()?);
+        if placement.configuration.sole_owner() == Some(self.own) {
             return None;
         }
-        let patch = Patch::between((base.version, base.value()?), new.value()?)?;
-        self.staging.remember(attempt.key, new, &patch);
+        if let Some(changes) = delta_between(old, value).filter(|_| self.supports_proposals()) {
+            return Some(Arc::new(Substitute::Delta(Patch {
+                base: base.version,
+                changes,
+            })));
+        }
+        if !(old.size() > self.updates.values.large_bytes && self.supports_trees()) {
+            return None;
+        }
+        let patch = Patch::between((base.version, old), value)?;
+        self.staging.remember(key, new, &patch);
         Some(Arc::new(Substitute::Patch(patch)))
     }
 

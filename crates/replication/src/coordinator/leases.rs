@@ -21,7 +21,6 @@ use crate::{
     operation::{Kind, Lease, Operation, Projection},
     store::Holder,
     telemetry::Op,
-    transport::LinkState,
     update::{Change, Condition, Expiry, Function, NotUpdated, Update, UpdateError},
 };
 
@@ -49,8 +48,10 @@ impl Coordinator {
             holder: Holder {
                 id: self.next_version(),
                 millis: 0,
+                waiting_since: 0,
             },
             is_released: false,
+            locks: false,
         });
         Leases {
             coordinator: self,
@@ -92,18 +93,20 @@ impl Coordinator {
         }
     }
 
-    /// Whether an owner of the key may give no promise, because it is new, or its link is stalled or down.
-    pub(super) fn has_unavailable_owner(&self, key: &Key) -> bool {
-        self.placement(key).is_ok_and(|placement| {
-            let mut owners = placement.configuration.owners().iter();
-            (0..placement.owner_count()).any(|it| placement.newcomers.contains(it))
-                || owners.any(|owner| self.transport.reach(owner.node_id) != LinkState::Up)
-        })
-    }
-
     /// Releases a lease without waiting for the owners. An owner that misses the message keeps the lease until it
     /// expires.
     pub(super) fn release(&self, key: &Key, lease: Lease) {
+        self.send_lease(
+            key,
+            Lease {
+                is_released: true,
+                ..lease
+            },
+        );
+    }
+
+    /// Acquires, renews or releases a lease without waiting for the owners.
+    pub(super) fn send_lease(&self, key: &Key, lease: Lease) {
         let Ok(placement) = self.placement(key) else {
             return;
         };
@@ -123,10 +126,7 @@ impl Coordinator {
                 ballot: None,
                 wants_receipts: false,
                 function: None,
-                lease: Some(Box::new(Lease {
-                    is_released: true,
-                    ..lease
-                })),
+                lease: Some(Box::new(lease)),
             },
         };
         for owner in placement.configuration.owners() {

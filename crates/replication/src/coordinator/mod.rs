@@ -14,13 +14,14 @@
 //! - `write`, `read`: the two kinds of request. `preference`: the order in which they contact owners. `hedge`: the
 //!   delay and the limit of hedged reads.
 //! - `single_owner`: reads and writes of keys that only this node owns.
-//! - `batch`: several reads or Sets that share one exchange.
+//! - `batch`: several reads, Sets or updates that share one exchange.
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
-//!   `update_request`: decides by receipts which of them to apply. No I/O. `forwarding`: lets another node execute them.
+//!   `proposals`: saves the prepare round. `update_request`: decides by receipts which of them to apply. No I/O. `forwarding`: lets another node execute them.
 //! - `plain_write`: Sets and Deletes that take effect once. `notes`: decides a proposal that a peer has not answered.
 //! - `fences`: orders a write with an unknown outcome before this node's later requests.
 //! - `transaction`: atomic changes of several keys. `decisions`: their decision records. `intents`: requests that find an
-//!   intent. `turns`: orders the transactions of several nodes on a contended key.
+//!   intent. `sequencer`: forwards transactions on contended keys to one node.
+//! - `contention`: the keys that have recently had conflicts. `executors`: which node executes their requests.
 //! - `leases`: transactions that store their keys one by one, while a member runs an older release.
 //! - `large_values`: patches, references and fetches instead of whole values.
 //! - `out_of_memory`: writes that owners reject because they may not evict.
@@ -30,8 +31,10 @@
 //! - `hot_keys`: the most frequently requested keys.
 
 mod batch;
+mod contention;
 mod decisions;
 mod exchange;
+mod executors;
 pub mod explanation;
 mod fences;
 mod forwarding;
@@ -46,6 +49,7 @@ mod out_of_memory;
 pub mod pending;
 mod plain_write;
 mod preference;
+mod proposals;
 mod read;
 mod read_batch;
 mod recorder;
@@ -53,11 +57,12 @@ mod replica_requests;
 mod request;
 mod restore;
 mod rounds;
+mod sequencer;
 mod single_owner;
 #[cfg(test)]
 mod tests;
 pub mod transaction;
-mod turns;
+
 mod update_queue;
 mod update_request;
 mod write;
@@ -84,8 +89,8 @@ pub use request::{
     Command, CommandResult, Consistency, Degrade, Detail, Hit, Outcome, Request, RequestError,
     RequestOptions, Ttl, Unavailable, UpdateReply,
 };
+pub use sequencer::{ForwardOutcome, ReceivedForward, SEQUENCED_FOR};
 pub use single_owner::SingleOwner;
-pub use turns::Turn;
 pub use update_queue::UpdateLimits;
 
 use crate::{
@@ -94,6 +99,7 @@ use crate::{
     cluster_map::ClusterMap,
     context::NodeContext,
     coordinator::{
+        contention::RecentKeys,
         decisions::DecisionRecords,
         explanation::{Event, Stage},
         fences::Fences,
@@ -103,11 +109,13 @@ use crate::{
         read::ReadPlan,
         recorder::Recorder,
         request::Execution,
-        turns::Turns,
+        sequencer::Sequencing,
+        transaction::Resolutions,
         update_queue::UpdateQueues,
     },
     key::{Key, Slot},
     operation::{Lease, Projection, Substitute},
+    proposal::Base,
     receipts::ReceiptList,
     ring::{
         slot::{Configuration, Quorums},
@@ -217,7 +225,10 @@ pub struct Coordinator {
     queues: UpdateQueues,
     fences: Fences,
     decision_records: DecisionRecords,
-    turns: Turns,
+    /// The keys whose updates this node forwards to their executor.
+    contended: RecentKeys,
+    sequencing: Sequencing,
+    resolutions: Resolutions,
     updates: UpdateLimits,
     /// Until this time of the monotonic clock, Sets are executed one by one and not in batches.
     batching_paused_until_millis: AtomicU64,
@@ -252,6 +263,8 @@ struct Attempt<'a> {
     avoids_transactions: bool,
     /// The receipt list that an accept round stores.
     receipts: Option<&'a Arc<ReceiptList>>,
+    /// Set if the accept round is a proposal.
+    base: Option<&'a Base>,
     /// For a write-back, the full owners that have returned its version to the read.
     holders: OwnerSet,
 }
@@ -274,6 +287,7 @@ impl<'a> Attempt<'a> {
             lease: None,
             avoids_transactions: false,
             receipts: None,
+            base: None,
             holders: OwnerSet::NONE,
         }
     }
@@ -335,8 +349,10 @@ impl Coordinator {
             system_offset: AtomicI64::new(0),
             queues: UpdateQueues::default(),
             fences: Fences::default(),
-            decision_records: DecisionRecords::default(),
-            turns: Turns::default(),
+            decision_records: DecisionRecords::of_decisions(),
+            contended: RecentKeys::new(contention::CONTENDED_FOR),
+            sequencing: Sequencing::default(),
+            resolutions: Resolutions::default(),
             updates,
             batching_paused_until_millis: AtomicU64::new(0),
             store: context.store,
@@ -560,6 +576,12 @@ impl Coordinator {
     #[must_use]
     pub fn supports_receipts(&self) -> bool {
         crate::protocol::Feature::Receipts.is_supported_by_offline_members_too(&self.view.borrow())
+    }
+
+    /// Whether all members support proposals, locks and the sequencer, including those that are offline.
+    #[must_use]
+    pub fn supports_proposals(&self) -> bool {
+        crate::protocol::Feature::Proposals.is_supported_by_offline_members_too(&self.view.borrow())
     }
 
     /// Whether this node's rounds on a key have receipt lists. It needs none if it is the only owner.

@@ -83,7 +83,7 @@ impl Coordinator {
     /// Whether a plain write must join the queue of its key's updates.
     #[inline]
     pub(super) fn must_queue(&self, key: &Key, options: RequestOptions) -> bool {
-        self.queues.is_busy(key, options.arrived) || self.fences.holds_up(key)
+        self.is_busy(key, options.arrived) || self.fences.holds_up(key)
     }
 
     /// Whether this node and any other owner are a read quorum. Stamp the write after this check, so that its version is above
@@ -231,7 +231,7 @@ impl Coordinator {
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
-        self.queues.note_contended(key, self.clock.monotonic());
+        self.note_contended(key);
         self.metrics.writes_queued.inc();
         let (version, options) = (write.record.version, options.for_update());
         let queue = |continues| {

@@ -275,6 +275,9 @@ impl Coordinator {
                 QuorumResult::Leased
                     if waits < READ_WAITS_MAX && plan.settling == SettlePolicy::Allowed =>
                 {
+                    if waits == READ_WAITS_MAX / 2 {
+                        self.note_leased(key);
+                    }
                     Box::pin(self.await_transaction(&mut waits, &mut options)).await;
                     continue;
                 }

@@ -4,6 +4,8 @@
 //!   owner is full if it has every write that was acknowledged under earlier owners of the slot.
 //! - *Accept:* the new value is computed from the newest answer, and stored with the ballot as its version.
 //!
+//! An owner first tries to save the prepare round by a [proposal](super::proposals).
+//!
 //! Queued updates of a key share the two rounds. Each update is computed from the result of the previous update. To
 //! *settle* a key is to run an update that keeps its value. This completes an update that a failed coordinator left
 //! unfinished.
@@ -43,11 +45,12 @@ const RETRY_PAUSE: Monotonic = Monotonic::from_millis(2);
 const PAUSE_DOUBLINGS_MAX: u32 = 4;
 /// Pause before the next try if a transaction holds the lease of the key. The pause does not grow.
 ///
-/// After a node has released a lease, owners refuse it a new one for a few milliseconds, so that waiting updates can
+/// After a transaction has released a lease, owners keep the key free for a few milliseconds, so that waiting updates can
 /// run. A longer pause would miss that time.
 pub(super) const LEASE_PAUSE: Monotonic = Monotonic::from_millis(1);
-/// See [`Coordinator::give_way`].
-const GIVE_WAY_PAUSE: Monotonic = Monotonic::from_millis(8);
+/// After this wait for a lease, the executor returns the updates that certainly had no effect to their origin. It is shorter
+/// than the origin's patience, so their outcome stays known however long the transaction takes.
+pub(super) const LEASE_PATIENCE: Monotonic = Monotonic::from_millis(100);
 /// Timeout of settling a key in the background.
 pub(super) const SETTLE_TIMEOUT: Monotonic = Monotonic::from_millis(500);
 
@@ -175,11 +178,34 @@ impl Coordinator {
         trace: Option<&Arc<SpanScope>>,
     ) -> Result<(), UpdateError> {
         let (mut tries, mut preempted, mut growth) = (0u32, 0, Growth::Allowed);
+        let mut leased_since = None;
         loop {
-            let outcome = self
-                .try_rounds(key, requests, options, (lease, growth), trace)
-                .await?;
+            let proposed = match lease {
+                None => self.propose(key, requests, options, trace).await,
+                Some(_) => None,
+            };
+            let outcome = match proposed {
+                Some(outcome) => outcome,
+                None => {
+                    Box::pin(self.try_rounds(key, requests, options, (lease, growth), trace))
+                        .await?
+                }
+            };
+            if matches!(outcome, RoundsOutcome::Leased) {
+                let now = self.clock.monotonic();
+                match leased_since.get_or_insert(now) {
+                    since if *since == now => {}
+                    since if now >= *since + LEASE_PATIENCE && self.supports_proposals() => {
+                        let certain = requests.iter_mut().filter(|it| it.unknown.is_none());
+                        certain.for_each(|it| it.fail(UpdateError::NotApplied(NotUpdated::Leased)));
+                    }
+                    _ => self.note_leased(key),
+                }
+            }
             if !requests.iter().any(UpdateRequest::is_open) {
+                if matches!(outcome, RoundsOutcome::Leased) {
+                    self.end_reservations(key);
+                }
                 return Ok(());
             }
             let pause = match outcome {
@@ -202,7 +228,9 @@ impl Coordinator {
                     self.end_reservations(key);
                     // After a long pause, the update would miss the time for which owners keep the key free.
                     tries = 0;
-                    Some(lease.map_or(LEASE_PAUSE, |it| self.give_way(key, *it)))
+                    // Without a third owner, two transactions can each have the lease at one owner.
+                    lease.into_iter().for_each(|it| self.release(key, *it));
+                    Some(LEASE_PAUSE)
                 }
                 RoundsOutcome::Resolved | RoundsOutcome::Reconfigured => None,
                 RoundsOutcome::Done | RoundsOutcome::NotStored | RoundsOutcome::Preempted => {
@@ -235,16 +263,6 @@ impl Coordinator {
         }
     }
 
-    /// The pause of a transaction that cannot give up, after an owner has refused its lease. Without a third owner, two
-    /// transactions can each have the lease at one owner. This one then releases it, and pauses for a random time.
-    pub(super) fn give_way(&self, key: &Key, lease: Lease) -> Monotonic {
-        if !self.has_unavailable_owner(key) && !self.has_silent_owner(key) {
-            return LEASE_PAUSE;
-        }
-        self.release(key, lease);
-        self.with_jitter(GIVE_WAY_PAUSE, self.clock.monotonic().subsec_millis())
-    }
-
     /// The pause after this many failed tries. Ends this node's reservations, so that a competitor can finish meanwhile.
     fn back_off(&self, key: &Key, tries: u32) -> Option<Monotonic> {
         let pause = RETRY_PAUSE * (1 << tries.checked_sub(2)?.min(PAUSE_DOUBLINGS_MAX));
@@ -253,7 +271,7 @@ impl Coordinator {
     }
 
     /// Lengthens a pause by up to its own length. The share differs by process and by `draw`.
-    fn with_jitter(&self, pause: Monotonic, draw: u32) -> Monotonic {
+    pub fn with_jitter(&self, pause: Monotonic, draw: u32) -> Monotonic {
         // Process ids are random.
         let jitter = (self.process.load(Ordering::Acquire)).rotate_left(draw.wrapping_mul(7)) as u8;
         pause + pause * u32::from(jitter) / 256
@@ -409,7 +427,11 @@ impl Coordinator {
 
     /// Returns a version for each open update, because its client may use the version as a fencing token or in a condition.
     /// Only the last one is stored, and serves as the ballot.
-    fn versions_for(&self, requests: &mut [UpdateRequest], placement: &Placement) -> Vec<Version> {
+    pub(super) fn versions_for(
+        &self,
+        requests: &mut [UpdateRequest],
+        placement: &Placement,
+    ) -> Vec<Version> {
         let has_receipts = self.has_receipts(placement)
             || requests.iter().any(|it| it.id.is_some()) && self.supports_receipts();
         let mut versions = Vec::new();
@@ -437,6 +459,7 @@ impl Coordinator {
             record,
             list,
             results,
+            ..
         } = base.compute(requests);
         if results.iter().all(Option::is_none) {
             // A new version could fail the condition of a request that its origin now executes.

@@ -429,6 +429,7 @@ impl Coordinator {
             origin,
             substitute: None,
             receipts: None,
+            base: None,
         };
         self.execute_locally(local, options, kind).map(to_write)
     }

@@ -674,6 +674,7 @@ async fn an_operation_whose_deadline_has_passed_is_not_applied() {
             origin: crate::operation::Origin::Client,
             substitute: None,
             receipts: None,
+            base: None,
         },
     };
     let replica = &world.nodes[1].replica;

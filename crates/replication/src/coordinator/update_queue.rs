@@ -1,7 +1,7 @@
 //! Queues the atomic updates of each key.
 //!
 //! Normally the node that receives an update executes it. If several nodes update the same key, they forward their
-//! updates to the first reachable owner in the slot's configuration, which executes them in order. An update takes two
+//! updates to its executor, which executes them in order. An update takes one or two
 //! message rounds among the owners (see `rounds`). Queued updates share these rounds, so concurrent increments
 //! cost little more than one. Forwarding is only an optimisation: if two nodes execute updates of a key at once, the
 //! results are still correct.
@@ -10,14 +10,13 @@
 //! clients that have just received a result often send another update at once, which should share the next rounds.
 
 use std::{
-    collections::{HashMap, VecDeque},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    collections::{HashMap, VecDeque, hash_map::Entry},
+    slice,
+    sync::Arc,
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use shard_cache_membership::identity::NodeId;
 use tokio::sync::oneshot;
 
@@ -34,7 +33,7 @@ use crate::{
             CommandResult, Consistency, Hit, RequestError, RequestOptions, Ttl, Unavailable,
             UpdateReply,
         },
-        rounds::Tries,
+        rounds::{LEASE_PATIENCE, Tries},
         update_request::{UNKNOWN, UpdateRequest},
     },
     key::Key,
@@ -59,10 +58,8 @@ const GROUP_COMMIT_CLIENTS_MIN: usize = 2;
 const GROUP_COMMIT_WAIT: Monotonic = Monotonic::from_millis(1);
 /// Number of batches of the queue that start without a wait after a group commit has timed out.
 const GROUP_COMMIT_SKIPS: u32 = 8;
-/// A key is *contended* if several clients write it concurrently. These are the size of the table of contended keys,
-/// and how long a key counts as contended after the last conflict.
-const CONTENDED_KEYS: usize = 1024;
-const CONTENDED_FOR_MILLIS: u64 = 10_000;
+/// Longest time for which a transaction waits until this node's updates of its keys have ended.
+const IDLE_WAIT_MAX: Monotonic = Monotonic::from_millis(50);
 /// Pause before another attempt to settle a key if the outcome of the last one is unknown.
 const SETTLE_PAUSE: Monotonic = Monotonic::from_millis(10);
 
@@ -95,20 +92,9 @@ pub(super) struct Group {
 pub(super) const SPAN_NAME: &str = "update.rounds";
 
 /// The queued updates of all keys.
+#[derive(Default)]
 pub(super) struct UpdateQueues {
-    queues: Mutex<HashMap<Key, Queue>>,
-    /// When a key was last contended, indexed by its hash, in milliseconds of the monotonic clock. Keys with the same
-    /// index share an entry.
-    contended: Box<[AtomicU64]>,
-}
-
-impl Default for UpdateQueues {
-    fn default() -> Self {
-        Self {
-            queues: Mutex::default(),
-            contended: (0..CONTENDED_KEYS).map(|_| AtomicU64::new(0)).collect(),
-        }
-    }
+    queues: Mutex<HashMap<Key, Queue, foldhash::fast::FixedState>>,
 }
 
 #[derive(Default)]
@@ -117,6 +103,8 @@ struct Queue {
     updates: usize,
     /// The length of the queue for which a group commit waits, and the channel that ends the wait.
     awaited: Option<(usize, oneshot::Sender<()>)>,
+    /// These channels close when the queue is removed.
+    idle: Vec<oneshot::Sender<()>>,
 }
 
 impl UpdateQueues {
@@ -213,28 +201,6 @@ impl UpdateQueues {
         groups.any(|it| it.request.updates.iter().any(|it| !it.needs_all))
     }
 
-    /// Marks the key as contended: several clients are writing it.
-    pub(super) fn note_contended(&self, key: &Key, now: Monotonic) {
-        self.contended_since(key)
-            .store(millis(now), Ordering::Relaxed);
-    }
-
-    /// Whether the key was contended in the last `CONTENDED_FOR_MILLIS`.
-    pub(super) fn is_contended(&self, key: &Key, now: Monotonic) -> bool {
-        let last = self.contended_since(key).load(Ordering::Relaxed);
-        last > 0 && millis(now) < last + CONTENDED_FOR_MILLIS
-    }
-
-    /// Whether a contended key has a queue, which plain writes then join.
-    #[inline]
-    pub(super) fn is_busy(&self, key: &Key, now: Monotonic) -> bool {
-        self.is_contended(key, now) && lock(&self.queues).contains_key(key)
-    }
-
-    fn contended_since(&self, key: &Key) -> &AtomicU64 {
-        &self.contended[key.hash() as usize % self.contended.len()]
-    }
-
     /// Number of queued updates of all keys.
     pub(super) fn len(&self) -> usize {
         let queues = lock(&self.queues);
@@ -242,24 +208,106 @@ impl UpdateQueues {
     }
 }
 
+/// The duty to serve the queue of a key, while this node executes a request on it without that queue. An origin must not have two
+/// open requests on one key. Dropping it passes the duty on to a task, if updates have been queued meanwhile.
+pub(super) struct OpenRequest<'a> {
+    coordinator: &'a Coordinator,
+    key: &'a Key,
+    /// Whether the request may still take effect. Dropping it then fences the key.
+    pub(super) is_in_doubt: bool,
+}
+
+impl Drop for OpenRequest<'_> {
+    fn drop(&mut self) {
+        let Self {
+            coordinator, key, ..
+        } = *self;
+        if self.is_in_doubt {
+            coordinator.fences.add(key);
+        }
+        let mut queues = lock(&coordinator.queues.queues);
+        if let Some((key, queue)) = queues
+            .remove_entry(key)
+            .filter(|it| !it.1.groups.is_empty())
+        {
+            queues.insert(key.clone(), queue);
+            drop(queues);
+            coordinator.spawn_queue(key);
+        }
+    }
+}
+
 impl Coordinator {
+    /// Marks the key as *contended*: several clients are writing it.
+    pub(super) fn note_contended(&self, key: &Key) {
+        self.contended.insert(key.hash(), self.clock.monotonic());
+    }
+
+    #[inline]
+    pub(super) fn is_contended(&self, key: &Key, now: Monotonic) -> bool {
+        self.contended.contains(key.hash(), now)
+    }
+
+    /// Whether a contended key has a queue, which plain writes then join.
+    #[inline]
+    pub(super) fn is_busy(&self, key: &Key, now: Monotonic) -> bool {
+        self.is_contended(key, now) && lock(&self.queues.queues).contains_key(key)
+    }
+
+    /// Returns `None` if the key has a queue.
+    pub(super) fn open_request<'a>(&'a self, key: &'a Key) -> Option<OpenRequest<'a>> {
+        match lock(&self.queues.queues).entry(key.clone()) {
+            Entry::Occupied(_) => return None,
+            Entry::Vacant(vacant) => vacant.insert(Queue::default()),
+        };
+        Some(OpenRequest {
+            coordinator: self,
+            key,
+            is_in_doubt: false,
+        })
+    }
+
+    /// Waits until this node's updates of these keys have ended, at most for [`IDLE_WAIT_MAX`].
+    pub async fn await_updates<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
+        let mut ends = Vec::new();
+        {
+            let mut queues = lock(&self.queues.queues);
+            let any = if queues.is_empty() { 0 } else { usize::MAX };
+            for key in keys.take(any) {
+                if let Some(queue) = queues.get_mut(key) {
+                    let (end, ended) = oneshot::channel();
+                    queue.idle.retain(|it| !it.is_closed());
+                    queue.idle.push(end);
+                    ends.push(ended);
+                }
+            }
+        }
+        if !ends.is_empty() {
+            tokio::select! {
+                biased;
+                _ = join_all(ends) => {}
+                () = self.clock.sleep(IDLE_WAIT_MAX) => {}
+            }
+        }
+    }
+
     /// Number of updates and transactions that are queued at this node.
     #[must_use]
     pub fn updates_waiting(&self) -> usize {
-        self.queues.len() + self.turns.waiting()
+        self.queues.len() + self.sequencing.waiting()
     }
 
-    /// Whether this node is executing updates, including those that other nodes have forwarded.
+    /// Whether this node is executing updates or resolving intents, also for other nodes.
     #[must_use]
     pub fn has_updates(&self) -> bool {
-        !lock(&self.queues.queues).is_empty()
+        !lock(&self.queues.queues).is_empty() || !self.resolutions.is_empty()
     }
 
     /// Executes an update and returns its result.
     pub(super) async fn update(
         &self,
         key: &Key,
-        (condition, change): (Condition, Change),
+        what: (Condition, Change),
         ttl: Ttl,
         options: RequestOptions,
         recorder: &Recorder<'_>,
@@ -273,6 +321,18 @@ impl Coordinator {
             self.requirement(&placement, options, self.policy.write_quorum),
         );
         recorder.enter(Stage::Quorum);
+        let queued = options.queued(self.update_of(what, ttl));
+        let outcome = match recorder.trace() {
+            None => self
+                .update_together(slice::from_ref(key), vec![queued], options)
+                .await
+                .pop(),
+            trace => Some(Box::pin(self.queue_update(key, queued, trace)).await),
+        };
+        Ok(self.done(outcome.unwrap_or(Err(UNKNOWN.into()))?))
+    }
+
+    pub(super) fn update_of(&self, (condition, change): (Condition, Change), ttl: Ttl) -> Update {
         let fresh = self.effective_ttl(ttl);
         let expiry = match (ttl, &change) {
             (Ttl::Default, Change::Touch) | (Ttl::Never | Ttl::After(_), _) => {
@@ -280,13 +340,11 @@ impl Coordinator {
             }
             (Ttl::Default | Ttl::Keep(_), _) => Expiry::Keep(fresh),
         };
-        let update = Update {
+        Update {
             condition,
             change,
             expiry,
-        };
-        let outcome = self.queue_update(key, options.queued(update), recorder.trace());
-        Ok(self.done(outcome.await?))
+        }
     }
 
     /// Stores a value or a tombstone through the queue of the key's updates. `continues` is the version under which owners may
@@ -351,7 +409,10 @@ impl Coordinator {
     }
 
     pub(super) fn done(&self, outcome: UpdateOutcome) -> CommandResult {
-        let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
+        Self::done_at(outcome, self.now_millis())
+    }
+
+    pub(super) fn done_at(outcome: UpdateOutcome, now_millis: u64) -> CommandResult {
         let expires_in = outcome
             .expires_at
             .map(|at| Monotonic::from_millis(at.saturating_sub(now_millis)));
@@ -379,6 +440,24 @@ impl Coordinator {
 
     /// Executes an update in its turn. If the future is dropped, the update may still be applied, and its key is fenced.
     pub(super) async fn queue_update(
+        &self,
+        key: &Key,
+        queued: QueuedUpdate,
+        trace: Option<&Arc<SpanScope>>,
+    ) -> Result<UpdateOutcome, RequestError> {
+        loop {
+            match self.queue_once(key, queued.clone(), trace).await {
+                Err(RequestError::Unavailable(Unavailable::Update(NotUpdated::Leased)))
+                    if self.clock.monotonic() + 2 * LEASE_PATIENCE < queued.deadline =>
+                {
+                    self.note_leased(key)
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn queue_once(
         &self,
         key: &Key,
         queued: QueuedUpdate,
@@ -440,11 +519,17 @@ impl Coordinator {
         let is_new = entered.inspect_err(|_full| {
             self.metrics.updates_refused.inc();
         })?;
-        if is_new && let Some(own) = self.weak_self.upgrade() {
-            let serve = own.serve_queue(key.clone());
-            self.workers.spawn_on_current("updates", Box::pin(serve));
+        if is_new {
+            self.spawn_queue(key.clone());
         }
         Ok(())
+    }
+
+    fn spawn_queue(&self, key: Key) {
+        if let Some(own) = self.weak_self.upgrade() {
+            self.workers
+                .spawn_on_current("updates", Box::pin(own.serve_queue(key)));
+        }
     }
 
     /// Whether all members support updates by a [`Function`](crate::update::Function), and the types of values that
@@ -486,7 +571,7 @@ impl Coordinator {
         }
     }
 
-    async fn execute_or_delegate(
+    pub(super) async fn execute_or_delegate(
         &self,
         key: &Key,
         requests: &mut [UpdateRequest],
@@ -542,6 +627,15 @@ impl Coordinator {
             };
             (own.id, own.needs_accept) =
                 (has_receipts.then(|| self.next_version()), fence.is_some());
+            let deadline = own
+                .updates
+                .iter()
+                .map(|it| it.deadline)
+                .min()
+                .unwrap_or_default();
+            if fence.is_some() && !Box::pin(self.fence_lost_forwards(deadline)).await {
+                own.fail(UpdateError::NotApplied(NotUpdated::Late));
+            }
         }
         let needs_all = requests
             .iter()
@@ -604,10 +698,6 @@ impl Drop for FenceGuard<'_> {
             self.coordinator.fences.add(key);
         }
     }
-}
-
-fn millis(time: Monotonic) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

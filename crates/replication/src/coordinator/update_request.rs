@@ -28,6 +28,8 @@ pub(super) struct UpdateRequest {
     pub(super) is_forwarded: bool,
     /// Whether a read cannot answer the request, because it is a repetition or a fence.
     pub(super) needs_accept: bool,
+    /// Whether this node has proposed the request. Its further attempts then have a prepare round.
+    pub(super) is_proposed: bool,
     /// Set once an attempt of this node may have been applied. It replaces all later errors.
     pub(super) unknown: Option<UpdateError>,
     /// The ballots and results of the origin's own attempts that may have been applied.
@@ -42,7 +44,7 @@ impl UpdateRequest {
     }
 
     /// Whether the request only settles its key, so that it may be applied several times.
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.updates
             .iter()
             .all(|it| matches!(it.update.change, Change::Keep))
@@ -203,6 +205,8 @@ pub(super) struct Computed {
     pub(super) list: Option<ReceiptList>,
     /// For each request, its results if the round succeeds. `None` if the request takes no part.
     pub(super) results: Vec<Option<UpdateResults>>,
+    /// Whether an update has changed the key.
+    pub(super) is_changed: bool,
 }
 
 impl Base<'_> {
@@ -226,7 +230,8 @@ impl Base<'_> {
         let updates = applied
             .flat_map(|it| &it.0.updates)
             .filter(|it| self.result_of_plain(it).is_none());
-        let (record, outcomes) = self.apply(&Vec::from_iter(updates.map(|it| &it.update)));
+        let (record, outcomes, is_changed) =
+            self.apply(&Vec::from_iter(updates.map(|it| &it.update)));
         let (mut outcomes, mut results) = (outcomes.into_iter(), Vec::with_capacity(steps.len()));
         let mut result_of = |queued: &QueuedUpdate| {
             let mut outcome = (self.result_of_plain(queued).or_else(|| outcomes.next()))
@@ -249,6 +254,7 @@ impl Base<'_> {
             record,
             list,
             results,
+            is_changed,
         })
     }
 
@@ -269,7 +275,7 @@ impl Base<'_> {
         }
     }
 
-    fn apply(&self, updates: &[&update::Update]) -> (Record, UpdateResults) {
+    fn apply(&self, updates: &[&update::Update]) -> (Record, UpdateResults, bool) {
         let memory_of = |record: &Record| record.value().map_or(0, Value::memory_bytes);
         let (mut rejected, mut is_changed) = (Vec::new(), false);
         let admit = |index: usize, new: &Record| {
@@ -292,7 +298,7 @@ impl Base<'_> {
         for index in rejected {
             results[index] = Err(OUT_OF_MEMORY);
         }
-        (record, results)
+        (record, results, is_changed)
     }
 }
 

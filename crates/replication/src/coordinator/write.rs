@@ -107,7 +107,7 @@ impl AttemptResult {
         self.is_out_of_memory && !self.may_be_applied
     }
 
-    fn of(tally: &WriteTally, outcome: Option<WriteOutcome>) -> Self {
+    pub(super) fn of(tally: &WriteTally, outcome: Option<WriteOutcome>) -> Self {
         Self {
             outcome,
             stored: tally.stored(),
@@ -182,7 +182,7 @@ impl Coordinator {
                 }
                 Some(WriteOutcome::Superseded { by }) => {
                     restamps += 1;
-                    self.queues.note_contended(key, self.clock.monotonic());
+                    self.note_contended(key);
                     if restamps % (RESTAMPS_MAX + 1) == 0 {
                         // Boxed because it is rare: it would enlarge the future of every write.
                         let body = record.body.clone();
@@ -411,14 +411,15 @@ impl Coordinator {
         }
     }
 
-    /// Sends the record to peers first, so that they work while this node stores its own copy. Copies that the quorum
-    /// probably does not need may be delayed and sent in a batch.
-    fn begin_write(
+    /// Adds the exchange of a write to the table. Also returns the owners whose answers the quorum probably needs, and the time.
+    #[inline]
+    pub(super) fn begin_write_exchange(
         &self,
         attempt: Attempt<'_>,
         (requirement, on_newer): (QuorumRequirement, OnNewer),
         record: &Record,
-    ) -> Result<ExchangeHandle<'_>, Unavailable> {
+        hinting: Hinting,
+    ) -> Result<(ExchangeHandle<'_>, OwnerSet, Now), Unavailable> {
         let Attempt {
             placement,
             key,
@@ -449,10 +450,10 @@ impl Coordinator {
             record: record.clone(),
             slot: placement.slot,
             configuration: placement.configuration.clone(),
-            // An owner that misses an intent gets a hint for the value that replaces it.
-            hinting: match is_write_back || record.is_intent() {
-                true => Hinting::Disabled,
-                false => Hinting::Enabled,
+            hinting: if is_write_back {
+                Hinting::Disabled
+            } else {
+                hinting
             },
             requests: recorder.begin_exchange(attempt, purpose, 0..requirement.owners),
         });
@@ -464,7 +465,26 @@ impl Coordinator {
         };
         let handle = self.in_flight.begin(exchange, schedule)?;
         recorder.enter(stage);
-        let awaited = preference.prompt_copies(requirement);
+        Ok((handle, preference.prompt_copies(requirement), now))
+    }
+
+    /// Sends the record to peers first, so that they work while this node stores its own copy. Copies that the quorum
+    /// probably does not need may be delayed and sent in a batch.
+    fn begin_write(
+        &self,
+        attempt: Attempt<'_>,
+        (requirement, on_newer): (QuorumRequirement, OnNewer),
+        record: &Record,
+    ) -> Result<ExchangeHandle<'_>, Unavailable> {
+        // An owner that misses an intent gets a hint for the value that replaces it.
+        let hinting = if record.is_intent() {
+            Hinting::Disabled
+        } else {
+            Hinting::Enabled
+        };
+        let (handle, awaited, now) =
+            self.begin_write_exchange(attempt, (requirement, on_newer), record, hinting)?;
+        let placement = attempt.placement;
         let submit = |position, node_id| {
             self.submit_write(
                 &handle,
@@ -513,12 +533,17 @@ impl Coordinator {
             kind: Kind::Write {
                 key: attempt.key.clone(),
                 record: record.clone(),
-                origin,
+                origin: attempt.base.map_or(origin, |_| Origin::Update),
                 substitute: attempt
                     .substitute
                     .filter(|it| node_id != self.own || is_foreign(it))
                     .cloned(),
                 receipts: attempt.receipts.cloned(),
+                base: attempt
+                    .base
+                    .filter(|_| node_id != self.own)
+                    .copied()
+                    .map(Box::new),
             },
         };
         if self

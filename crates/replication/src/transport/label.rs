@@ -16,8 +16,10 @@ impl Label {
     pub(super) const fn of(operation: &Operation) -> Self {
         let op = match operation.kind {
             Kind::Read { .. } | Kind::Reads { .. } | Kind::NoteQuery(_) => ReplicaOp::Read,
-            Kind::Write { .. } => ReplicaOp::Write,
-            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) => ReplicaOp::Updates,
+            Kind::Write { .. } | Kind::Transaction(_) => ReplicaOp::Write,
+            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) | Kind::Sequence(_) => {
+                ReplicaOp::Updates
+            }
         };
         let requests = operation.kind.requests() as u8;
         Self { op, requests }

@@ -17,6 +17,8 @@
 //! construct the value, the link repeats the write with a reference, which makes the peer fetch the value. It repeats
 //! this until the deadline, after growing pauses. The coordinator only sees the last answer.
 //!
+//! **Deltas.** If the peer lacks the base of a delta, the link repeats the write once, with its value.
+//!
 //! **Clock probes.** If a peer has answered nothing for two seconds, the link sends an empty batch, whose answer has
 //! the time of the peer's clock. The node uses it to measure the clock skew.
 
@@ -117,6 +119,9 @@ struct State {
     round_trip: Duration,
     /// The shortest round trip on this connection.
     round_trip_min: Option<Duration>,
+    recent_min: RecentMinimum,
+    /// What the peer has last published as its round-trip time.
+    published: Option<Duration>,
     hedge_delay: HedgeDelay,
     /// When the peer last answered on this connection.
     last_reply: Option<Monotonic>,
@@ -170,20 +175,17 @@ impl Queued {
         Some(Box::new(Self { operation, ..*self }))
     }
 
-    /// Replaces a patch by a reference to `own`. Returns whether the write had a patch.
+    /// Replaces a patch by a reference to `own`, and a delta by the value. Returns whether the write had either.
     fn refer_to(&mut self, own: NodeId) -> bool {
-        let Kind::Write {
-            substitute: Some(substitute),
-            ..
-        } = &mut self.operation.kind
-        else {
+        let Kind::Write { substitute, .. } = &mut self.operation.kind else {
             return false;
         };
-        let is_patch = matches!(**substitute, Substitute::Patch(_));
-        if is_patch {
-            *substitute = Arc::new(Substitute::Reference(own));
-        }
-        is_patch
+        *substitute = match substitute.as_deref() {
+            Some(Substitute::Patch(_)) => Some(Arc::new(Substitute::Reference(own))),
+            Some(Substitute::Delta(_)) => None,
+            _ => return false,
+        };
+        true
     }
 }
 
@@ -496,6 +498,7 @@ impl Link {
         }
         let sample = match quickest {
             Some(quickest) => {
+                state.recent_min.measure(quickest, now);
                 let shortest = state.round_trip_min.map_or(quickest, |it| it.min(quickest));
                 state.round_trip_min = Some(shortest);
                 state.last_reply = Some(now);
@@ -561,6 +564,16 @@ impl Link {
         tokens
     }
 
+    /// The shortest of the recent round trips, and the time that the peer has published. `None` while there is no connection.
+    pub(super) fn round_trips(&self) -> (Option<Duration>, Option<Duration>) {
+        let state = lock(&self.state);
+        (state.recent_min.get(), state.published)
+    }
+
+    pub(super) fn note_published(&self, round_trip: Option<Duration>) {
+        lock(&self.state).published = round_trip;
+    }
+
     pub(super) fn reach(&self) -> LinkState {
         match self.reach.load(Ordering::Acquire) {
             up if up == LinkState::Up as u8 => LinkState::Up,
@@ -583,6 +596,30 @@ impl Link {
             late_after: state.hedge_delay.after(),
             has_batch: state.is_flushing || state.is_holding,
         }
+    }
+}
+
+/// The shortest round trip in the last two intervals that had one. Unlike a mean, it ignores short queues and pauses.
+#[derive(Clone, Copy, Default)]
+struct RecentMinimum {
+    began: Monotonic,
+    present: Option<Duration>,
+    previous: Option<Duration>,
+}
+
+impl RecentMinimum {
+    const INTERVAL: Duration = Duration::from_secs(1);
+
+    fn measure(&mut self, sample: Duration, now: Monotonic) {
+        if now >= self.began + Self::INTERVAL {
+            (self.began, self.previous) = (now, self.present.take());
+        }
+        self.present = Some(self.present.map_or(sample, |it| it.min(sample)));
+    }
+
+    /// `None` before the second interval.
+    fn get(self) -> Option<Duration> {
+        self.present.min(self.previous)
     }
 }
 
@@ -666,6 +703,7 @@ impl State {
             return None;
         };
         (self.probe, self.stalled) = (Probe::None, false);
+        self.recent_min.measure(now.saturating_sub(at), now);
         self.last_reply = Some(now);
         Some(now.saturating_sub(at))
     }

@@ -144,6 +144,12 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// The latency to expect from a peer, and the state of its circuit breaker.
     fn peer_health(&self, peer: NodeId, now: Monotonic) -> PeerHealth;
 
+    /// The lower median of a node's shortest recent round trips to its peers, as that node has published it. `None` if it is not
+    /// known.
+    fn round_trip_of(&self, _node: NodeId) -> Option<Duration> {
+        None
+    }
+
     /// Exchanges the complete member lists with the node at an address.
     fn push_pull(
         &self,

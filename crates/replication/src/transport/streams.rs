@@ -94,6 +94,8 @@ pub struct StreamTransportConfig {
 pub struct StreamTransport {
     shared: Arc<Shared>,
     deferral: Arc<Deferral>,
+    /// This node's own [`PeerTransport::round_trip_of`] in microseconds, or 0.
+    round_trip_micros: AtomicU64,
     /// Uses a fixed hash seed, so that simulations are deterministic.
     peers: DashMap<NodeId, Arc<PeerLink>, FixedState>,
 }
@@ -146,6 +148,7 @@ impl StreamTransport {
                 warnings: LogLimiter::default(),
             }),
             deferral: Arc::default(),
+            round_trip_micros: AtomicU64::new(0),
             peers: DashMap::with_hasher(FixedState::default()),
         }
     }
@@ -342,6 +345,13 @@ impl PeerTransport for StreamTransport {
         PeerHealth {
             late_after: health.late_after.map(|it| it + self.deferral.hold()),
             ..health
+        }
+    }
+
+    fn round_trip_of(&self, node: NodeId) -> Option<Duration> {
+        match node == self.shared.config.own {
+            true => known_micros(self.round_trip_micros.load(Ordering::Relaxed)),
+            false => self.peers.get(&node)?.link.round_trips().1,
         }
     }
 
@@ -743,6 +753,7 @@ impl Shared {
             .link_batches
             .get(Direction::Received)
             .inc();
+        let published = known_micros(batch.round_trip_micros.into());
         let mut malformed = None;
         let answers = batch.replies.into_iter().map_while(|reply| {
             let answer = wire::decode_reply(reply);
@@ -755,6 +766,9 @@ impl Shared {
             })?;
         if let Some(malformed) = malformed {
             return Err(malformed);
+        }
+        if round_trip.is_some() {
+            peer.link.note_published(published);
         }
         // On the wire, 0 means that the peer's wall clock is unknown.
         if let Some(round_trip) = round_trip.filter(|_| batch.wall_millis > 0) {
@@ -796,6 +810,10 @@ impl Shared {
             }
         }
     }
+}
+
+fn known_micros(micros: u64) -> Option<Duration> {
+    (micros > 0).then(|| Duration::from_micros(micros))
 }
 
 pub(super) fn call_error(status: Status) -> CallError {

@@ -1,6 +1,7 @@
 //! Encodes operations and answers as protobuf messages.
 
 mod operations;
+mod proposals;
 mod read_replies;
 mod receipts;
 mod references;

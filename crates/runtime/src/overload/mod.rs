@@ -203,15 +203,29 @@ impl Admission {
         }
     }
 
-    /// Returns the error for a group that has to wait for its places. `None` if they are free, or exceed half of the limit.
-    pub fn group_rejection(&self, places: usize) -> Option<Overloaded> {
-        let requests_max = self.in_flight_max.load(Ordering::Relaxed);
-        (places > self.free_places() && places <= requests_max / 2).then(|| {
-            Overloaded::Concurrency {
-                requests_max,
-                pushback: self.next_pushback(),
-            }
+    /// Admits requests that wait instead of being shed, whatever the CPU load. Unless they have `waited`, they leave free places
+    /// to those that have.
+    ///
+    /// # Errors
+    /// [`Overloaded::Concurrency`] if they have to wait.
+    pub fn admit_in_order(
+        &self,
+        places: usize,
+        has_waited: bool,
+    ) -> Result<Permit<'_>, Overloaded> {
+        let admitted = match !has_waited && self.waiters.has_any() && self.spare_places() == 0 {
+            true => Err(self.in_flight_max.load(Ordering::Relaxed)),
+            false => self.acquire(places),
+        };
+        admitted.map_err(|requests_max| Overloaded::Concurrency {
+            requests_max,
+            pushback: self.next_pushback(),
         })
+    }
+
+    /// Whether a group of this size may wait for its places. A larger one could starve.
+    pub fn may_wait_for(&self, places: usize) -> bool {
+        places <= self.in_flight_max.load(Ordering::Relaxed) / 2
     }
 
     /// Waits until other requests have freed `places`, in the order of `arrived`. The places are not reserved. The caller
@@ -403,13 +417,26 @@ mod tests {
 
         let admission = Admission::new(10, 1.0);
         let permits = [6, 2].map(|places| admission.admit_group(places).expect("room"));
-        let waits = [2, 3, 5, 6].map(|places| admission.group_rejection(places).is_some());
+        let waits = [2, 3, 5, 6].map(|places| {
+            admission.admit_in_order(places, false).is_err() && admission.may_wait_for(places)
+        });
         assert_eq!(waits, [false, true, true, false]);
         let mut group = std::pin::pin!(admission.await_places(Monotonic::ZERO, 4));
         assert!((&mut group).now_or_never().is_none());
+        assert!(
+            admission.admit_in_order(1, false).is_err() && admission.admit(Class::Read).is_ok()
+        );
         let [_large, small] = permits;
         drop(small);
         assert!(group.now_or_never().is_some());
+    }
+
+    #[test]
+    fn requests_that_wait_are_not_shed_for_cpu_load() {
+        let admission = Admission::new(1, 0.5);
+        admission.writes.set(1.0);
+        assert!((0..10).all(|_| admission.admit_in_order(1, false).is_ok()));
+        assert!((0..10).any(|_| admission.admit(Class::Write).is_err()));
     }
 
     #[test]

@@ -64,8 +64,13 @@ impl Waiters {
     }
 
     #[inline]
+    pub(super) fn has_any(&self) -> bool {
+        self.has_any.load(Ordering::Relaxed)
+    }
+
+    #[inline]
     pub(super) fn release(&self, places: usize) {
-        if self.has_any.load(Ordering::Relaxed) {
+        if self.has_any() {
             self.wake(places);
         }
     }

@@ -58,7 +58,49 @@ pub enum Denied {
     Admin,
 }
 
+/// What a user who is no admin may do with keys.
+#[derive(Default, Debug)]
+pub struct Rights {
+    pub reads: bool,
+    pub writes: bool,
+    /// `None` allows all keys.
+    pub prefixes: Option<Vec<String>>,
+}
+
 impl Access {
+    /// The rights with which another node executes the client's scripts. `None` if the client may do everything with keys.
+    #[must_use]
+    pub fn rights(&self) -> Option<Rights> {
+        match self {
+            Self::Open => None,
+            Self::Unauthenticated(_) => Some(Rights::default()),
+            Self::User(user) if user.is_admin => None,
+            Self::User(user) => Some(Rights {
+                reads: user.reads,
+                writes: user.writes,
+                prefixes: user.prefixes.clone(),
+            }),
+        }
+    }
+
+    /// A user without a name.
+    #[must_use]
+    pub fn of_rights(
+        Rights {
+            reads,
+            writes,
+            prefixes,
+        }: Rights,
+    ) -> Self {
+        Self::User(Arc::new(User {
+            name: String::new(),
+            reads,
+            writes,
+            is_admin: false,
+            prefixes,
+        }))
+    }
+
     /// The name of the client's user. `None` if the client has not authenticated.
     #[must_use]
     pub fn user_name(&self) -> Option<&str> {

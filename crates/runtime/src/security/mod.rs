@@ -23,7 +23,7 @@ use thiserror::Error;
 pub use self::peers::AcceptError;
 use self::{access::AccountSettings, peers::PeerSettings, ports::PortSettings};
 pub use self::{
-    access::{Access, Accounts, Denied},
+    access::{Access, Accounts, Denied, Rights},
     peers::PeerSecurity,
     ports::ClientPorts,
     secret::Secret,

@@ -38,7 +38,7 @@ pub struct User {
     pub(super) writes: bool,
     pub(super) is_admin: bool,
     /// Prefixes of the keys that the user may access. `None` allows all keys.
-    prefixes: Option<Vec<String>>,
+    pub(super) prefixes: Option<Vec<String>>,
 }
 
 impl User {

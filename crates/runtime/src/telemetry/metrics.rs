@@ -83,7 +83,7 @@ metrics! {
     response_bytes: Handles<Api, Count>,
     /// Client requests in progress at this node.
     requests_in_flight: Handles<Api, Level>,
-    /// Client requests that this node rejected because it was overloaded.
+    /// Client requests that this node rejected because it was overloaded, and Redis commands that had to wait.
     requests_shed: Handles<ShedReason, Counter>,
     /// Open client connections. Also counts each connection to the port for other nodes until a node has identified
     /// itself on it.
@@ -165,6 +165,12 @@ metrics! {
     promises_settled: Counter,
     /// Forwarded batches of updates that this node repeated elsewhere, because their executor failed or declined them.
     forwards_repeated: Counter,
+    /// Forwards to the sequencer that this node fenced, because it got no answer in time.
+    forwards_fenced: Counter,
+    /// Redis transactions and commands that this node forwarded to the sequencer, because other nodes use their keys too.
+    transactions_forwarded: Counter,
+    /// Updates and transactions that this node proposed in vain, because another copy differed from its own or was leased.
+    proposals_refused: Counter,
     /// Sets and Deletes that this node executed as atomic updates, because their key was contended or fenced.
     writes_queued: Counter,
     /// Intents that this node resolved for another transaction, whose coordinator had left them behind.

@@ -7,25 +7,32 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use tokio::sync::oneshot;
 
 use super::{
     CONCURRENT_REQUESTS, Item, deletes,
-    run::{Group, Results, run},
+    group::{Group, PartResults, SCHEDULED_KEYS_MAX},
+    long_run,
+    run::Results,
 };
 use crate::{
     coordinator::{
         Command, CommandResult, Leases,
-        transaction::{self, Locking, Need, PROMISED_KEYS_MAX, Setback, TransactionOptions},
+        transaction::{
+            self, KeyRead, Locking, Need, PROMISED_KEYS_MAX, Setback, TransactionOptions,
+        },
     },
     frontend::ApiError,
     key::Key,
     resp::{
-        execute::{requests::Requests, scripts::TransactionState},
+        execute::{
+            requests::{Requests, refused},
+            scripts::TransactionState,
+        },
         push::tracking::TrackedRequest,
         wire::fault::Fault,
     },
     sync::lock,
+    version::Version,
     workers::yield_to_ready_tasks,
 };
 
@@ -41,6 +48,8 @@ const LOADED_KEYS: usize = PROMISED_KEYS_MAX;
 const LOADED_VALUES: usize = 128;
 /// A run of more commands, or on more keys, is long.
 const SHORT_RUN_MAX: usize = 2048;
+/// After this many runs with missing keys, a run is long, and waits for each further key. Its cost thus stays linear.
+const RESTARTS_MAX: u32 = 16;
 
 /// Why an attempt has not completed.
 #[derive(Debug)]
@@ -49,10 +58,20 @@ pub(super) enum Unfinished {
     Leased,
     /// Another client has changed a key. Nothing was stored.
     Conflict,
-    /// The group has several members, and one of them needs a long run. Nothing was stored.
+    /// A member needs a long run, for which this attempt is not prepared. Nothing was stored.
     Long,
     Fault(Fault),
     Refused(ApiError),
+}
+
+impl Unfinished {
+    pub(super) fn results(&self) -> Results {
+        Results::of(match self {
+            Self::Leased | Self::Conflict | Self::Long => Fault::Contended.into(),
+            Self::Fault(fault) => fault.clone().into(),
+            Self::Refused(refusal) => refused(refusal),
+        })
+    }
 }
 
 impl From<ApiError> for Unfinished {
@@ -76,19 +95,24 @@ impl From<Setback> for Unfinished {
 pub(super) struct Plan {
     /// Whether to lease the keys.
     pub(super) is_leasing: bool,
-    /// Whether this is the first attempt, and no key is known to be contended.
+    /// Whether this is the first attempt.
     pub(super) is_optimistic: bool,
-    /// The keys that the last attempt has read. The next one leases them at once.
-    keys: Vec<(Key, Need)>,
+    /// Whether to read this node's own copies, where it has them.
+    pub(super) uses_copies: bool,
+    /// The keys that the scripts of the last attempt have read. The next one leases them at once.
+    pub(super) keys: Vec<(Key, Need)>,
     /// Whether the runs need a separate thread.
-    is_long: bool,
+    pub(super) is_long: bool,
+    /// The id of the first attempt that has failed.
+    pub(super) waiting_since: Option<Version>,
 }
 
 impl Plan {
-    pub(super) fn new(is_leasing: bool, is_optimistic: bool) -> Self {
+    pub(super) fn new(is_leasing: bool, uses_copies: bool) -> Self {
         Self {
             is_leasing,
-            is_optimistic,
+            is_optimistic: true,
+            uses_copies,
             ..Self::default()
         }
     }
@@ -123,12 +147,22 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Returns the results of the members, in order.
-    pub(super) async fn execute(mut self) -> Result<Vec<Results>, Unfinished> {
+    /// Returns the results of the parts, in order.
+    pub(super) async fn execute(mut self) -> Result<Vec<PartResults>, Unfinished> {
         let results = self.run_and_commit().await;
+        let (outcome, has_failed) = match &results {
+            Ok(_) => ("committed", false),
+            Err(Unfinished::Leased) => ("leased", false),
+            Err(Unfinished::Conflict) => ("conflict", false),
+            Err(Unfinished::Long) => ("long", false),
+            Err(Unfinished::Fault(_)) => ("limit", true),
+            Err(Unfinished::Refused(refusal)) => (refusal.reason(), true),
+        };
+        self.transaction.conclude(outcome, has_failed);
         match results {
             Ok(_) => self.end_tracking(),
             Err(_) => {
+                self.plan.waiting_since.get_or_insert(self.transaction.id());
                 self.tracked.drain(..).for_each(|request| request.end(None));
                 self.keep_watches();
             }
@@ -136,50 +170,92 @@ impl<'a> Attempt<'a> {
         results
     }
 
-    async fn run_and_commit(&mut self) -> Result<Vec<Results>, Unfinished> {
-        let (members, clock) = (&self.group.members, &self.requests.route.guard.clock);
-        let mut state = self
-            .requests
-            .route
-            .begin_state(&members[0], members.iter().map(|it| &**it));
-        for (key, need) in &self.plan.keys {
-            let place = state.workspace.declare(key);
-            state.workspace.request(place, *need);
+    async fn run_and_commit(&mut self) -> Result<Vec<PartResults>, Unfinished> {
+        let (group, route) = (self.group, &self.requests.route);
+        let mut state = route.begin_state(group.first(), group.transactions());
+        let records = group.forwards().map(|id| (id.decision_key(), Need::Value));
+        for (key, need) in self.plan.keys.iter().cloned().chain(records) {
+            let place = state.workspace.declare(&key);
+            state.workspace.request(place, need);
         }
-        self.load(&mut state, true).await?;
+        let commands: usize = group.transactions().map(|it| it.items.len()).sum();
+        self.plan.is_long |= commands.max(state.workspace.len()) > SHORT_RUN_MAX;
+
+        let uses_copies =
+            self.plan.uses_copies && self.per_key.is_none() && !route.notes_reads(group.first());
+        state.workspace.copies = route.guard.coordinator.own_copies().filter(|_| uses_copies);
+        // Other clients would change the keys of a long run before it ends.
+        let is_speculative = !self.plan.is_long && state.workspace.read_copies()?;
+        if !is_speculative {
+            self.load(&mut state, true).await?;
+        }
         // All commands see the same time. It is not earlier than the time that the previous holder of the leases saw.
         state
             .workspace
-            .set_time(self.requests.route.guard.coordinator.now_millis());
+            .set_time(route.guard.coordinator.now_millis());
+        let renewal = self.transaction.renew_leases();
+        let (results, state) = tokio::select! {
+            biased;
+            ended = self.run_until_complete(state, is_speculative) => ended?,
+            never = renewal => match never {},
+        };
+        self.commit(state).await?;
+        Ok(results)
+    }
+
+    /// Runs the group until nothing is missing. `is_speculative` is whether the declared keys have no leases.
+    async fn run_until_complete(
+        &mut self,
+        mut state: TransactionState,
+        is_speculative: bool,
+    ) -> Result<(Vec<PartResults>, TransactionState), Unfinished> {
+        let clock = &self.requests.route.guard.clock;
         let began = clock.monotonic();
         let is_late = |keys: usize, answers: usize| {
             clock.monotonic()
                 > began + RUNS_TIME + TIME_PER_KEY * keys as u32 + TIME_PER_ANSWER * answers as u32
         };
+        let mut restarts = 0;
         loop {
-            let results;
-            (results, state) = self.run(state).await?;
-            if !state.has_missing() {
-                let events = state.workspace.take_events();
-                self.commit(state).await?;
-                for (key, event) in events {
-                    self.requests
-                        .route
-                        .guard
-                        .notifications
-                        .publish_events(&key, [event]);
+            let mut results = None;
+            self.plan.is_long |= state.workspace.len() > SHORT_RUN_MAX || restarts >= RESTARTS_MAX;
+            if !self.plan.is_long {
+                state.work.begin_run(true);
+                let (short, after) = self.group.run(state);
+                state = after;
+                self.plan.is_long =
+                    state.work.is_run_long() || state.workspace.len() > SHORT_RUN_MAX;
+                match self.plan.is_long {
+                    true => state.workspace.reset(),
+                    false => results = Some(short),
                 }
-                return Ok(results);
+            }
+            let results = match results {
+                Some(results) => results,
+                None if !self.group.is_single() || is_speculative && self.plan.is_leasing => {
+                    return Err(Unfinished::Long);
+                }
+                None => {
+                    let results;
+                    (results, state) =
+                        Box::pin(self.run_long(state, restarts >= RESTARTS_MAX)).await?;
+                    results
+                }
+            };
+            let results = results.map_err(Unfinished::Fault)?;
+            if !state.has_missing() {
+                return Ok((results, state));
             }
             state.workspace.reset();
+            restarts += u32::from(state.workspace.has_missing());
             self.load(&mut state, false).await?;
             let keys = state.workspace.len();
-            (state
+            state
                 .answers
                 .load(self.requests, &mut state.workspace, |answers| {
                     is_late(keys, answers)
-                }))
-            .await;
+                })
+                .await;
             state.reserve_memory();
             if state.workspace.is_too_large() {
                 return Err(Unfinished::Fault(state.workspace.size_fault()));
@@ -189,44 +265,42 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Runs the members once. A long run is repeated on a separate thread.
-    async fn run(
+    /// Runs the group on a separate thread. With `waits`, the run waits for each missing key.
+    async fn run_long(
         &mut self,
-        mut state: TransactionState,
-    ) -> Result<(Vec<Results>, TransactionState), Unfinished> {
-        let run_group = |group: &Group, mut state: TransactionState, is_shared| {
-            state.work.begin_run(is_shared);
-            run(
-                group.members.iter().map(|it| &**it),
-                &group.unknown_scripts,
-                state,
-            )
-        };
-        let commands: usize = self.group.members.iter().map(|it| it.items.len()).sum();
-        self.plan.is_long |= commands.max(state.workspace.len()) > SHORT_RUN_MAX;
-        if !self.plan.is_long {
-            let results;
-            (results, state) = run_group(self.group, state, true);
-            if !state.work.is_run_long() {
-                return Ok((results.map_err(Unfinished::Fault)?, state));
-            }
-            self.plan.is_long = true;
-            state.workspace.reset();
-        }
-        if self.group.members.len() > 1 {
-            return Err(Unfinished::Long);
-        }
+        state: TransactionState,
+        waits: bool,
+    ) -> Result<(Result<Vec<PartResults>, Fault>, TransactionState), Unfinished> {
         let route = &self.requests.route;
+        route.port.transactions.note_long(
+            self.group
+                .first()
+                .declared_keys()
+                .take(SCHEDULED_KEYS_MAX)
+                .map(Key::hash),
+        );
         let _permit = route.port.transactions.long_runs.acquire().await;
-        route.guard.metrics.long_runs.inc();
-        let (group, (sender, receiver)) = (Arc::clone(self.group), oneshot::channel());
-        (route.guard.coordinator.workers()).compute(Box::new(move || {
-            drop(sender.send(run_group(&group, state, false)))
-        }));
-        let (results, state) = receiver
-            .await
-            .map_err(|_panicked| Unfinished::Fault(Fault::Other("ERR the script has failed")))?;
-        Ok((results.map_err(Unfinished::Fault)?, state))
+        let mut run = long_run::start(&route.guard, Arc::clone(self.group), state, waits);
+        while let Some(wanted) = run.next_wanted().await {
+            let read = self
+                .read(&[(wanted.key, wanted.need, Locking::None)])
+                .await?
+                .pop();
+            drop(read.map(|it| wanted.answer.send(it)));
+        }
+        run.end().await.map_err(Unfinished::Fault)
+    }
+
+    async fn read(&mut self, reads: &[(Key, Need, Locking)]) -> Result<Vec<KeyRead>, Unfinished> {
+        self.begin_tracking(reads).await;
+        let results = self.transaction.read(reads).await?;
+        for ((key, ..), read) in reads.iter().zip(&results) {
+            self.requests
+                .route
+                .absent_watches
+                .note_read(key, read.0.has_value);
+        }
+        Ok(results)
     }
 
     /// Reads the missing keys. `is_first` is whether they are the declared ones.
@@ -236,6 +310,15 @@ impl<'a> Attempt<'a> {
         is_first: bool,
     ) -> Result<(), Unfinished> {
         let missing = state.workspace.take_missing();
+        if !is_first && self.group.has_scripts() && state.workspace.len() <= LEASED_KEYS_MAX {
+            // If one of them is leased, the next attempt waits for it.
+            self.plan.keys = state.workspace.known_keys();
+            self.plan.keys.extend(
+                missing
+                    .iter()
+                    .map(|(place, need)| (state.workspace.key(*place).clone(), *need)),
+            );
+        }
         let is_leasing =
             self.plan.is_leasing && (is_first || state.workspace.len() <= LEASED_KEYS_MAX);
         let promised = (is_leasing && is_first)
@@ -264,12 +347,7 @@ impl<'a> Attempt<'a> {
             {
                 return Err(Unfinished::Leased);
             }
-            self.begin_tracking(&reads).await;
-            let results = self.transaction.read(&reads).await?;
-
-            for ((place, need), read) in some.iter().zip(results) {
-                (self.requests.route.absent_watches)
-                    .note_read(state.workspace.key(*place), read.0.has_value);
+            for ((place, need), read) in some.iter().zip(self.read(&reads).await?) {
                 state.workspace.store(*place, *need, read);
             }
             state.reserve_memory();
@@ -285,24 +363,30 @@ impl<'a> Attempt<'a> {
 
     /// The keys that will probably change, if their first round should ask for promises.
     fn promised_keys(&self, count: usize) -> Option<HashSet<&'a Key>> {
-        let members = &self.group.members;
-        let is_predictable = members
-            .iter()
+        let is_predictable = self
+            .group
+            .transactions()
             .all(|it| it.watched.is_empty() && it.scripts().next().is_none());
         let changes = |item: &&Item| match item {
             Item::Call(_, call) => call.usually_changes(),
             Item::Plain(_, command, _) => matches!(command, Command::Set { .. }),
             Item::Answer(_) | Item::Ask(..) | Item::Script(_) => false,
         };
-        let changing = members.iter().flat_map(|it| &it.items).filter(changes);
+        let changing = self
+            .group
+            .transactions()
+            .flat_map(|it| &it.items)
+            .filter(changes);
         (self.plan.is_optimistic && is_predictable && count <= PROMISED_KEYS_MAX)
             .then(|| changing.flat_map(Item::keys).collect())
     }
 
     async fn commit(&mut self, mut state: TransactionState) -> Result<(), Unfinished> {
-        let (members, workspace) = (&self.group.members, &mut state.workspace);
-        let may_write = members.iter().any(|it| it.may_write());
-        let has_scripts = members.iter().any(|it| it.scripts().next().is_some());
+        let (may_write, has_scripts, workspace) = (
+            self.group.may_write(),
+            self.group.has_scripts(),
+            &mut state.workspace,
+        );
         if has_scripts {
             self.plan.keys = workspace.known_keys();
         }
@@ -316,7 +400,7 @@ impl<'a> Attempt<'a> {
             if !(has_scripts && deletes::needs_parts(&keys)) {
                 return self
                     .requests
-                    .commit_per_key(&members[0], (keys, shrinking), leases)
+                    .commit_per_key(self.group.first(), (keys, shrinking), leases)
                     .await;
             }
             self.requests.delete_in_parts(keys).await?;
@@ -324,6 +408,7 @@ impl<'a> Attempt<'a> {
         }
         let keys = workspace.take_keys(may_write);
         if has_scripts && deletes::needs_parts(&keys) {
+            self.transaction.confirm(&keys).await?;
             self.transaction.release_leases();
             self.transaction.rewritten = self.requests.delete_in_parts(keys).await?;
             return Ok(());
@@ -336,7 +421,7 @@ impl<'a> Attempt<'a> {
         let Some(tracked) = &self.requests.route.tracked else {
             return;
         };
-        let first = self.group.members[0].items.first();
+        let first = self.group.first().items.first();
         // Only MSET has such items, and it overwrites all its keys.
         let command = match first {
             Some(Item::Plain(_, set @ Command::Set { .. }, _)) => set,
@@ -375,8 +460,7 @@ impl<'a> Attempt<'a> {
     fn keep_watches(&self) {
         let mut watched = self
             .group
-            .members
-            .iter()
+            .transactions()
             .flat_map(|it| &it.watched)
             .peekable();
         if watched.peek().is_none() {

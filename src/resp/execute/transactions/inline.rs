@@ -1,11 +1,12 @@
 //! Executes a transaction synchronously if this node is the only owner of its keys.
 
-use std::collections::HashMap;
-
-use super::{Item, Transaction, run::run};
+use super::{
+    Item, Transaction,
+    run::{check_limits, run},
+};
 use crate::{
     coordinator::{SingleOwner, transaction::Need},
-    resp::{execute::requests::Route, wire::reply::Reply},
+    resp::{commands::call::ReplyLimit, execute::requests::Route, wire::reply::Reply},
 };
 
 /// Limits for the runs and the keys. A larger transaction would hold up the other connections of the thread.
@@ -45,14 +46,21 @@ impl Route {
                 workspace.store(place, need, read);
             }
             let results;
-            (results, state) = run([transaction].into_iter(), &HashMap::new(), state);
+            state.message_bytes = 0;
+            (results, state) = run(
+                transaction,
+                &[],
+                &mut ReplyLimit::of_transaction(transaction.caller),
+                state,
+            );
             if state.work.is_run_long() || state.answers.has_missing() {
                 return None;
             }
-            let (reply, _) = results
-                .ok()?
-                .pop()
-                .filter(|(_, messages)| messages.is_empty())?;
+            let reply = check_limits(&state)
+                .and(results)
+                .ok()
+                .filter(|it| it.messages.is_empty())?
+                .reply;
             if !state.workspace.has_missing() {
                 let keys = state.workspace.take_keys(false);
                 return owner.commit(&keys, None).ok().map(|_version| reply);

@@ -1,11 +1,10 @@
 //! A *run* executes the commands of transactions once, on the values that have been read so far.
 
-use std::{collections::HashMap, sync::Arc};
-
 use super::{Item, Transaction};
 use crate::{
     collections::kind_of,
     coordinator::{Command, Ttl, transaction::Need},
+    event::Event,
     key::Key,
     resp::{
         commands::{
@@ -29,18 +28,55 @@ use crate::{
 /// If a script declares more keys, the node reads only those that a first run uses. It may only delete them.
 const PRELOADED_KEYS_MAX: usize = 64;
 
-/// The reply to a transaction, and the messages to publish after its commit.
-pub(super) type Results = (Reply, Vec<ChannelCommand>);
+/// The reply to a transaction, and what its node publishes after the commit.
+pub(super) struct Results {
+    pub(super) reply: Reply,
+    pub(super) messages: Vec<ChannelCommand>,
+    pub(super) events: Vec<(Key, Event)>,
+}
 
-/// Transactions that are executed in order on one workspace, and committed together.
-#[derive(Clone, Default)]
-pub(super) struct Group {
-    pub(super) members: Vec<Arc<Transaction>>,
-    /// The error replies for scripts that cannot be run, such as an unknown SHA1, by member and place.
-    pub(super) unknown_scripts: HashMap<(usize, usize), Reply>,
+impl Results {
+    pub(super) const fn of(reply: Reply) -> Self {
+        Self {
+            reply,
+            messages: Vec::new(),
+            events: Vec::new(),
+        }
+    }
+
+    /// About their encoded size.
+    pub(super) fn bytes(&self) -> usize {
+        let of_message = |message: &ChannelCommand| match message {
+            ChannelCommand::Publish(channel, payload) => channel.name.len() + payload.len(),
+            _ => 0,
+        };
+        let events = self
+            .events
+            .iter()
+            .map(|(key, event)| key.bytes().len() + event.len());
+        self.reply.encoded_bytes()
+            + self
+                .messages
+                .iter()
+                .map(of_message)
+                .chain(events)
+                .sum::<usize>()
+    }
+}
+
+/// A transaction whose scripts have been looked up.
+pub(super) struct Member {
+    pub(super) transaction: Transaction,
+    /// The error replies for scripts that cannot be run, such as an unknown SHA1, by ascending place.
+    pub(super) unknown_scripts: Vec<(usize, Reply)>,
 }
 
 impl Route {
+    /// Whether what a transaction reads matters for CLIENT TRACKING or a later EXEC of its connection.
+    pub(super) fn notes_reads(&self, transaction: &Transaction) -> bool {
+        self.tracked.is_some() || transaction.watched.is_empty() && !self.absent_watches.is_empty()
+    }
+
     /// The state for the first run of transactions. Their declared keys are missing.
     pub(super) fn begin_state<'a>(
         &self,
@@ -86,65 +122,75 @@ impl Item {
     }
 }
 
-/// Runs transactions. The results are valid only if nothing is missing afterwards, and if the run was not long.
-pub(super) fn run<'a>(
-    members: impl Iterator<Item = &'a Transaction>,
-    unknown_scripts: &HashMap<(usize, usize), Reply>,
+/// Runs a transaction. The results are valid only if nothing is missing afterwards, and if the run was not long.
+pub(super) fn run(
+    transaction: &Transaction,
+    unknown_scripts: &[(usize, Reply)],
+    limit: &mut ReplyLimit,
     mut state: TransactionState,
-) -> (Result<Vec<Results>, Fault>, TransactionState) {
-    let (mut results, mut limit) = (Vec::new(), None);
-    (state.messages, state.message_bytes) = Default::default();
-    for (member, transaction) in members.enumerate() {
-        let limit = limit.get_or_insert_with(|| ReplyLimit::of_transaction(transaction.caller));
-        state.workspace.set_caller(transaction.caller);
-        let mut watched = transaction.watched.iter();
-        if !watched.all(|it| {
-            it.state()
-                .is_some_and(|found| state.workspace.holds(&it.key, found))
-        }) {
-            results.push((Reply::NullArray, Vec::new()));
-            continue;
-        }
-        let mut replies = Vec::with_capacity(transaction.items.len());
-        for (place, item) in transaction.items.iter().enumerate() {
-            if limit.is_exceeded() {
-                return (Err(Fault::LargeReplies), state);
-            }
-            let reply = match item {
-                Item::Answer(reply) => reply.clone(),
-                Item::Call(keys, call) => state.workspace.apply(keys, call).0,
-                Item::Plain(key, command, form) => {
-                    apply_plain(&mut state.workspace, key, command, *form)
-                }
-                // Does not occur: `transact_in_parts` executes commands such as KEYS separately.
-                Item::Ask(..) => Reply::Null,
-                Item::Script(script) => match unknown_scripts.get(&(member, place)) {
-                    Some(error) => error.clone(),
-                    None => {
-                        let reply;
-                        (reply, state) = script.run(state);
-                        reply
-                    }
-                },
-            };
-            limit.count(&reply);
-            replies.push(reply);
-        }
-        let reply = match transaction.is_exec {
-            true if limit.is_exceeded() => return (Err(Fault::LargeReplies), state),
-            true => Reply::Array(replies),
-            false => replies.pop().unwrap_or(Reply::Null),
-        };
-        results.push((reply, std::mem::take(&mut state.messages)));
+) -> (Result<Results, Fault>, TransactionState) {
+    state.messages.clear();
+    state.workspace.set_caller(transaction.caller);
+    let mut watched = transaction.watched.iter();
+    if !watched.all(|it| {
+        it.state()
+            .is_some_and(|found| state.workspace.holds(&it.key, found))
+    }) {
+        return (Ok(Results::of(Reply::NullArray)), state);
     }
-    let results = if state.workspace.is_too_large() {
+    let mut replies = Vec::with_capacity(transaction.items.len());
+    for (place, item) in transaction.items.iter().enumerate() {
+        if limit.is_exceeded() {
+            return (Err(Fault::LargeReplies), state);
+        }
+        let reply = match item {
+            Item::Answer(reply) => reply.clone(),
+            Item::Call(keys, call) => state.workspace.apply(keys, call).0,
+            Item::Plain(key, command, form) => {
+                apply_plain(&mut state.workspace, key, command, *form)
+            }
+            // Does not occur: `transact_in_parts` executes commands such as KEYS separately.
+            Item::Ask(..) => Reply::Null,
+            Item::Script(script) => match unknown_scripts.binary_search_by_key(&place, |it| it.0) {
+                Ok(index) => unknown_scripts[index].1.clone(),
+                Err(_) => {
+                    let reply;
+                    (reply, state) = script.run(state);
+                    reply
+                }
+            },
+        };
+        limit.count(&reply);
+        replies.push(reply);
+    }
+    let reply = match transaction.is_exec {
+        true if limit.is_exceeded() => return (Err(Fault::LargeReplies), state),
+        true => Reply::Array(replies),
+        false => replies.pop().unwrap_or(Reply::Null),
+    };
+    let (messages, events) = (
+        std::mem::take(&mut state.messages),
+        state.workspace.take_events(),
+    );
+    (
+        Ok(Results {
+            reply,
+            messages,
+            events,
+        }),
+        state,
+    )
+}
+
+/// Checks the limits that apply to all transactions of a run together.
+pub(super) fn check_limits(state: &TransactionState) -> Result<(), Fault> {
+    if state.workspace.is_too_large() {
         Err(state.workspace.size_fault())
     } else if state.work.is_exceeded() {
         Err(Fault::SlowScripts)
     } else {
-        Ok(results)
-    };
-    (results, state)
+        Ok(())
+    }
 }
 
 fn apply_plain(workspace: &mut Workspace, key: &Key, command: &Command, form: Form) -> Reply {

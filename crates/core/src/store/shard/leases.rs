@@ -2,22 +2,27 @@
 //!
 //! Leases only prevent conflicts. No guarantee depends on them, so they expire, and they are not copied to new owners.
 //! Each request of a holder renews all its leases in the shard, so a large transaction needs no messages to keep them.
+//!
+//! A transaction that has lost earlier attempts also *claims* its keys. The owner then refuses the leases of younger
+//! transactions. The oldest one thus gets all its keys, although it holds none while it waits.
 
 use std::collections::BTreeMap;
 
-use crate::{store::entry::Position, version::Version};
+use crate::{
+    store::entry::Position,
+    version::{Stamp, Version},
+};
 
 /// How long the leases of a holder without intents last, in milliseconds.
 const PER_KEY_MILLIS: u32 = 500;
 /// No lease lasts longer after the last request of its holder, in milliseconds.
 const MILLIS_MAX: u32 = 60_000;
-/// If others have waited for a lease, the node that releases it cannot take it again for this time. Otherwise a node
-/// with a queue of transactions would never let others use the key.
-const YIELD_MILLIS: u64 = 4;
+/// A claim ends this long after the last request of its transaction, in milliseconds.
+const CLAIM_MILLIS: u64 = 50;
 /// If an update or a plain write has waited, no node gets the lease until the key has a new record, for at most this time.
 /// Otherwise the transactions of several nodes would pass the lease on between two of its tries.
 const YIELD_TO_WRITE_MILLIS: u64 = 20;
-/// Maximum number of leases per shard. Further leases are granted, but not recorded.
+/// Maximum number of leases per shard, and of claims. Further ones are granted, but not recorded.
 const LEASES_MAX: usize = 1 << 17;
 
 /// One attempt of a transaction, as the holder of leases.
@@ -28,35 +33,45 @@ pub struct Holder {
     /// How long its leases last after its last request, in milliseconds. 0 for a transaction that stores its keys one by
     /// one, as in a cluster with older members. Its leases do not stop plain writes.
     pub millis: u32,
+    /// If the transaction has lost earlier attempts, the raw stamp of the first one. Otherwise 0.
+    pub waiting_since: u64,
 }
 
 impl Holder {
     pub const fn uses_intents(self) -> bool {
         self.millis > 0
     }
-}
 
-/// The kind of request that waits for a lease to end.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Waiter {
-    Transaction,
-    /// An update or a plain write.
-    Write,
+    /// The first attempt of a transaction that has lost attempts.
+    fn age(self) -> Option<Version> {
+        (self.waiting_since > 0)
+            .then(|| Version::new(Stamp::from_raw(self.waiting_since), self.id.writer))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
     Held,
-    /// It is held, and the owner has refused another request because of it.
-    Awaited(Waiter),
-    /// It was released while others waited. This ends at the given hybrid time in milliseconds.
-    Yielded(Waiter, u64),
+    /// It is held, and the owner has refused an update or a plain write because of it.
+    Awaited,
+    /// It was released while a write waited. This ends at the given hybrid time in milliseconds.
+    Yielded(u64),
+}
+
+/// The oldest transaction that waits for a key.
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    /// Its first attempt.
+    age: Version,
+    /// When the claim ends, in hybrid milliseconds.
+    until_millis: u64,
 }
 
 /// The leases of one shard.
 #[derive(Default, Debug)]
 pub(in crate::store) struct Leases {
     keys: BTreeMap<Position, (Holder, State)>,
+    claims: BTreeMap<Position, Claim>,
     /// When the leases of each holder expire, in hybrid milliseconds.
     until_millis: BTreeMap<Version, u64>,
     /// The time of the last request for a leased key.
@@ -77,50 +92,76 @@ impl Leases {
         };
         self.until_millis
             .insert(holder.id, now_millis + u64::from(millis));
-        match self.find(position, now_millis) {
-            Some((other, State::Yielded(waiter, _)))
-                if *waiter == Waiter::Write || other.id.writer == holder.id.writer =>
-            {
-                return false;
-            }
-            Some((other, State::Held | State::Awaited(_))) if other.id == holder.id => {}
-            Some((_, State::Awaited(_))) => return false,
-            Some((_, state @ State::Held)) => {
-                *state = State::Awaited(Waiter::Transaction);
-                return false;
-            }
-            Some(yielded) => *yielded = (holder, State::Held),
-            None => {
-                if self.keys.len() < LEASES_MAX {
-                    self.keys.insert(position, (holder, State::Held));
-                }
-            }
+        if let Some(age) = holder.age()
+            && self
+                .claimant(position, now_millis)
+                .is_none_or(|oldest| age <= oldest)
+            && self.claims.len() < LEASES_MAX
+        {
+            let until_millis = now_millis + CLAIM_MILLIS;
+            self.claims.insert(position, Claim { age, until_millis });
         }
-        true
+        let is_free = self.is_free(position, holder, now_millis);
+        if is_free && self.keys.len() < LEASES_MAX {
+            self.keys.entry(position).or_insert((holder, State::Held));
+        }
+        is_free
     }
 
-    /// Ends a lease. Returns `false` if `holder` does not hold it.
-    pub(in crate::store) fn release(
+    /// Whether the holder has the lease of a key, or would get it.
+    pub(in crate::store) fn is_free(
         &mut self,
         position: Position,
-        holder: Version,
+        holder: Holder,
         now_millis: u64,
     ) -> bool {
         match self.find(position, now_millis) {
-            Some((it, State::Held)) if it.id == holder => drop(self.keys.remove(&position)),
-            Some((it, state @ State::Awaited(Waiter::Transaction))) if it.id == holder => {
-                *state = State::Yielded(Waiter::Transaction, now_millis + YIELD_MILLIS)
-            }
-            Some((it, state @ State::Awaited(Waiter::Write))) if it.id == holder => {
-                *state = State::Yielded(Waiter::Write, now_millis + YIELD_TO_WRITE_MILLIS)
+            Some((_, State::Yielded(_))) => false,
+            Some((other, _)) => other.id == holder.id,
+            None => self
+                .claimant(position, now_millis)
+                .is_none_or(|oldest| holder.age().is_some_and(|it| it <= oldest)),
+        }
+    }
+
+    /// The age of the transaction that claims a key.
+    fn claimant(&self, position: Position, now_millis: u64) -> Option<Version> {
+        let claim = self.claims.get(&position)?;
+        (now_millis < claim.until_millis).then_some(claim.age)
+    }
+
+    fn end_claim(&mut self, position: Position, writer: u64) {
+        if self
+            .claims
+            .get(&position)
+            .is_some_and(|it| it.age.writer == writer)
+        {
+            self.claims.remove(&position);
+        }
+    }
+
+    /// Ends a lease. Returns `false` if `holder` does not hold it. Also ends the claim of a transaction that no longer waits.
+    pub(in crate::store) fn release(
+        &mut self,
+        position: Position,
+        holder: Holder,
+        now_millis: u64,
+    ) -> bool {
+        if holder.uses_intents() && holder.age().is_none() {
+            self.end_claim(position, holder.id.writer);
+        }
+        match self.find(position, now_millis) {
+            Some((it, State::Held)) if it.id == holder.id => drop(self.keys.remove(&position)),
+            Some((it, state @ State::Awaited)) if it.id == holder.id => {
+                *state = State::Yielded(now_millis + YIELD_TO_WRITE_MILLIS)
             }
             _ => return false,
         }
         true
     }
 
-    /// Notes that a key has a new record other than an intent. If that resolves the holder's intent, its lease ends. If a
-    /// write has waited for the key, the next transaction may follow.
+    /// Notes that a key has a new record other than an intent. If that resolves the holder's intent, its lease and its claim end.
+    /// If a write has waited for the key, the next transaction may follow.
     #[inline]
     pub(super) fn note_stored(&mut self, position: Position, version: Version) {
         if !self.keys.is_empty() {
@@ -133,15 +174,15 @@ impl Leases {
         let Some(&(holder, state)) = self.keys.get(&position) else {
             return;
         };
-        if matches!(state, State::Yielded(Waiter::Write, _)) {
+        if matches!(state, State::Yielded(_)) {
             self.keys.remove(&position);
         } else if holder.uses_intents() && holder.id.writer == version.writer && holder.id < version
         {
-            self.release(
-                position,
-                holder.id,
-                self.now_millis.max(version.stamp.millis()),
-            );
+            let done = Holder {
+                waiting_since: 0,
+                ..holder
+            };
+            self.release(position, done, self.now_millis.max(version.stamp.millis()));
         }
     }
 
@@ -171,10 +212,9 @@ impl Leases {
     ) -> bool {
         match self.find(position, now_millis) {
             // This try can still fail at another owner.
-            Some((_, State::Yielded(Waiter::Write, _))) => {}
-            Some((_, State::Yielded(..))) => drop(self.keys.remove(&position)),
+            Some((_, State::Yielded(_))) => {}
             Some((holder, state)) if !permits(*holder) => {
-                *state = State::Awaited(Waiter::Write);
+                *state = State::Awaited;
                 return false;
             }
             Some(_) | None => {}
@@ -182,8 +222,10 @@ impl Leases {
         true
     }
 
-    /// Removes expired leases.
+    /// Removes expired leases and claims.
     pub(super) fn expire(&mut self, now_millis: u64) {
+        self.claims
+            .retain(|_, claim| now_millis < claim.until_millis);
         let (holders, until_millis) = (self.until_millis.len(), &mut self.until_millis);
         until_millis.retain(|_, until| *until > now_millis);
         if until_millis.len() < holders {
@@ -195,7 +237,7 @@ impl Leases {
     /// The lease of a key. Removes it if it has expired.
     fn find(&mut self, position: Position, now_millis: u64) -> Option<&mut (Holder, State)> {
         let until_millis = match self.keys.get(&position)? {
-            (_, State::Yielded(_, until_millis)) => Some(until_millis),
+            (_, State::Yielded(until_millis)) => Some(until_millis),
             (holder, _) => self.until_millis.get(&holder.id),
         };
         self.now_millis = self.now_millis.max(now_millis);
@@ -209,19 +251,51 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::version::Stamp;
+    #[test]
+    fn the_oldest_waiting_transaction_gets_a_released_key() {
+        let holder = |writer, waiting_since| Holder {
+            id: Version::new(Stamp::new(9, 0), writer),
+            millis: 200,
+            waiting_since,
+        };
+        let (first, old, young, new, key) = (
+            holder(1, 0),
+            holder(2, 5),
+            holder(3, 6),
+            holder(4, 0),
+            Position(1),
+        );
+        let released = || {
+            let mut leases = Leases::default();
+            assert!(
+                leases.acquire(key, first, 0)
+                    && !leases.acquire(key, young, 0)
+                    && !leases.acquire(key, old, 0)
+            );
+            assert!(leases.release(key, first, 1));
+            leases
+        };
+        let mut leases = released();
+        assert!(
+            !leases.acquire(key, new, 2)
+                && !leases.acquire(key, young, 2)
+                && leases.acquire(key, old, 2)
+        );
+        assert!(released().acquire(key, new, CLAIM_MILLIS));
+    }
 
     #[test]
     fn a_waiting_update_precedes_the_next_transaction_of_any_node() {
         let [first, second] = [1, 2].map(|writer| Holder {
             id: Version::new(Stamp::new(0, 0), writer),
             millis: 200,
+            waiting_since: 0,
         });
         let key = Position(1);
         let yielded = || {
             let mut leases = Leases::default();
             assert!(leases.acquire(key, first, 0) && !leases.admit(key, None, 0));
-            assert!(!leases.acquire(key, second, 0) && leases.release(key, first.id, 0));
+            assert!(!leases.acquire(key, second, 0) && leases.release(key, first, 0));
             leases
         };
         let mut leases = yielded();

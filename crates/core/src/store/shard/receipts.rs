@@ -191,8 +191,12 @@ impl Shard {
 
     /// The ballot of the key's list, or the horizon if that is higher.
     pub(in crate::store) fn list_ballot(&self, position: Position) -> Option<Version> {
-        let held = self.receipts.lists.get(&position).map(|it| it.ballot);
-        held.max(self.horizon(position.slot()))
+        self.held_list_ballot(position)
+            .max(self.horizon(position.slot()))
+    }
+
+    pub(in crate::store) fn held_list_ballot(&self, position: Position) -> Option<Version> {
+        self.receipts.lists.get(&position).map(|it| it.ballot)
     }
 
     pub(in crate::store) fn lists(

@@ -2,13 +2,16 @@
 //! The coordinator reads its clocks and the state of each link once for all of them, and sends each peer its operations
 //! in one message. A request that needs more than this attempt continues on its own.
 
+mod accepts;
 mod owner_reads;
 mod reads;
 mod sets;
+mod updates;
 
 use shard_cache_membership::identity::NodeId;
 use smallvec::SmallVec;
 
+pub(super) use accepts::Accept;
 pub use reads::BatchedRead;
 pub use sets::Set;
 

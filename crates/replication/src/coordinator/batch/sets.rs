@@ -248,7 +248,7 @@ impl Coordinator {
             let (woken, mut own) = (handle.wait().await, None);
             let attempts = handle.write_batch(|batch| {
                 let count = batch.writes.len();
-                batch.release(|place, write| {
+                batch.release(|_, place, write| {
                     let dispatch =
                         own.get_or_insert_with(|| Dispatch::new(self, count, options.deadline));
                     let kind = write_of(&write.key, &write.record, Origin::Valid);
@@ -429,5 +429,6 @@ fn write_of(key: &Key, record: &Record, origin: Origin) -> Kind {
         origin,
         substitute: None,
         receipts: None,
+        base: None,
     }
 }

@@ -115,7 +115,7 @@ impl Progress {
     /// The error if the deadline passes during a step.
     pub(super) fn timeout_of(self, step: Step, requirement: QuorumRequirement) -> RequestError {
         match step {
-            Step::AwaitTransaction => Unavailable::Update(NotUpdated::Late).into(),
+            Step::AwaitTransaction => Unavailable::Update(NotUpdated::Leased).into(),
             Step::AwaitTombstoneRoom => Unavailable::Update(NotUpdated::TombstonesFull).into(),
             _ => unacknowledged(false, self.stored, requirement),
         }

@@ -298,6 +298,7 @@ async fn an_update_outlasts_a_lease_only_with_its_grace() {
         let holder = crate::store::Holder {
             id: world.foreign(0),
             millis: 800,
+            waiting_since: 0,
         };
         for node in &world.nodes {
             let leased = node.store.lease(&key(), holder, world.clock.wall_millis());
@@ -321,6 +322,7 @@ async fn an_update_that_waits_for_a_lease_keeps_no_reservation() {
     let holder = crate::store::Holder {
         id: world.foreign(0),
         millis: 800,
+        waiting_since: 0,
     };
     let lease =
         |node: usize| (world.nodes[node].store).lease(&key(), holder, world.clock.wall_millis());
@@ -336,7 +338,7 @@ async fn an_update_that_waits_for_a_lease_keeps_no_reservation() {
         let leased = lease(1);
         for node in &world.nodes {
             node.store
-                .release(&key(), holder.id, world.clock.wall_millis());
+                .release(&key(), holder, world.clock.wall_millis());
         }
         leased
     };

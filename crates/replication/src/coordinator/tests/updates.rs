@@ -176,6 +176,7 @@ async fn an_owner_in_another_configuration_stores_writes_but_no_update() {
                 origin,
                 substitute: None,
                 receipts: None,
+                base: None,
             },
         };
         let reply = node.replica.handle(&operation, world.clock.now());
@@ -251,10 +252,10 @@ async fn assert_unanswered_before_deadline(behaviour: Behaviour, timeout_millis:
     let world = TestCluster::new();
     (1..3).for_each(|node| world.set_behaviour(node, behaviour));
     let mut keys = (0..).map(|number| crate::test_nodes::key(&format!("key-{number}")));
-    let key = keys.find(|it| world.coordinator.first_reachable(it, &[]).is_some());
+    let key = keys.find(|it| world.coordinator.executor_of(it, &[]).is_some());
     let key = key.expect("a peer is the first owner of some key");
     world.clock.sleep(Duration::from_millis(1)).await;
-    (world.coordinator.queues).note_contended(&key, world.clock.monotonic());
+    world.coordinator.note_contended(&key);
     let options = world.options(timeout_millis);
     let request = Request {
         key,

@@ -1,67 +1,28 @@
-//! Commits a transaction: stores an intent for each changed key, validates all keys, stores the decision, and resolves the
-//! intents.
+//! Commits a transaction: locks the changed keys, stores their intents, checks the other keys, and stores the decision.
 
 use std::sync::Arc;
 
-use futures_util::future::join;
+use futures_util::future::{join, join3};
 
 use super::{
-    Dependency, KeyChange, Observed, PROMISED_KEYS_MAX, Rewritten, Setback, Transaction,
-    TransactionKey, all_of, in_waves,
+    Dependency, KeyChange, Observed, PROMISED_KEYS_MAX, Setback, Transaction, TransactionKey,
+    all_of,
+    changed::Changed,
+    in_waves,
     key_rounds::{Promise, Round},
 };
 use crate::{
-    coordinator::{PROMPT_RECORD, RequestError, Unavailable, decisions::RECORD_LIFE},
-    intent::{Content, Decision, Intent, Outcome, TransactionId},
+    coordinator::{
+        PROMPT_RECORD, RequestError, Unavailable,
+        decisions::{Claim, RECORD_LIFE},
+    },
+    intent::{Decision, Intent, Outcome, TransactionId},
     key::Key,
     operation::{Projection, Substitute},
     patch::Patch,
     store::{NotCommitted, Record},
     telemetry::Op,
-    version::Version,
 };
-
-/// A key that the transaction changes.
-struct Changed {
-    key: Key,
-    observed: Observed,
-    dependency: Dependency,
-    /// `None` if the key only has a promise. It then gets its old value again.
-    change: Option<KeyChange>,
-    /// Set before the intent is sent: its version, and that of the record that it replaces.
-    intent: Option<(Version, Option<Version>)>,
-    /// The intent, if the new value can be sent as a patch of it.
-    base: Option<Record>,
-}
-
-impl Changed {
-    fn content(&self) -> Option<&Content> {
-        self.change.as_ref()?.content.as_ref()
-    }
-
-    /// An estimate of the bytes that one round sends or copies for the key.
-    fn bytes(&self) -> usize {
-        let old = self.observed.promise.as_ref().and_then(|it| it.record());
-        old.map_or(0, Record::payload_bytes) + self.content().map_or(0, |it| it.0.size())
-    }
-
-    /// Whether the change is still right for what the prepare round has found.
-    fn fits(&self, found: &Promise) -> bool {
-        let read = &self.observed;
-        let is_same = found.newest.version() == read.version;
-        match (read.has_value, found.has_value()) {
-            _ if found.is_intent() => false,
-            (true, true) => is_same || self.dependency < Dependency::Version,
-            // The value has expired or was evicted. Other clients may have seen that, so it must not return.
-            (true, false) => is_same && self.change.as_ref().is_some_and(|it| it.content.is_none()),
-            // The value has expired by the clock of this node.
-            (false, true) => is_same && !read.may_be_evicted,
-            (false, false) => {
-                found.newest.version() <= read.version || self.dependency < Dependency::Version
-            }
-        }
-    }
-}
 
 impl Transaction<'_> {
     /// Stores all changes or none, if all keys are still as they were read. `keys` has each key that was read, once.
@@ -101,8 +62,6 @@ impl Transaction<'_> {
         } in keys
         {
             if change.is_some() || observed.promise.is_some() {
-                self.leased
-                    .extend((!observed.is_leased).then(|| key.clone()));
                 changed.push(Changed {
                     key,
                     observed,
@@ -110,6 +69,7 @@ impl Transaction<'_> {
                     change,
                     intent: None,
                     base: None,
+                    round: None,
                 });
             } else if dependency != Dependency::None {
                 read.push((key, observed));
@@ -117,67 +77,128 @@ impl Transaction<'_> {
                 unused.push(key);
             }
         }
-        match (&changed[..], &read[..]) {
-            // One read is atomic by itself.
-            ([], [(_, only)]) if only.is_on_quorum => return Ok(()),
-            ([], _) => self.validate_reads(&read).await?,
-            _ => self.commit_changes(&mut changed, &read).await?,
+        if let Some(placements) = self.placements_for_proposal(&changed, &read) {
+            return self.propose(changed, &read, placements).await;
         }
-        // Validating or resolving has ended the other leases.
+        self.commit_in_rounds(changed, &read).await?;
+        // Checking or resolving has ended the other leases.
         self.leased = unused;
         Ok(())
     }
 
-    async fn validate_reads(&self, read: &[(Key, Observed)]) -> Result<(), Setback> {
-        let validate = |index: usize| self.validate_read(&read[index].0, &read[index].1);
-        all_of(in_waves(0..read.len(), |_| 0, validate).await).map(drop)
+    /// Commits without a proposal.
+    pub(super) async fn commit_in_rounds(
+        &mut self,
+        mut changed: Vec<Changed>,
+        read: &[(Key, Observed)],
+    ) -> Result<(), Setback> {
+        if changed.is_empty() {
+            self.enter("transaction.check");
+            self.confirm_copies(read).await?;
+            return match read {
+                // One read is atomic by itself.
+                [(_, only)] if !only.is_leased => Ok(()),
+                [(key, only)] if only.is_on_quorum => {
+                    self.release_at_end(key);
+                    Ok(())
+                }
+                _ => self.validate_reads(read).await,
+            };
+        }
+        self.leased.extend(
+            changed
+                .iter()
+                .filter(|it| !it.observed.is_leased)
+                .map(|it| it.key.clone()),
+        );
+        let claim = self.claim_decision_record().await?;
+        let decision = match self.has_locks && changed.len() <= PROMISED_KEYS_MAX {
+            true => self.lock_and_store(&mut changed, read, &claim).await,
+            false => self.store_and_validate(&mut changed, read, claim.id).await,
+        };
+        self.decide_and_resolve(changed, claim, decision).await
     }
 
-    async fn commit_changes(
+    fn release_at_end(&self, key: &Key) {
+        self.lease_of(Round::Release)
+            .into_iter()
+            .for_each(|it| self.coordinator.release(key, it));
+    }
+
+    pub(super) async fn claim_decision_record(&self) -> Result<Claim, Setback> {
+        let coordinator = self.coordinator;
+        Ok(coordinator
+            .claim_record(&coordinator.decision_records, self.options.timeout)
+            .await?)
+    }
+
+    async fn validate_reads(&self, read: &[(Key, Observed)]) -> Result<(), Setback> {
+        let others = Vec::from_iter(read.iter().filter(|it| it.1.copy.is_none()));
+        let validate = |index: usize| self.validate_read(&others[index].0, &others[index].1);
+        let (others, copies) = join(
+            in_waves(0..others.len(), |_| 0, validate),
+            self.confirm_copies(read),
+        )
+        .await;
+        all_of(others).and(copies)
+    }
+
+    /// Locks the changed keys. The transaction takes effect when all locks and reads are complete. Only then does it store the
+    /// intents and check the other keys. Returns the promise for the decision record.
+    async fn lock_and_store(
         &mut self,
         changed: &mut [Changed],
         read: &[(Key, Observed)],
-    ) -> Result<(), Setback> {
-        let claim = self
-            .coordinator
-            .claim_decision_record(self.options.timeout)
-            .await?;
-        let id = claim.id;
-        let mut decision = None;
-        let validated = match self.store_intents(changed, id, &mut decision).await {
-            Ok(()) => self.validate(changed, read).await,
-            Err(setback) => Err(setback),
+        claim: &Claim,
+    ) -> Result<Promise, Setback> {
+        self.enter("transaction.lock");
+        let (this, id) = (&*self, claim.id);
+        // The record must exist before an intent names it.
+        let early = async {
+            if claim.is_held {
+                None
+            } else {
+                Some(this.prepare_decision(id).await)
+            }
         };
-        // Only the coordinator can commit, so it aborts without a decision.
-        let outcome = match (&validated, &decision) {
-            (Ok(()), Some(promise)) => self.store_decision(id, promise).await?,
-            _ => Outcome::Aborted,
+        let locks = in_waves(changed.iter_mut(), |_| 0, |it| this.prepare(it));
+        let (locks, copies, early) = join3(locks, this.confirm_copies(read), early).await;
+        let early = all_of(locks).and(copies).and(early.transpose())?;
+        self.enter("transaction.store");
+        let this = &*self;
+        let decision = async {
+            match early {
+                Some(promise) => Ok(promise),
+                None => this.prepare_decision(id).await,
+            }
         };
-        self.is_out_of_memory = validated == Err(Setback::Failed(Unavailable::OutOfMemory.into()));
-        let is_resolved = self.resolve_all(changed, id, outcome).await;
-        if is_resolved && decision.is_some() {
-            claim.reuse();
-        }
-        validated.and(match outcome {
-            Outcome::Committed => Ok(()),
-            Outcome::Aborted | Outcome::Lost => Err(Setback::Conflict),
-        })
+        let intents = in_waves(
+            changed.iter_mut(),
+            |it| it.bytes(),
+            |it| this.store_intent(it, id),
+        );
+        let (intents, reads, decision) = join3(intents, this.validate_reads(read), decision).await;
+        all_of(intents).and(reads).and(decision)
     }
 
-    /// Prepares the keys and stores their intents. Sets `decision` to the promise for the decision record.
-    async fn store_intents(
-        &self,
+    /// Stores the intents in parts, and then validates all keys. Returns the promise for the decision record.
+    async fn store_and_validate(
+        &mut self,
         changed: &mut [Changed],
+        read: &[(Key, Observed)],
         id: TransactionId,
-        decision: &mut Option<Promise>,
-    ) -> Result<(), Setback> {
+    ) -> Result<Promise, Setback> {
+        self.enter("transaction.store");
+        let this = &*self;
+        this.confirm_copies(read).await?;
+        let mut decision = None;
         for some in changed.chunks_mut(PROMISED_KEYS_MAX) {
-            let keys = in_waves(some.iter_mut(), |_| 0, |it| self.prepare(it));
+            let keys = in_waves(some.iter_mut(), |_| 0, |it| this.prepare(it));
             let prepared = match decision {
                 Some(_) => keys.await,
                 None => {
-                    let (prepared, promise) = join(keys, self.prepare_decision(id)).await;
-                    *decision = Some(promise?);
+                    let (prepared, promise) = join(keys, this.prepare_decision(id)).await;
+                    decision = Some(promise?);
                     prepared
                 }
             };
@@ -186,16 +207,50 @@ impl Transaction<'_> {
                 in_waves(
                     some.iter_mut(),
                     |it| it.bytes(),
-                    |it| self.store_intent(it, id),
+                    |it| this.store_intent(it, id),
                 )
                 .await,
             )?;
         }
-        Ok(())
+        self.enter("transaction.validate");
+        self.validate(changed, read).await?;
+        decision.ok_or(Setback::Conflict)
+    }
+
+    /// Commits if `decision` has the promise for the decision record, and resolves the intents in any case.
+    pub(super) async fn decide_and_resolve(
+        &mut self,
+        mut changed: Vec<Changed>,
+        claim: Claim,
+        decision: Result<Promise, Setback>,
+    ) -> Result<(), Setback> {
+        // Only the coordinator can commit, so it aborts without a decision.
+        let outcome = match &decision {
+            Ok(promise) => {
+                self.enter("transaction.commit");
+                self.store_decision(claim.id, promise).await?
+            }
+            Err(_) => Outcome::Aborted,
+        };
+        self.is_out_of_memory =
+            decision.as_ref().err() == Some(&Setback::Failed(Unavailable::OutOfMemory.into()));
+        self.enter("transaction.resolve");
+        if outcome == Outcome::Committed && self.has_locks {
+            self.resolve_committed(changed, claim).await;
+            return Ok(());
+        }
+        let is_resolved = self.resolve_all(&mut changed, claim.id, outcome).await;
+        if is_resolved && (claim.is_held || decision.is_ok()) {
+            claim.reuse();
+        }
+        decision.and(match outcome {
+            Outcome::Committed => Ok(()),
+            Outcome::Aborted | Outcome::Lost => Err(Setback::Conflict),
+        })
     }
 
     /// An intent without a decision record would delete its key, so this fails if the record is missing.
-    async fn prepare_decision(&self, id: TransactionId) -> Result<Promise, Setback> {
+    pub(super) async fn prepare_decision(&self, id: TransactionId) -> Result<Promise, Setback> {
         let key = id.decision_key();
         let mut promise = self
             .ask(&key, Round::PrepareDecision, PROMPT_RECORD)
@@ -216,15 +271,20 @@ impl Transaction<'_> {
         let key = &changed.key;
         let mut promise = match (
             changed.observed.promise.take(),
-            changed.observed.record.take(),
+            changed
+                .observed
+                .record
+                .take()
+                .map(|it| *it)
+                .or_else(|| changed.observed.copy.take()?.record),
         ) {
             (Some(promise), _) => *promise,
             (None, Some(record)) => {
-                let mut promise = self.ask(key, Round::Prepare, Projection::Version).await?;
-                promise.supply(*record);
+                let mut promise = self.ask(key, Round::Lock, Projection::Version).await?;
+                promise.supply(record);
                 promise
             }
-            (None, None) => self.ask(key, Round::Prepare, PROMPT_RECORD).await?,
+            (None, None) => self.ask(key, Round::Lock, PROMPT_RECORD).await?,
         };
         if changed.fits(&promise) && !self.may_patch_blindly(changed, &promise) {
             self.fetch(key, &mut promise).await?;
@@ -269,6 +329,7 @@ impl Transaction<'_> {
         let value = Intent::build(id, old_content.as_ref(), new);
         let intent = Record::of_content(promise.ballot, Some((value, None)));
         changed.intent = Some((promise.ballot, replaced));
+        changed.round = Some((promise.placement.clone(), promise.receipts.clone()));
         if let (Some(outline), Some(base)) = (outline, replaced) {
             let changes = outline.changes_to_intent(id, new).into();
             let patch = Arc::new(Substitute::BarePatch(Patch { base, changes }));
@@ -290,7 +351,7 @@ impl Transaction<'_> {
         read: &[(Key, Observed)],
     ) -> Result<(), Setback> {
         let round = match changed.len() {
-            ..=PROMISED_KEYS_MAX => Round::Prepare,
+            ..=PROMISED_KEYS_MAX if !self.has_locks => Round::Prepare,
             _ => Round::Lease,
         };
         let intents = in_waves(
@@ -345,61 +406,5 @@ impl Transaction<'_> {
                 needed: 1,
             })),
         }
-    }
-
-    /// Resolves all intents that were sent. Returns whether none is left.
-    async fn resolve_all(
-        &mut self,
-        changed: &mut [Changed],
-        id: TransactionId,
-        outcome: Outcome,
-    ) -> bool {
-        let this = &*self;
-        let sent = changed.iter_mut().filter(|it| it.intent.is_some());
-        let results = in_waves(
-            Vec::from_iter(sent),
-            |it| it.bytes(),
-            |it| this.resolve(it, (id, outcome)),
-        )
-        .await;
-        let is_resolved = results.iter().all(Result::is_ok);
-        self.rewritten = results.into_iter().flatten().flatten().collect();
-        is_resolved
-    }
-
-    /// Resolves one intent. Returns the key's new version, unless another write has replaced the intent.
-    async fn resolve(
-        &self,
-        changed: &mut Changed,
-        (id, outcome): (TransactionId, Outcome),
-    ) -> Result<Option<Rewritten>, Setback> {
-        let (key, (version, before)) = (&changed.key, changed.intent.unwrap_or_default());
-        let rewritten = |after| Rewritten {
-            key: key.clone(),
-            before,
-            after,
-        };
-        if outcome == Outcome::Committed {
-            let promise = match changed.observed.promise.take() {
-                Some(promise) => Some(*promise),
-                None => Box::pin(self.ask(key, Round::Prepare, Projection::Version))
-                    .await
-                    .ok(),
-            };
-            if let Some(promise) = promise.filter(|it| it.has(version)) {
-                let record = Record::of_content(promise.ballot, changed.content().cloned());
-                if self
-                    .accept(key, &promise, &record, changed.base.as_ref())
-                    .await
-                    .is_ok()
-                {
-                    return Ok(Some(rewritten(promise.ballot)));
-                }
-            }
-        }
-        let (found, after) = Box::pin(self.rewrite(key, Some((id, outcome)))).await?;
-        Ok(after
-            .filter(|_| found == Some(version) || found == before)
-            .map(rewritten))
     }
 }

@@ -1,20 +1,19 @@
 //! The rounds of a transaction on one key: lease or prepare, and accept.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use super::{LeaseWait, Setback, Transaction};
+use super::{Setback, Transaction};
 use crate::{
     coordinator::{
         Attempt, PROMPT_RECORD, Placement, RequestOptions, Unavailable,
         quorum::{Newest, OnNewer, WriteOutcome},
         rounds::{LEASE_PAUSE, PrepareResult},
-        turns::TURN_MAX,
     },
     intent::{Intent, Outcome, Outline, TransactionId},
     key::Key,
     operation::{Lease, Projection, Substitute},
     receipts::ReceiptList,
-    store::Record,
+    store::{Holder, Record},
     update::{NotUpdated, Update, UpdateError},
     version::Version,
 };
@@ -23,7 +22,9 @@ use crate::{
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Round {
     Lease,
-    /// A lease and a promise.
+    /// A lease and a promise for an intent. It locks the key if all members support that.
+    Lock,
+    /// A lease and a promise that replace an intent. The transaction claims the key, because it cannot give it up.
     Prepare,
     /// A promise for a decision record, which needs no lease.
     PrepareDecision,
@@ -44,7 +45,7 @@ pub(super) struct Answer {
     pub(super) may_be_evicted: bool,
     pub(super) mark_millis: u64,
     /// The receipt list that the accept round passes on.
-    receipts: Option<Arc<ReceiptList>>,
+    pub(super) receipts: Option<Arc<ReceiptList>>,
 }
 
 /// A promise of a cover of a key's owners, with the newest record that they have.
@@ -95,30 +96,27 @@ impl Answer {
     }
 }
 
-/// The duration of [`LeaseWait::Short`].
-const SHORT_WAIT: Duration = Duration::from_millis(40);
-
 const LATE: UpdateError = UpdateError::NotApplied(NotUpdated::Late);
 
 impl Transaction<'_> {
-    fn lease_of(&self, round: Round) -> Option<Lease> {
-        let is_released = round == Round::Release;
-        (round != Round::PrepareDecision).then_some(Lease {
-            is_released,
-            ..self.lease
+    pub(super) fn lease_of(&self, round: Round) -> Option<Lease> {
+        Some(match round {
+            Round::Lease => self.lease,
+            Round::Lock => Lease {
+                locks: self.has_locks,
+                ..self.lease
+            },
+            Round::Prepare => self.claiming_lease(),
+            Round::PrepareDecision => return None,
+            Round::Release => Lease {
+                holder: Holder {
+                    waiting_since: 0,
+                    ..self.lease.holder
+                },
+                is_released: true,
+                locks: false,
+            },
         })
-    }
-
-    /// Longest wait for another holder's lease. That holder may in turn wait for this transaction, because it can have the
-    /// turn of another key, or from another owner.
-    fn lease_wait_max(&self, round: Round) -> Duration {
-        match (round, self.options.lease_wait) {
-            (Round::Lease, LeaseWait::Short) => SHORT_WAIT,
-            (Round::Lease, LeaseWait::Long) => {
-                TURN_MAX.max(Duration::from_millis(self.lease.holder.millis.into()))
-            }
-            _ => Duration::ZERO,
-        }
     }
 
     /// Runs a round until a cover of the owners has answered. `wanted` is what the transaction needs of the record.
@@ -131,7 +129,7 @@ impl Transaction<'_> {
         let (coordinator, options) = (self.coordinator, self.round_options());
         let lease = self.lease_of(round);
         let not_sent = |unavailable: Unavailable| Setback::Failed(unavailable.into());
-        let mut refused_at = None;
+
         for attempts in 1.. {
             let recorder = self.round_recorder();
             let placement = coordinator.placement(key).map_err(not_sent)?;
@@ -140,10 +138,17 @@ impl Transaction<'_> {
                 .check_reachable(&placement, requirement, options)
                 .await)
                 .map_err(not_sent)?;
-            let is_prepare = matches!(round, Round::Prepare | Round::PrepareDecision);
+            let is_prepare = matches!(round, Round::Lock | Round::Prepare | Round::PrepareDecision);
             let ballot = is_prepare.then(|| match coordinator.has_receipts(&placement) {
                 true => coordinator.next_version().to_ballot(),
                 false => coordinator.next_version(),
+            });
+            let ballot = ballot.map(|it| {
+                if round == Round::Lock && self.has_locks {
+                    it.predecessor()
+                } else {
+                    it
+                }
             });
             let attempt = Attempt {
                 ballot: ballot.as_ref(),
@@ -168,18 +173,7 @@ impl Transaction<'_> {
                         placement,
                     });
                 }
-                PrepareResult::Leased => {
-                    let now = coordinator.clock.monotonic();
-                    coordinator.queues.note_contended(key, now);
-                    let until = *refused_at.get_or_insert(now) + self.lease_wait_max(round);
-                    if now + 2 * LEASE_PAUSE >= until.min(options.deadline) {
-                        return Err(Setback::Leased);
-                    }
-                    coordinator
-                        .clock
-                        .sleep(coordinator.give_way(key, self.lease))
-                        .await;
-                }
+                PrepareResult::Leased => return Err(Setback::Leased),
                 // The clock is behind, or an update is in progress. The lease keeps further updates out.
                 PrepareResult::Refused(by) => {
                     coordinator.raise_clock_above(by)?;
@@ -233,8 +227,8 @@ impl Transaction<'_> {
             key,
             Update::KEEP,
             self.round_options(),
-            Some(&self.lease),
-            self.trace.as_ref(),
+            Some(&self.claiming_lease()),
+            self.trace(),
         ))
         .await
         {
@@ -311,9 +305,9 @@ impl Transaction<'_> {
         loop {
             match self.rewrite_once(key, own).await {
                 Err(Setback::Leased) if clock.monotonic() < deadline => {
-                    clock
-                        .sleep(self.coordinator.give_way(key, self.lease))
-                        .await
+                    // Without a third owner, two transactions can each have the lease at one owner.
+                    self.coordinator.release(key, self.claiming_lease());
+                    clock.sleep(LEASE_PAUSE).await;
                 }
                 Err(Setback::Conflict) if clock.monotonic() < deadline => {
                     clock.sleep(LEASE_PAUSE).await

@@ -3,28 +3,36 @@
 //! A [`Transaction`] is one attempt. Its caller reads keys, computes the changes, and commits them. After a conflict, the
 //! caller begins another attempt.
 //!
-//! - `read`: reads and leases keys.
-//! - `commit`: stores intents, validates, decides, and resolves the intents.
+//! - `read`: reads and leases keys. `own_copies`: reads this node's copies instead, and confirms them later.
+//! - `commit`: locks the keys, stores intents, checks the other keys, and decides. `proposal`: combines the first steps.
+//! - `changed`: a key that the transaction changes. `resolve`: replaces the intents by their values.
 //! - `key_rounds`: the rounds on one key.
 //! - `local`: transactions whose keys only this node owns.
 
+mod changed;
 mod commit;
 mod key_rounds;
 mod local;
+mod own_copies;
+mod proposal;
 mod read;
+mod resolve;
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 
 use self::key_rounds::Promise;
+pub use self::own_copies::OwnCopies;
+pub(super) use self::resolve::Resolutions;
 use crate::{
     coordinator::{Coordinator, Degrade, Hit, RequestError, RequestOptions, recorder::Recorder},
     intent::Content,
     key::Key,
     operation::Lease,
+    proposal::OwnCopy,
     store::{Holder, Record},
-    telemetry::traces::SpanScope,
+    telemetry::traces::{KeyValue, Span, SpanKind, SpanScope},
     update::{NotUpdated, UpdateError},
     version::Version,
     workers::yield_to_ready_tasks,
@@ -50,18 +58,9 @@ pub struct TransactionOptions {
     pub degrade: Degrade,
     /// Number of earlier attempts that were [slow](Transaction::is_slow) and ended with [`Setback::Conflict`].
     pub conflicts: u32,
-    pub lease_wait: LeaseWait,
-}
-
-/// How long an attempt waits for a key that it cannot lease. It keeps its other leases meanwhile, so two waiting attempts
-/// can block each other for that time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LeaseWait {
-    None,
-    /// Long enough for the updates that have waited for the previous holder. Needs the turn of a key.
-    Short,
-    /// Long enough for the leases of a failed node to expire. Needs the turn of [`Coordinator::starvation_key`].
-    Long,
+    /// If earlier attempts have lost their keys, the [id](Transaction::id) of the first one. Owners then keep the keys for the
+    /// oldest transaction.
+    pub waiting_since: Option<Version>,
 }
 
 /// Why an attempt has not committed.
@@ -79,7 +78,7 @@ impl From<UpdateError> for Setback {
     fn from(error: UpdateError) -> Self {
         match error {
             // The promises of other transactions end soon.
-            UpdateError::NotApplied(NotUpdated::PromisesFull) => Self::Leased,
+            UpdateError::NotApplied(NotUpdated::PromisesFull | NotUpdated::Leased) => Self::Leased,
             error => Self::Failed(error.into()),
         }
     }
@@ -100,7 +99,7 @@ pub enum Need {
 pub enum Locking {
     None,
     Lease,
-    /// A lease and a promise, which saves a round if all changed keys have one. The commit then rewrites the key even if it
+    /// A lease and a lock, which saves a round if all changed keys have one. The commit then rewrites the key even if it
     /// has not changed. Use it for at most [`PROMISED_KEYS_MAX`] keys.
     Promise,
 }
@@ -121,6 +120,15 @@ pub struct Observed {
     /// The record, if the read has returned it with its exact expiry.
     record: Option<Box<Record>>,
     promise: Option<Box<Promise>>,
+    /// Set if only this node's copy was read.
+    copy: Option<Box<OwnCopy>>,
+}
+
+impl Observed {
+    #[must_use]
+    pub const fn is_leased(&self) -> bool {
+        self.is_leased
+    }
 }
 
 /// The result of a read: the state of the key, and its value if that was read.
@@ -178,8 +186,11 @@ pub struct Transaction<'a> {
     coordinator: &'a Coordinator,
     options: TransactionOptions,
     lease: Lease,
-    /// The parent of the spans of the rounds, if the transaction is sampled.
-    trace: Option<Arc<SpanScope>>,
+    /// Whether all members support locks. The intents then have the predecessors of their ballots as versions.
+    has_locks: bool,
+    /// If the transaction is sampled, the spans of the present step and of the attempt.
+    step: Option<Box<Span>>,
+    span: Option<Box<Span>>,
     /// The keys whose leases may not have ended.
     leased: Vec<Key>,
     /// Whether owners have rejected an intent for lack of memory.
@@ -200,6 +211,7 @@ impl Coordinator {
         let holder = Holder {
             id: self.next_version(),
             millis: lease_millis(options.conflicts),
+            waiting_since: options.waiting_since.map_or(0, |it| it.stamp.raw()),
         };
         Transaction {
             coordinator: self,
@@ -207,8 +219,13 @@ impl Coordinator {
             lease: Lease {
                 holder,
                 is_released: false,
+                locks: false,
             },
-            trace,
+            has_locks: self.supports_proposals(),
+            step: None,
+            span: trace
+                .filter(|it| it.admit_part())
+                .map(|it| it.child("transaction", SpanKind::Internal)),
             leased: Vec::new(),
             is_out_of_memory: false,
             rewritten: Vec::new(),
@@ -220,11 +237,69 @@ fn lease_millis(conflicts: u32) -> u32 {
     LEASE_MILLIS << conflicts.min(LEASE_DOUBLINGS_MAX)
 }
 
-impl Transaction<'_> {
+impl<'a> Transaction<'a> {
     /// Whether an attempt after this many conflicts has taken so long that longer leases could help.
     #[must_use]
     pub fn is_slow(taken: Duration, conflicts: u32) -> bool {
         taken.as_millis() >= (lease_millis(conflicts) / 2).into()
+    }
+
+    #[must_use]
+    pub const fn id(&self) -> Version {
+        self.lease.holder.id
+    }
+
+    /// Records in the trace how the attempt has ended. A conflict is no failure, because the caller retries.
+    pub fn conclude(&mut self, outcome: &'static str, has_failed: bool) {
+        if let Some(span) = &mut self.span {
+            span.note([KeyValue::new("shard_cache.transaction.outcome", outcome)]);
+            match has_failed {
+                true => span.fail(outcome),
+                false => span.succeed(),
+            }
+        }
+    }
+
+    /// Begins the span of the next step.
+    fn enter(&mut self, name: &'static str) {
+        self.step = None;
+        self.step = self
+            .span
+            .as_ref()
+            .filter(|it| it.scope().admit_part())
+            .map(|it| it.scope().child(name, SpanKind::Internal));
+        self.step.iter_mut().for_each(|it| it.succeed());
+    }
+
+    fn trace(&self) -> Option<&Arc<SpanScope>> {
+        self.step.as_ref().map(|it| it.scope())
+    }
+
+    /// Keeps the present leases while the caller computes or reads further keys. Drop the future before the commit.
+    pub fn renew_leases(&self) -> impl Future<Output = Infallible> + use<'a> {
+        let (coordinator, lease) = (self.coordinator, self.lease);
+        // Each request renews all leases in its shard.
+        let keys = Vec::from_iter(self.leased.iter().take(WAVE_KEYS_MAX).cloned());
+        async move {
+            if keys.is_empty() {
+                return std::future::pending().await;
+            }
+            loop {
+                coordinator
+                    .clock
+                    .sleep(Duration::from_millis((LEASE_MILLIS / 4).into()))
+                    .await;
+                keys.iter()
+                    .for_each(|key| coordinator.send_lease(key, lease));
+            }
+        }
+    }
+
+    /// The lease of a transaction that cannot give up a key.
+    fn claiming_lease(&self) -> Lease {
+        let mut lease = self.lease;
+        lease.holder.waiting_since = self.options.waiting_since.unwrap_or(self.id()).stamp.raw();
+        lease
     }
 
     pub fn release_leases(&mut self) {
@@ -234,7 +309,7 @@ impl Transaction<'_> {
     }
 
     fn round_recorder(&self) -> Recorder<'_> {
-        Recorder::of_round(self.coordinator, self.trace.as_ref())
+        Recorder::of_round(self.coordinator, self.trace())
     }
 
     /// The options of a round that begins now.

@@ -63,7 +63,7 @@ impl Coordinator {
 
 /// Whether a key has not changed between two reads, each with the newest version and whether there was a value. A value
 /// that has expired or was evicted counts as unchanged.
-fn is_same(first: (Option<Version>, bool), second: (Option<Version>, bool)) -> bool {
+pub(super) fn is_same(first: (Option<Version>, bool), second: (Option<Version>, bool)) -> bool {
     match (first.1, second.1) {
         (true, _) => second.0 == first.0,
         (false, has_value) => !has_value && second.0 <= first.0,
@@ -76,6 +76,7 @@ impl Transaction<'_> {
     /// # Errors
     /// [`Setback`]
     pub async fn read(&mut self, keys: &[(Key, Need, Locking)]) -> Result<Vec<KeyRead>, Setback> {
+        self.enter("transaction.read");
         for (key, _, locking) in keys {
             if *locking != Locking::None && self.coordinator.fences.has(key) {
                 let fence = self.coordinator.complete_fence(key, self.round_options());
@@ -103,7 +104,7 @@ impl Transaction<'_> {
             Locking::None => Box::pin(self.read_unleased(key, *need)).await?,
             // A local commit needs no promise.
             Locking::Promise if !coordinator.is_only_owner(key) => {
-                self.read_leased(key, *need, Round::Prepare).await?
+                self.read_leased(key, *need, Round::Lock).await?
             }
             Locking::Lease | Locking::Promise => self.read_leased(key, *need, Round::Lease).await?,
         };
@@ -133,7 +134,11 @@ impl Transaction<'_> {
         Ok((observed, done.hit))
     }
 
-    async fn quorum_read(&self, key: &Key, plan: ReadPlan<'_>) -> Result<CommandResult, Setback> {
+    pub(super) async fn quorum_read(
+        &self,
+        key: &Key,
+        plan: ReadPlan<'_>,
+    ) -> Result<CommandResult, Setback> {
         let options = RequestOptions {
             degrade: self.options.degrade,
             ..self.round_options()
@@ -190,7 +195,8 @@ impl Transaction<'_> {
                 .filter(|_| round == Round::Lease)
                 .cloned()
                 .map(Box::new),
-            promise: (round == Round::Prepare).then(|| Box::new(answer)),
+            promise: (round == Round::Lock).then(|| Box::new(answer)),
+            copy: None,
         };
         Ok((observed, hit))
     }

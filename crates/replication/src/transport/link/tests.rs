@@ -585,6 +585,7 @@ fn patch_write(token: u64) -> Operation {
             origin: Origin::Update,
             substitute: Some(Arc::new(Substitute::Patch(patch))),
             receipts: None,
+            base: None,
         },
         ..operation(token, 0)
     }

@@ -1,6 +1,9 @@
 //! The tasks that visit all links: they send the operations that wait, and detect stalls and queueing delays.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use super::StreamTransport;
 use crate::telemetry::Direction;
@@ -40,7 +43,7 @@ impl StreamTransport {
         }
     }
 
-    /// Checks for stalled links, adapts the hold to the load, and asks peers that have not answered recently for the time
+    /// Checks for stalled links, adapts the hold to the load, updates the round-trip time, and asks peers that have not answered recently for the time
     /// of their clocks. Runs until it is dropped.
     pub async fn monitor(self: Arc<Self>) {
         let (node, stall_timeout) = (&self.shared.node, self.shared.config.stall_timeout);
@@ -52,6 +55,7 @@ impl StreamTransport {
             let now = node.clock.monotonic();
             let peers = Vec::from_iter(self.peers.iter().map(|peer| Arc::clone(peer.value())));
             let mut delays = Vec::with_capacity(peers.len());
+            let mut round_trips = Vec::with_capacity(peers.len());
             for peer in peers {
                 for token in peer.link.tick(now) {
                     node.completions.stall(token);
@@ -60,7 +64,12 @@ impl StreamTransport {
                     interval = MONITOR_INTERVAL;
                 }
                 delays.push(peer.link.queueing_delay(now, RECENT));
+                round_trips.extend(peer.link.round_trips().0);
             }
+            round_trips.sort_unstable();
+            let median = round_trips.get(round_trips.len().saturating_sub(1) / 2);
+            let micros = median.map_or(0, |it| (it.as_micros() as u64).max(1));
+            self.round_trip_micros.store(micros, Ordering::Relaxed);
             let (last_at, last_sent) = std::mem::replace(&mut last, (now, sent.get()));
             let elapsed = now.saturating_sub(last_at).max(MONITOR_INTERVAL);
             let rate = (last.1 - last_sent) as f64 / elapsed.as_secs_f64();

@@ -11,13 +11,18 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::{DecodeError, Message, encoding};
 use shard_cache_membership::identity::NodeId;
 use shard_cache_proto::peer;
+use smallvec::SmallVec;
 
-use super::{Malformed, budget_micros, decode_record, encode_record, expected, receipts, updates};
+use super::{
+    Malformed, budget_micros, decode_record, encode_record, expected, proposals, receipts, updates,
+};
 use crate::{
     clock::Monotonic,
     key::{Key, Slot},
     operation::{BATCH_KEYS_MAX, KeyRead, Kind, Lease, Operation, Origin, Projection, Substitute},
     patch::Patch,
+    proposal::Base,
+    receipts::{Receipt, ReceiptList},
     ring::SlotConfiguration,
     store::{Body, Holder, Record, Value},
     trace::TraceParent,
@@ -38,9 +43,17 @@ const LARGE_WRITE: u8 = 11;
 const TURN: u8 = 12;
 const READS: u8 = 13;
 const NOTE_QUERY: u8 = 14;
+const BASED_WRITE: u8 = 15;
+const TRANSACTION_PROPOSAL: u8 = 16;
+const LOCK: u8 = 17;
+const SEQUENCE: u8 = 18;
+/// The tag of a field with a higher number has a second byte.
+const SHORT_TAG_MAX: u8 = 15;
 /// Values of `Write.rule`.
 const PROPOSAL: u64 = peer::write::Rule::Proposal as u64;
 const VALID: u64 = peer::write::Rule::Valid as u64;
+/// An upper bound of the size of `Write.proposal` with the tags around it, in bytes.
+const BASE_BYTES_MAX: usize = 48;
 /// Typical size of a `KeyRead`, in bytes.
 const KEY_READ_BYTES: usize = 48;
 /// Typical size of a small operation, in bytes.
@@ -123,7 +136,11 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
     // on).
     let begin = |kind: u8, kind_bytes: usize, out: &mut BytesMut| {
         let mut of_kind = Head::<8>::new();
-        of_kind.length(kind, kind_bytes);
+        of_kind.begin(kind, LENGTH);
+        if kind > SHORT_TAG_MAX {
+            of_kind.put(&[1]);
+        }
+        of_kind.number(kind_bytes as u64);
         let bytes = head.length + trace.len() + of_kind.length + kind_bytes;
         let mut of_operation = Head::<8>::new();
         of_operation.length(BATCH_OPERATIONS, bytes);
@@ -150,9 +167,12 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             origin,
             substitute,
             receipts,
+            base,
         } => {
             let substitute = substitute.as_deref();
+            let is_delta = matches!(substitute, Some(Substitute::Delta(_)));
             let kind = match (substitute, record.value()) {
+                _ if is_delta || base.is_some() => BASED_WRITE,
                 (None, Some(Value::Flat { .. }) | None) => WRITE,
                 (Some(Substitute::OlderPatch), _) => OLDER_PATCH,
                 _ => LARGE_WRITE,
@@ -164,7 +184,10 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
                     ..record
                 },
             });
-            if let Some(Substitute::Patch(patch) | Substitute::BarePatch(patch)) = substitute {
+            if let Some(
+                Substitute::Patch(patch) | Substitute::BarePatch(patch) | Substitute::Delta(patch),
+            ) = substitute
+            {
                 record.value = patch.changes.clone();
             }
             let mut of_value = Head::<40>::new();
@@ -183,9 +206,11 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             );
             end.varint(4, u64::from(origin == Origin::Update));
             match substitute {
-                Some(Substitute::Patch(patch) | Substitute::BarePatch(patch)) => {
-                    end.version(5, patch.base)
-                }
+                Some(
+                    Substitute::Patch(patch)
+                    | Substitute::BarePatch(patch)
+                    | Substitute::Delta(patch),
+                ) => end.version(5, patch.base),
                 Some(Substitute::Reference(source)) => {
                     end.begin(6, FIXED);
                     end.put(&source.0.to_le_bytes());
@@ -198,12 +223,17 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
                 Origin::Valid | Origin::ValidRead => end.varint(7, VALID),
                 Origin::Client | Origin::Read | Origin::Update => {}
             }
-            let list = receipts.map_or_else(Vec::new, |it| receipts::encode(&it).encode_to_vec());
-            end.length_unless_empty(8, list.len());
+            let mut rest = Vec::new();
+            if let Some(list) = receipts {
+                put_list(&list, base.as_deref(), &mut rest);
+            }
+            if is_delta {
+                rest.extend([10 << 3 | VARINT, 1]);
+            }
             put_parts(
                 kind,
                 &key,
-                &[of_record.bytes(), &record.value, end.bytes(), &list],
+                &[of_record.bytes(), &record.value, end.bytes(), &rest],
                 out,
             );
         }
@@ -233,12 +263,18 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             }
             let function = function.as_ref().map_or(&[][..], |function| function);
             end.length_unless_empty(8, function.len());
-            let mut last = Head::<12>::new();
+            let mut last = Head::<24>::new();
             last.varint(9, u64::from(is_peek));
-            last.varint(10, lease.map_or(0, |it| it.holder.millis.into()));
+            last.varint(10, lease.as_ref().map_or(0, |it| it.holder.millis.into()));
             last.varint(11, u64::from(avoids_transactions));
             last.varint(12, u64::from(wants_receipts));
-            put_parts(7, &key, &[end.bytes(), function, last.bytes()], out);
+            last.fixed(13, lease.as_ref().map_or(0, |it| it.holder.waiting_since));
+            let kind = if lease.is_some_and(|it| it.locks) {
+                LOCK
+            } else {
+                7
+            };
+            put_parts(kind, &key, &[end.bytes(), function, last.bytes()], out);
         }
         Kind::Reads {
             reads,
@@ -262,6 +298,16 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             begin(NOTE_QUERY, message.encoded_len(), out);
             message.encode_raw(out);
         }
+        Kind::Transaction(proposal) => {
+            let message = proposals::encode(&proposal);
+            begin(TRANSACTION_PROPOSAL, message.encoded_len(), out);
+            message.encode_raw(out);
+        }
+        Kind::Sequence(forwarded) => {
+            let message = proposals::encode_forward(*forwarded);
+            begin(SEQUENCE, message.encoded_len(), out);
+            message.encode_raw(out);
+        }
         Kind::Turn(turn) => {
             let message = updates::encode_turn(&turn);
             begin(TURN, message.encoded_len(), out);
@@ -273,6 +319,91 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             message.encode_raw(out);
         }
     }
+}
+
+/// Appends `Write.receipts`, and `Write.proposal` if there is a base.
+fn put_list(list: &ReceiptList, base: Option<&Base>, out: &mut Vec<u8>) {
+    let versions = |versions: [Version; 3]| {
+        let mut fields = Head::<72>::new();
+        for (number, version) in (1..).zip(versions).filter(|it| it.1 != Version::default()) {
+            fields.version(number, version);
+        }
+        fields
+    };
+    let receipts = list.receipts.iter().map(|it| {
+        let mut fields = versions([it.id, it.ballot, it.plain]);
+        it.replies
+            .iter()
+            .for_each(|replies| fields.length(4, replies.len()));
+        let replies = it.replies.as_deref().unwrap_or_default();
+        let mut begin = Head::<8>::new();
+        begin.length(4, fields.length + replies.len());
+        (begin, fields, replies)
+    });
+    let receipts = SmallVec::<[_; 2]>::from_iter(receipts);
+    let head = versions([list.ballot, list.since, list.plain]);
+    let bytes = head.length
+        + receipts
+            .iter()
+            .map(|it| it.0.length + it.1.length + it.2.len())
+            .sum::<usize>();
+    let mut begin = Head::<8>::new();
+    begin.length(8, bytes);
+    out.reserve(bytes + BASE_BYTES_MAX);
+    out.extend_from_slice(begin.bytes());
+    out.extend_from_slice(head.bytes());
+    for (begin, fields, replies) in &receipts {
+        [begin.bytes(), fields.bytes(), replies]
+            .iter()
+            .for_each(|part| out.extend_from_slice(part));
+    }
+    if let Some(base) = base.map(proposals::encode_base) {
+        let mut fields = Head::<BASE_BYTES_MAX>::new();
+        fields.varint(1, base.kind as u64);
+        (2..)
+            .zip([base.stamp, base.writer, base.list_stamp, base.list_writer])
+            .for_each(|(number, it)| fields.fixed(number, it));
+        out.extend([9 << 3 | LENGTH, fields.length as u8]);
+        out.extend_from_slice(fields.bytes());
+    }
+}
+
+/// Copies the replies, so that a stored list does not keep its whole message allocated.
+fn read_list(mut fields: Fields<'_>) -> Result<Arc<ReceiptList>, Malformed> {
+    let ([ballot, since, plain], mut receipts) = (fields.versions()?, Vec::new());
+    while let Some(mut receipt) = fields.message(4)? {
+        let [id, ballot, plain] = receipt.versions()?;
+        let replies = receipt
+            .message(4)?
+            .map(|it| Bytes::copy_from_slice(it.rest));
+        receipt.end()?;
+        receipts.reserve_exact(1);
+        receipts.push(Receipt {
+            id,
+            ballot,
+            plain,
+            replies,
+        });
+    }
+    fields.end()?;
+    Ok(Arc::new(ReceiptList {
+        ballot,
+        since,
+        plain,
+        receipts,
+    }))
+}
+
+fn read_base(mut fields: Fields<'_>) -> Result<Box<Base>, Malformed> {
+    let base = peer::Base {
+        kind: fields.varint(1)? as i32,
+        stamp: fields.fixed(2)?,
+        writer: fields.fixed(3)?,
+        list_stamp: fields.fixed(4)?,
+        list_writer: fields.fixed(5)?,
+    };
+    fields.end()?;
+    Ok(Box::new(proposals::decode_base(&base)))
 }
 
 /// Saves the call of `memcpy` for a part that is usually empty.
@@ -330,7 +461,7 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
     let kind = if let Some(write) = fields.message(WRITE)? {
         read_write(write, WRITE)?
     } else if let Some(read) = fields.message(7)? {
-        read_read(read)?
+        read_read(read, false)?
     } else if let Some(updates) = fields.message(8)? {
         Kind::Updates(Box::new(updates::decode(updates.decode()?, now)?))
     } else if let Some(updated) = fields.message(9)? {
@@ -345,6 +476,14 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
         read_reads(reads)?
     } else if let Some(query) = fields.message(NOTE_QUERY)? {
         Kind::NoteQuery(Box::new(receipts::decode_query(query.decode()?)))
+    } else if let Some(write) = fields.message(BASED_WRITE)? {
+        read_write(write, BASED_WRITE)?
+    } else if let Some(proposal) = fields.message(TRANSACTION_PROPOSAL)? {
+        Kind::Transaction(Arc::new(proposals::decode(proposal.decode()?)?))
+    } else if let Some(read) = fields.message(LOCK)? {
+        read_read(read, true)?
+    } else if let Some(sequence) = fields.message(SEQUENCE)? {
+        Kind::Sequence(Box::new(proposals::decode_forward(sequence.decode()?)))
     } else {
         return Err(Malformed::NoKind);
     };
@@ -382,10 +521,12 @@ fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
         (true, ..) => Origin::Read,
         (false, true, _) => Origin::Update,
     };
-    let receipts = match fields.message(8)? {
-        Some(list) => Some(receipts::decode(&list.decode()?)),
-        None => None,
-    };
+    let receipts = fields.message(8)?.map(read_list).transpose()?;
+    let proposal = fields.message(9)?.map(read_base).transpose()?;
+    let is_delta = fields.varint(10)? > 0;
+    if proposal.is_some() && receipts.is_none() {
+        return Err(Malformed::Base);
+    }
     fields.end()?;
     let mut message = peer::Record {
         stamp: record.fixed(1)?,
@@ -396,13 +537,20 @@ fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
     };
     record.end()?;
     let substitute = match (kind, base, source) {
-        (WRITE | LARGE_WRITE, None, None) => None,
+        (WRITE | LARGE_WRITE | BASED_WRITE, None, None) => None,
         (OLDER_PATCH, Some(_), None) => Some(Substitute::OlderPatch),
-        (LARGE_WRITE, Some(base), None) => {
+        (LARGE_WRITE | BASED_WRITE, Some(base), None) => {
             let changes = std::mem::take(&mut message.value);
-            Some(Substitute::Patch(Patch { base, changes }))
+            let patch = Patch { base, changes };
+            Some(if is_delta {
+                Substitute::Delta(patch)
+            } else {
+                Substitute::Patch(patch)
+            })
         }
-        (LARGE_WRITE, None, Some(source)) => Some(Substitute::Reference(NodeId(source))),
+        (LARGE_WRITE | BASED_WRITE, None, Some(source)) => {
+            Some(Substitute::Reference(NodeId(source)))
+        }
         _ => return Err(Malformed::Base),
     };
     Ok(Kind::Write {
@@ -411,10 +559,11 @@ fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
         origin,
         substitute: substitute.map(Arc::new),
         receipts,
+        base: proposal,
     })
 }
 
-fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
+fn read_read(mut fields: Fields<'_>, locks: bool) -> Result<Kind, Malformed> {
     let key = fields.bytes(1)?;
     let (version_only, explain) = (fields.varint(2)? > 0, fields.varint(3)? > 0);
     let projection = projection_of(version_only, fields.varint(4)? as u32);
@@ -425,7 +574,7 @@ fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         .map(|it| Box::new(it.frame.slice_ref(it.rest)));
     let is_peek = fields.varint(9)? > 0;
     let (millis, avoids_transactions) = (fields.varint(10)? as u32, fields.varint(11)? > 0);
-    let wants_receipts = fields.varint(12)? > 0;
+    let (wants_receipts, waiting_since) = (fields.varint(12)? > 0, fields.fixed(13)?);
     fields.end()?;
     Ok(Kind::Read {
         key: Key::new(key),
@@ -438,8 +587,13 @@ fn read_read(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         function,
         lease: holder.map(|id| {
             Box::new(Lease {
-                holder: Holder { id, millis },
+                holder: Holder {
+                    id,
+                    millis,
+                    waiting_since,
+                },
                 is_released,
+                locks,
             })
         }),
     })
@@ -563,9 +717,13 @@ struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Whether the next field has this number and wire type. Consumes its first byte if so.
+    /// Whether the next field has this number and wire type. Consumes its tag if so.
+    #[inline]
     fn is_next(&mut self, number: u8, encoding: u8) -> bool {
-        let rest = self.rest.strip_prefix(&[number << 3 | encoding]);
+        let mut rest = self.rest.strip_prefix(&[number << 3 | encoding]);
+        if number > SHORT_TAG_MAX {
+            rest = rest.and_then(|it| it.strip_prefix(&[1]));
+        }
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
@@ -622,6 +780,11 @@ impl<'a> Fields<'a> {
         let version = Version::new(stamp, ballot.fixed(2)?);
         ballot.end()?;
         Ok(Some(version))
+    }
+
+    /// Reads the fields 1 to 3. A missing one is the lowest version.
+    fn versions(&mut self) -> Result<[Version; 3], Malformed> {
+        Ok([self.version(1)?, self.version(2)?, self.version(3)?].map(Option::unwrap_or_default))
     }
 
     /// Decodes the fields with the generated code.

@@ -75,6 +75,7 @@ fn any_kind() -> impl Strategy<Value = Kind> {
             origin,
             substitute: None,
             receipts: None,
+            base: None,
         }),
         reads.prop_map(|(reads, avoids_transactions)| Kind::Reads {
             reads,
@@ -91,9 +92,11 @@ fn any_kind() -> impl Strategy<Value = Kind> {
             lease: ballot.map(|id| Box::new(Lease {
                 holder: Holder {
                     id,
-                    millis: id.writer as u32
+                    millis: id.writer as u32,
+                    waiting_since: id.stamp.raw()
                 },
-                is_released: is_explained
+                is_released: is_explained,
+                locks: !is_explained
             })),
             wants_receipts: false,
         }),
@@ -360,8 +363,10 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
             holder: Holder {
                 id: version,
                 millis: 200,
+                waiting_since: 9,
             },
             is_released: true,
+            locks: false,
         })),
         wants_receipts: false,
     };
@@ -371,6 +376,7 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         origin: Origin::Update,
         substitute: substitute.map(Into::into),
         receipts: None,
+        base: None,
     };
     let patch = crate::patch::Patch {
         base: version,
@@ -386,6 +392,7 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         lease_holder: Some(encode_ballot(version)),
         releases_lease: true,
         lease_millis: 200,
+        waiting_since: 9,
         avoids_transactions: true,
         function: Bytes::from_static(b"function"),
         wants_receipts: false,
@@ -399,6 +406,8 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         source: None,
         receipts: None,
         rule: 0,
+        proposal: None,
+        delta: false,
     };
     let wire_patch = peer::Write {
         record: Some(peer::Record {

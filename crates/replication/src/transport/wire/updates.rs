@@ -237,6 +237,7 @@ fn encode_result(result: Result<UpdateOutcome, UpdateError>) -> WireResult {
                 Outcome::Contended
             }
             NotUpdated::Late => Outcome::Late,
+            NotUpdated::Leased => Outcome::Leased,
             NotUpdated::Overloaded => Outcome::Overloaded,
             NotUpdated::OutOfMemory => Outcome::OutOfMemory,
             NotUpdated::TombstonesFull => Outcome::TombstonesFull,
@@ -279,6 +280,7 @@ fn decode_result(result: WireResult) -> Result<Result<UpdateOutcome, UpdateError
         Outcome::OutOfMemory => return undone(NotUpdated::OutOfMemory),
         Outcome::TombstonesFull => return undone(NotUpdated::TombstonesFull),
         Outcome::Late => return undone(NotUpdated::Late),
+        Outcome::Leased => return undone(NotUpdated::Leased),
         Outcome::OldMember => return undone(NotUpdated::OldMember),
         Outcome::QueueFull => return undone(NotUpdated::QueueFull { max: limit }),
         Outcome::PromisesFull => return undone(NotUpdated::PromisesFull),
