@@ -53,7 +53,8 @@ store: collections intent key planted receipts slot_set sync tree value version
 ring: key protocol slot_set time version
 update: collections store tree value version
 patch: tree value version
-operation: key patch receipts ring store time trace update version
+proposal: intent key patch receipts ring store
+operation: intent key patch proposal receipts ring store time trace update version
 survey: key ring store version
 quorum: named operation ring store version
 

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use shard_cache_membership::identity::NodeId;
 
+pub use crate::patch::Substitute;
 pub use crate::store::Origin;
 use crate::{
     intent::TransactionId,
     key::{Key, Slot},
-    patch::Patch,
-    proposal::{Base, ProposedKey, TransactionProposal},
+    proposal::{ProposedKey, TransactionProposal},
     receipts::ReceiptList,
     ring::{SlotConfiguration, slot::Vote},
-    store::{Absence, Holder, MissCause, Record},
+    store::{Absence, Base, Holder, MissCause, Record},
     time::Monotonic,
     trace::TraceParent,
     update::{Compute, Update, UpdateError, UpdateOutcome, ValueLimits},
@@ -148,32 +148,6 @@ pub struct Lease {
     /// Whether the promise also locks the key. The owner then serves no read of it until the promise ends, or until the holder
     /// releases the lease.
     pub locks: bool,
-}
-
-/// What a write carries instead of its value. The record of a received write then has an empty value.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Substitute {
-    /// If the owner lacks the base, the transport sends the write again with a reference.
-    Patch(Patch),
-    /// A patch whose result the sender does not have. The write fails if the owner lacks the base.
-    BarePatch(Patch),
-    /// The owner can fetch the value from this node. The transport repeats the write until the owner has the value.
-    Reference(NodeId),
-    /// A patch of an older release. The owner answers [`Failure::NoBase`], and then gets the whole value.
-    OlderPatch,
-    /// A [delta](crate::patch). If the owner lacks the base, the transport sends the write again with the value.
-    Delta(Patch),
-}
-
-impl Substitute {
-    /// The size of the changes in bytes.
-    #[must_use]
-    pub const fn payload_bytes(&self) -> usize {
-        match self {
-            Self::Patch(patch) | Self::BarePatch(patch) | Self::Delta(patch) => patch.changes.len(),
-            Self::Reference(_) | Self::OlderPatch => 0,
-        }
-    }
 }
 
 /// An update that a node executes directly in its own store, because it is the only owner of the key.

@@ -5,12 +5,12 @@
 //! exactly the coordinator's new value.
 //!
 //! A *delta* does the same for a flat value. It has the lengths of the prefix and the suffix that both values share, each in
-//! four bytes, and then the bytes between them. An empty delta of an intent stands for its new value.
+//! four bytes, and then the bytes between them.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use shard_cache_membership::identity::NodeId;
 
 use crate::{
-    intent::{Intent, Outcome},
     tree::{Format, Tree, changes_to_intent},
     value::{FLAT_BYTES_MAX, Value, tree_of},
     version::Version,
@@ -18,6 +18,33 @@ use crate::{
 
 /// A shorter value is always sent whole. In bytes.
 pub const DELTA_VALUE_BYTES_MIN: usize = 256;
+
+/// What a write carries instead of its value. The record of a received write then has an empty value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Substitute {
+    /// If the owner lacks the base, the transport sends the write again with a reference.
+    Patch(Patch),
+    /// A patch whose result the sender does not have. The write fails if the owner lacks the base.
+    BarePatch(Patch),
+    /// The owner can fetch the value from this node. The transport repeats the write until the owner has the value.
+    Reference(NodeId),
+    /// A patch of an older release. The owner answers `NO_BASE`, and then gets the whole value.
+    OlderPatch,
+    /// A [delta](crate::patch). If the owner lacks the base, the transport sends the write again with the value. An empty
+    /// delta of an intent stands for its new value.
+    Delta(Patch),
+}
+
+impl Substitute {
+    /// The size of the changes in bytes.
+    #[must_use]
+    pub const fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Patch(patch) | Self::BarePatch(patch) | Self::Delta(patch) => patch.changes.len(),
+            Self::Reference(_) | Self::OlderPatch => 0,
+        }
+    }
+}
 
 /// How a value differs from an earlier one.
 #[derive(Clone, PartialEq, Eq)]
@@ -117,9 +144,6 @@ fn shared_bytes<'a>(
 
 /// Applies a delta to its base. Returns `None` if it is malformed or does not fit.
 pub fn with_delta(base: &Value, mut delta: &[u8]) -> Option<Value> {
-    if delta.is_empty() {
-        return Some(Intent::of(base)?.resolved(Outcome::Committed)?.0);
-    }
     let (prefix, suffix) = (
         delta.try_get_u32_le().ok()? as usize,
         delta.try_get_u32_le().ok()? as usize,

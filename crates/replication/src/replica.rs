@@ -18,6 +18,7 @@ use bytes::Bytes;
 use crate::{
     clock::Now,
     intent::Outline,
+    intent::{Intent, Outcome},
     key::{Database, Key, Slot},
     operation::{
         Failure, Kind, Lease, NoteQuery, Operation, OperationReply, Origin, OwnUpdate, Projection,
@@ -377,7 +378,10 @@ impl Replica {
             Substitute::OlderPatch => None,
             Substitute::Delta(delta) => {
                 let base = self.store.held_value(key, Some(delta.base))?;
-                let body = Body::Value(with_delta(base.value()?, &delta.changes)?);
+                let body = Body::Value(match delta.changes.is_empty() {
+                    true => Intent::of(base.value()?)?.resolved(Outcome::Committed)?.0,
+                    false => with_delta(base.value()?, &delta.changes)?,
+                });
                 Some(Record { body, ..*record })
             }
         }

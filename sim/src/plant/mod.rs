@@ -15,6 +15,7 @@
 pub(crate) mod log;
 pub(crate) mod marks;
 mod proposals;
+mod replies;
 pub(crate) mod slots;
 mod split_reads;
 pub(crate) mod transactions;

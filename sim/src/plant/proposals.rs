@@ -10,7 +10,7 @@ use shard_cache_proto::peer::{self, base::Kind, reply::Outcome};
 
 use super::{
     PlantedBug,
-    wire::{ReplyChange, claim_stored, look_up, on},
+    replies::{ReplyChange, claim_stored, look_up, on},
 };
 
 /// Changes a proposal before the node executes it. Returns the change to apply to its reply, if any.

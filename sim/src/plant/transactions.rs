@@ -15,7 +15,7 @@ use shard_cache_proto::peer::{self, operation::Kind, reply::Outcome};
 
 use super::{
     PlantedBug,
-    wire::{answer_read, claim_stored, look_up},
+    replies::{answer_read, claim_stored, look_up},
 };
 
 /// What an owner remembers of the operations on one link.

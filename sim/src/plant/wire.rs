@@ -4,24 +4,25 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use shard_cache_node::{
-    collections,
     key::{Key, Slot},
     patch::Patch,
     peer::PeerParts,
     ring::roster::GIVEN_UP_MARK_MULTIPLE,
-    store::{Body, Form, Inventory, Record, Remnants, SlotSet},
+    store::{Body, Record, Remnants},
     transport::{records, wire},
     version::{Stamp, Version},
 };
 use shard_cache_proto::peer::{self, operation::Kind, reply::Outcome};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{PlantedBug, proposals, split_reads::SplitReads};
+use super::{
+    PlantedBug, proposals,
+    replies::{ReplyChange, answer_read, claim_stored, look_up, on},
+    split_reads::SplitReads,
+};
 
 /// With the bug `AckBeforeStore`, one in this many writes is acknowledged without being stored.
 const FORGOTTEN_ONE_IN: u64 = 4;
-/// Size limit of the slot scan by which `look_up` finds a key, in bytes.
-const PAGE_BYTES_MAX: usize = 64 << 20;
 
 /// Executes a batch of operations from a peer, with the planted bug if there is one. Appends the replies to `ready`.
 pub(crate) fn handle_batch(
@@ -74,21 +75,6 @@ pub(crate) fn handle_batch(
         }
     }
     split.join(ready);
-}
-
-/// Changes the reply to an operation.
-pub(super) type ReplyChange = Box<dyn FnOnce(&PeerParts, &mut peer::Reply)>;
-
-/// Returns a `ReplyChange` that applies `change` only if the reply has one of `outcomes`.
-pub(super) fn on(
-    outcomes: &'static [Outcome],
-    change: impl FnOnce(&PeerParts, &mut peer::Reply) + 'static,
-) -> Option<ReplyChange> {
-    Some(Box::new(move |parts, reply| {
-        if outcomes.contains(&reply.outcome()) {
-            change(parts, reply);
-        }
-    }))
 }
 
 /// Changes an operation before the node executes it. Returns the change to apply to its reply, if any.
@@ -272,57 +258,10 @@ fn change_of_write(plant: PlantedBug, slot: Slot, write: &peer::Write) -> Option
     }
 }
 
-pub(super) fn claim_stored(reply: &mut peer::Reply) {
-    reply.set_outcome(Outcome::Ok);
-    reply.record = None;
-    reply.full = true;
-}
-
 /// Whether the bug `AckBeforeStore` drops the write with this stamp.
 fn is_chosen(parts: &PeerParts, stamp: u64) -> bool {
     let chance = xxh3_64_with_seed(&stamp.to_le_bytes(), parts.queries.boot());
     chance.is_multiple_of(FORGOTTEN_ONE_IN)
-}
-
-/// Replies to a read with the stored record.
-pub(super) fn answer_read(reply: &mut peer::Reply, held: Option<Record>, version_only: bool) {
-    let is_value = matches!(&held, Some(record) if record.body != Body::Tombstone);
-    reply.set_outcome(if is_value { Outcome::Ok } else { Outcome::Miss });
-    reply.record = held.map(|record| on_the_wire(record, version_only || !is_value));
-    reply.full = true;
-}
-
-pub(super) fn look_up(parts: &PeerParts, slot: Slot, key: &Bytes) -> Option<Record> {
-    let mut slots = SlotSet::new();
-    slots.insert(slot);
-    let page = parts.replica.scan(
-        &slots,
-        0,
-        PAGE_BYTES_MAX,
-        &Inventory::nothing(),
-        parts.clock.now(),
-    );
-    let mut held = page.records.into_iter();
-    held.find(|(held, _)| held.bytes() == key)
-        .map(|(_, record)| record)
-}
-
-fn on_the_wire(record: Record, version_only: bool) -> peer::Record {
-    let (kind, value) = match record.body {
-        _ if version_only => (peer::record::Kind::VersionOnly, Bytes::new()),
-        Body::Tombstone => (peer::record::Kind::Tombstone, Bytes::new()),
-        Body::Value(value) => match value.form() {
-            Form::Bytes => (peer::record::Kind::Bytes, collections::flatten(value)),
-            Form::Text => (peer::record::Kind::Text, collections::flatten(value)),
-        },
-    };
-    peer::Record {
-        stamp: record.version.stamp.raw(),
-        writer: record.version.writer,
-        expires_at: record.expires_at.unwrap_or(0),
-        kind: kind.into(),
-        value,
-    }
 }
 
 /// A request or response that planted bugs may change. A request is changed after the node has received it, and a

@@ -98,3 +98,31 @@ fn a_slow_node_is_named_and_is_not_the_sequencer() {
     let named = (0..3).filter(|it| cluster.nodes[usize::from(*it)].queries().report().slow);
     assert_eq!(Vec::from_iter(named), [slow]);
 }
+
+#[test]
+fn a_blocked_consumer_gets_each_entry_of_a_contended_stream() {
+    let cluster = RedisCluster::new(5, ROUND_TRIP);
+    // Without a copy, the consumer's node checks the stream before it takes an entry.
+    let stream = cluster.keys(false).next().unwrap();
+    cluster.execute(0, &format!("XGROUP CREATE {stream} group $ MKSTREAM"));
+    let add = format!("MULTI; XADD {stream} * entry 1; INCR added; EXEC");
+    let read = format!("XREADGROUP GROUP group consumer BLOCK 1000 STREAMS {stream} >");
+    let consumed = cluster.spawn(0, |mut client| async move {
+        let mut count = 0;
+        while let more @ 1.. = execute(&mut client, &read).await.matches("entry").count() {
+            count += more;
+        }
+        count
+    });
+    for node in 0..3 {
+        let (add, world) = (add.clone(), cluster.world.clone());
+        cluster.spawn(node, |mut client| async move {
+            for _ in 0..CALLS / 4 {
+                execute(&mut client, &add).await;
+                world.sleep(20 * ROUND_TRIP).await;
+            }
+        });
+    }
+    run_for(&cluster.world, Duration::from_secs(15));
+    assert_eq!(consumed.try_recv(), Ok(3 * (CALLS / 4)));
+}

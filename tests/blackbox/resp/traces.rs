@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+
 use super::{Connection, encoded};
 use crate::harness::{
     Cluster, Options, PATIENCE,
@@ -77,10 +79,23 @@ async fn each_command_is_one_trace_with_spans_of_the_other_nodes() {
     }
     assert!(client.line("GET h").await.starts_with("-WRONGTYPE"));
 
-    for command in ["HSET", "EVAL", "EXEC"] {
-        let has_both_rounds =
-            |spans: &[Span]| owners(spans, "read").len() >= 2 && owners(spans, "write").len() >= 2;
-        until_traced(&collector, command, has_both_rounds).await;
+    until_traced(&collector, "HSET", |spans| {
+        owners(spans, "write").len() >= 2
+    })
+    .await;
+    for command in ["EVAL", "EXEC"] {
+        let has_steps_and_outcome = |spans: &[Span]| {
+            let is_committed = |it: &Span| {
+                it.attribute("shard_cache.transaction.outcome").as_deref() == Some("committed")
+            };
+            let has_step = |name| spans.iter().any(|it| it.is(name, SpanKind::Internal));
+            owners(spans, "write").len() >= 2
+                && spans.iter().any(is_committed)
+                && ["transaction.commit", "transaction.resolve"]
+                    .into_iter()
+                    .all(has_step)
+        };
+        until_traced(&collector, command, has_steps_and_outcome).await;
     }
     until_traced(&collector, "MGET", |spans| owners(spans, "read").len() >= 2).await;
     let has = |name: &'static str, value: &'static str| {

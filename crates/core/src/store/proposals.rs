@@ -1,18 +1,19 @@
-//! An owner's part of [proposals](crate::proposal): it compares its copies with their bases.
+//! An owner's part of [proposals](super::base): it compares its copies with their bases.
+
+use std::sync::Arc;
 
 use super::{
-    Absence, Applied, Holder, Lookup, NotPromised, Record, Store,
-    shard::bases::{check_ballot, check_update, compare},
+    Absence, Applied, Base, ComparedKey, Holder, Known, Lookup, NotPromised, OwnCopy, Record,
+    Store,
+    shard::bases::{check_ballot, check_receipts, check_update, compare},
     source::Source,
 };
 use crate::{
     key::Key,
-    proposal::{Base, Known, OwnCopy, ProposedKey},
     receipts::ReceiptList,
     sync::lock,
     version::{Stamp, Version},
 };
-use std::sync::Arc;
 
 /// Owners raise their marks at different times. A proposer that has a mark therefore counts it as at most this old, in
 /// milliseconds.
@@ -102,18 +103,15 @@ impl Store {
     /// [`NotPromised`]; nothing was changed.
     pub fn compare_and_lock<'a>(
         &self,
-        keys: impl Iterator<Item = &'a ProposedKey> + Clone,
+        keys: impl Iterator<Item = ComparedKey<'a>> + Clone,
         holder: Holder,
         now_millis: u64,
     ) -> Result<(), NotPromised> {
-        let mut shards = self.lock_all(keys.clone().map(|it| self.probe(&it.key)));
-        for ProposedKey {
-            key, base, change, ..
-        } in keys.clone()
-        {
+        let mut shards = self.lock_all(keys.clone().map(|it| self.probe(it.key)));
+        for ComparedKey { key, base, list } in keys.clone() {
             let probe = self.probe(key);
             let shard = shards.of(self, &probe);
-            let Some(ballot) = change.as_ref().map(|it| it.record.version) else {
+            let Some((ballot, list)) = list.map(|it| (it.ballot, it)) else {
                 let _found = compare(shard, &probe, (base, false), now_millis)?;
                 shard.touch(&probe);
                 continue;
@@ -123,13 +121,14 @@ impl Store {
             }
             let order = shard.key_state(&probe, ballot, 0).version_order;
             check_ballot(shard, &probe, base, (ballot, order), now_millis)?;
+            check_receipts(shard, &probe, list)?;
             self.check_room_for_promise(shard, shard.promise_of(&probe).is_some())?;
         }
-        for (key, change) in keys.filter_map(|it| Some((&it.key, it.change.as_ref()?))) {
+        for (key, list) in keys.filter_map(|it| Some((it.key, it.list?))) {
             let probe = self.probe(key);
             let shard = shards.of(self, &probe);
             shard.leases.acquire(probe.position, holder, now_millis);
-            shard.promise_with_receipts(&probe, change.record.version, now_millis);
+            shard.promise_with_receipts(&probe, list.ballot, now_millis);
             shard.lock(&probe, holder.id);
         }
         Ok(())

@@ -9,7 +9,7 @@ use super::{
 };
 #[cfg(feature = "planted-bugs")]
 use crate::planted;
-use crate::{proposal::Base, receipts::ReceiptList, version::Version};
+use crate::{receipts::ReceiptList, store::Base, version::Version};
 
 /// Hints and repair are stored in spite of a promise of this age, in milliseconds. Settling has then failed repeatedly. It
 /// may wait for room for tombstones, which needs a higher mark, and thus equal values on the owners.
@@ -100,7 +100,7 @@ pub(super) fn rejection(
             Some(Applied::Leased)
         }
         (order, Source::Proposal(list, base)) => {
-            bases::rejection(shard, probe, base, (list.ballot, order), now_millis)
+            bases::rejection(shard, probe, (base, list), order, now_millis)
         }
         (VersionOrder::Higher, Source::Replacement { version, newest })
             if shard.begin_replacement(probe, newest, version) =>

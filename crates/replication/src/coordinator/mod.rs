@@ -16,7 +16,8 @@
 //! - `single_owner`: reads and writes of keys that only this node owns.
 //! - `batch`: several reads, Sets or updates that share one exchange.
 //! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
-//!   `proposals`: saves the prepare round. `update_request`: decides by receipts which of them to apply. No I/O. `forwarding`: lets another node execute them.
+//!   `proposals`: saves the prepare round. `accept`: what a round stores.
+//!   `update_request`: decides by receipts which of them to apply. No I/O. `forwarding`: lets another node execute them.
 //! - `plain_write`: Sets and Deletes that take effect once. `notes`: decides a proposal that a peer has not answered.
 //! - `fences`: orders a write with an unknown outcome before this node's later requests.
 //! - `transaction`: atomic changes of several keys. `decisions`: their decision records. `intents`: requests that find an
@@ -30,6 +31,7 @@
 //! - `explanation`: a report on how a request was executed, for clients that ask for one.
 //! - `hot_keys`: the most frequently requested keys.
 
+mod accept;
 mod batch;
 mod contention;
 mod decisions;
@@ -115,13 +117,13 @@ use crate::{
     },
     key::{Key, Slot},
     operation::{Lease, Projection, Substitute},
-    proposal::Base,
     receipts::ReceiptList,
     ring::{
         slot::{Configuration, Quorums},
         slot_snapshot::Newcomers,
     },
     staging::Staging,
+    store::Base,
     store::{Body, Record, Store},
     telemetry::{Lookup, Metrics, Op, OperationOutcome, PeerRequests, traces::Tracer},
     transport::{LinkState, PeerTransport},

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::{
     coordinator::{
         Attempt, Coordinator, Placement,
-        batch::Accept,
+        accept::Accept,
         quorum::{OnNewer, WriteOutcome},
         recorder::Recorder,
         request::{Consistency, RequestOptions},
@@ -17,8 +17,8 @@ use crate::{
         write::AttemptResult,
     },
     key::Key,
-    proposal::OwnCopy,
     ring::slot_snapshot::SlotSnapshot,
+    store::OwnCopy,
     telemetry::traces::SpanScope,
     update::UpdateError,
 };

@@ -7,11 +7,12 @@ use crate::{
     intent::{Intent, TransactionId},
     key::Key,
     operation::{Failure, OperationReply, Origin, Substitute, WriteReply},
-    proposal::{Base, Known, ProposedChange, ProposedKey, TransactionProposal},
+    proposal::{ProposedChange, ProposedKey, TransactionProposal},
     receipts::ReceiptList,
     ring::slot::Vote,
     staging::{Purpose, Wanted},
     store::{Applied, Lookup, NotPromised, Record},
+    store::{Base, Known},
     version::Version,
 };
 
@@ -132,10 +133,11 @@ impl Replica {
                 None => return refused(Version::default()),
             }
         }
-        match self
-            .store
-            .compare_and_lock(proposal.keys.iter(), proposal.holder, now_millis)
-        {
+        match self.store.compare_and_lock(
+            proposal.keys.iter().map(ProposedKey::compared),
+            proposal.holder,
+            now_millis,
+        ) {
             Ok(()) => {}
             Err(NotPromised::Leased) => return OperationReply::Failed(Failure::Leased),
             Err(NotPromised::Newer(version)) => return refused(version),

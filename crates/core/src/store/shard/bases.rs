@@ -1,24 +1,31 @@
-//! Compares the copies of a shard with the bases of [proposals](crate::proposal).
+//! Compares the copies of a shard with the bases of proposals.
+
+use std::sync::Arc;
 
 use super::{Shard, VersionOrder};
 use crate::{
-    proposal::Base,
-    store::{Absence, Applied, Lookup, NotPromised, entry::Probe},
+    receipts::ReceiptList,
+    store::{Absence, Applied, Base, Lookup, NotPromised, entry::Probe},
     version::Version,
 };
+
+/// Origins repeat most requests within this time, in milliseconds.
+const REPEAT_MILLIS: u64 = 1_000;
 
 /// The result for a peer's proposal that must not be stored, or `None` if it may be.
 pub(in crate::store) fn rejection(
     shard: &mut Shard,
     probe: &Probe<'_>,
-    base: &Base,
-    ballot: (Version, VersionOrder),
+    (base, list): (&Base, &ReceiptList),
+    order: VersionOrder,
     now_millis: u64,
 ) -> Option<Applied> {
-    match check_update(shard, probe, base, ballot, now_millis) {
+    match check_update(shard, probe, base, (list.ballot, order), now_millis)
+        .and_then(|()| check_receipts(shard, probe, list))
+    {
         Ok(()) => {
             // A concurrent flush must notice the proposal, as it would a promise.
-            shard.raise_promised(probe.position.slot(), ballot.0);
+            shard.raise_promised(probe.position.slot(), list.ballot);
             None
         }
         Err(NotPromised::Newer(version)) => Some(Applied::Promised { version }),
@@ -71,6 +78,26 @@ pub(in crate::store) fn check_ballot(
         .or(horizon.filter(|it| *it >= ballot))
     {
         Some(version) => Err(NotPromised::Newer(version)),
+        None => Ok(()),
+    }
+}
+
+/// Checks that a proposal's list does not forget fresh receipts, which a prepare round would keep. Safety does not depend on this.
+pub(in crate::store) fn check_receipts(
+    shard: &Shard,
+    probe: &Probe<'_>,
+    list: &ReceiptList,
+) -> Result<(), NotPromised> {
+    if list.since.stamp.millis() + REPEAT_MILLIS < list.ballot.stamp.millis() {
+        return Ok(());
+    }
+    let is_forgotten = |held: &Arc<ReceiptList>| {
+        held.ballot <= list.since
+            && !held.is_unknown()
+            && held.ballot.stamp.millis() + REPEAT_MILLIS >= list.ballot.stamp.millis()
+    };
+    match shard.list(probe.position, None).filter(is_forgotten) {
+        Some(held) => Err(NotPromised::Newer(held.ballot)),
         None => Ok(()),
     }
 }

@@ -1,11 +1,10 @@
 //! Accept rounds of different keys that share one exchange.
 
-use std::sync::Arc;
-
 use super::Dispatch;
 use crate::{
     coordinator::{
-        BATCH_KEYS_MAX, Coordinator, Placement,
+        BATCH_KEYS_MAX, Coordinator,
+        accept::Accept,
         exchange::{Exchange, Hinting, WriteBatch, WriteExchange, batch_position},
         in_flight::ExchangeHandle,
         pending::{Schedule, WakeReason},
@@ -13,24 +12,8 @@ use crate::{
         request::RequestOptions,
         write::AttemptResult,
     },
-    key::Key,
-    operation::{Kind, Origin, Substitute},
-    proposal::Base,
-    receipts::ReceiptList,
-    store::Record,
+    operation::{Kind, Origin},
 };
-
-/// What an accept round stores for a key.
-pub(in crate::coordinator) struct Accept {
-    pub(in crate::coordinator) key: Key,
-    pub(in crate::coordinator) placement: Placement,
-    pub(in crate::coordinator) record: Record,
-    /// What the peers get instead of the value.
-    pub(in crate::coordinator) substitute: Option<Arc<Substitute>>,
-    pub(in crate::coordinator) receipts: Option<Arc<ReceiptList>>,
-    /// Set if the round is a proposal.
-    pub(in crate::coordinator) base: Option<Base>,
-}
 
 impl Accept {
     fn write(&self, is_own: bool) -> Kind {

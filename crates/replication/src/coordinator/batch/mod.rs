@@ -11,7 +11,6 @@ mod updates;
 use shard_cache_membership::identity::NodeId;
 use smallvec::SmallVec;
 
-pub(super) use accepts::Accept;
 pub use reads::BatchedRead;
 pub use sets::Set;
 

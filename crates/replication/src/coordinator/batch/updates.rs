@@ -5,10 +5,10 @@ use std::slice;
 
 use futures_util::future::{join, join_all};
 
-use super::Accept;
 use crate::{
     coordinator::{
         BATCH_KEYS_MAX, Coordinator, Placement, RequestError,
+        accept::Accept,
         proposals::Draft,
         request::{CommandResult, RequestOptions, Ttl},
         update_queue::OpenRequest,
@@ -16,7 +16,7 @@ use crate::{
     },
     key::Key,
     operation::{Projection, QueuedUpdate},
-    proposal::Known,
+    store::Known,
     telemetry::{Op, OperationOutcome},
     update::{Change, Condition, NotUpdated, UpdateError, UpdateOutcome},
 };

@@ -239,7 +239,11 @@ impl Transaction<'_> {
         self.check_full(proposal)?;
         coordinator
             .store
-            .compare_and_lock(keys, proposal.holder, coordinator.now_millis())
+            .compare_and_lock(
+                keys.map(ProposedKey::compared),
+                proposal.holder,
+                coordinator.now_millis(),
+            )
             .map_err(|reason| match reason {
                 NotPromised::Leased => Setback::Leased,
                 NotPromised::Newer(_) | NotPromised::Full | NotPromised::TombstonesFull => {

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     coordinator::{
         Attempt, BATCH_KEYS_MAX, Coordinator,
-        batch::Accept,
+        accept::Accept,
         decisions::Claim,
         quorum::{OnNewer, WriteOutcome},
     },

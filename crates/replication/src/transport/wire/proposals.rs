@@ -14,7 +14,8 @@ use crate::{
     key::{Key, Slot},
     operation::{ForwardedTransactions, Substitute},
     patch::Patch,
-    proposal::{Base, Known, ProposedChange, ProposedKey, TransactionProposal},
+    proposal::{ProposedChange, ProposedKey, TransactionProposal},
+    store::{Base, Known},
     store::{Body, Holder, Record, Value},
     version::{Stamp, Version},
 };
