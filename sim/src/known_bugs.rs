@@ -108,31 +108,33 @@ const CASES: &[Case] = &[
 /// Bugs whose runs need all clients of their seed, each with the seed and the number of seconds.
 const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
     (PlantedBug::PlainForgotten, 4, 30),
-    (PlantedBug::OwnCopyFirst, 4, 30),
-    (PlantedBug::BaseIgnored, 4, 30),
-    (PlantedBug::TombstoneIgnored, 4, 30),
-    (PlantedBug::ListIgnored, 4, 30),
-    (PlantedBug::ProposalPastPromise, 4, 30),
     (PlantedBug::ConfirmedPastPromise, 30, 30),
     (PlantedBug::FetchStored, 51, 30),
     (PlantedBug::AnyConfiguration, 8, 30),
-    (PlantedBug::NewerIgnored, 8, 30),
+    (PlantedBug::NewerIgnored, 2, 30),
     (PlantedBug::HintBeyondExpiry, 0, 30),
     (PlantedBug::WrongBase, 0, 30),
-    (PlantedBug::PromisesNotCopied, 11, 60),
-    (PlantedBug::OvertakenServed, 11, 60),
-    (PlantedBug::DoubtServed, 11, 60),
-    (PlantedBug::DoubtStored, 11, 60),
+    (PlantedBug::PromisesNotCopied, 29, 60),
+    (PlantedBug::OvertakenServed, 29, 60),
+    (PlantedBug::DoubtServed, 53, 60),
+    (PlantedBug::DoubtStored, 29, 60),
 ];
 
 const LARGE_VALUES: &str = "large-values.yaml";
 const SHORT_LEASES: &str = "transactions-with-short-leases.yaml";
+const PROPOSALS: &str = "competing-proposals.yaml";
+const PROPOSED_TRANSACTIONS: &str = "proposed-transactions.yaml";
 const OUTDATED_OWNER: &str = "copy-from-an-outdated-owner.yaml";
 
 /// The bugs that random faults rarely reveal, each with the file in `sim/scenarios` that does.
 const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::TombstonePurgedEarly, OUTDATED_OWNER),
     (PlantedBug::PromisedByAnyone, "updates-during-a-copy.yaml"),
+    (PlantedBug::OwnCopyFirst, PROPOSALS),
+    (PlantedBug::BaseIgnored, PROPOSALS),
+    (PlantedBug::TombstoneIgnored, PROPOSALS),
+    (PlantedBug::ListIgnored, PROPOSALS),
+    (PlantedBug::ProposalPastPromise, PROPOSALS),
     (PlantedBug::StagedCounted, LARGE_VALUES),
     (PlantedBug::BallotReused, LARGE_VALUES),
     (PlantedBug::CheckpointOutdated, "checkpoints-of-trees.yaml"),
@@ -146,15 +148,15 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::IntentSuperseded, SHORT_LEASES),
     (PlantedBug::LockIgnored, SHORT_LEASES),
     (PlantedBug::LockTakenOver, SHORT_LEASES),
-    (PlantedBug::ReadsNotCompared, SHORT_LEASES),
+    (PlantedBug::ReadsNotCompared, PROPOSED_TRANSACTIONS),
     (PlantedBug::ReadsValidatedEarly, SHORT_LEASES),
     (PlantedBug::PendingIntentRead, "slow-resolving.yaml"),
     (PlantedBug::RollbackUndecided, SHORT_LEASES),
     (PlantedBug::NoRestart, SHORT_LEASES),
-    (PlantedBug::NoSecondRead, SHORT_LEASES),
-    (PlantedBug::CommitUnconditional, SHORT_LEASES),
-    (PlantedBug::ResolveUnconditional, SHORT_LEASES),
-    (PlantedBug::DecisionReusedEarly, SHORT_LEASES),
+    (PlantedBug::NoSecondRead, PROPOSED_TRANSACTIONS),
+    (PlantedBug::CommitUnconditional, PROPOSED_TRANSACTIONS),
+    (PlantedBug::ResolveUnconditional, PROPOSED_TRANSACTIONS),
+    (PlantedBug::DecisionReusedEarly, PROPOSED_TRANSACTIONS),
     (
         PlantedBug::PowerLossIgnored,
         "power-loss-in-a-partition.yaml",
@@ -163,15 +165,25 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::FailedLogUsed, "outdated-logs.yaml"),
 ];
 
+/// The bugs that need another seed than that of their scenario.
+const SCENARIO_SEEDS: &[(PlantedBug, u64)] = &[
+    (PlantedBug::BallotReused, 2),
+    (PlantedBug::CutoffClaimed, 6),
+    (PlantedBug::CommitUnconditional, 4),
+    (PlantedBug::ResolveUnconditional, 2),
+    (PlantedBug::DecisionReusedEarly, 9),
+];
+
 /// The options of the run that is known to reveal a bug. They do not plant it.
 pub fn options(plant: PlantedBug) -> Option<Options> {
     if let Some((_, name)) = SCENARIOS.iter().find(|it| it.0 == plant) {
         let scenarios = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
-        return Some(
-            read_file(&scenarios.join(name))
-                .ok()?
-                .options(String::new()),
-        );
+        let mut scenario = read_file(&scenarios.join(name)).ok()?;
+        scenario.seed = SCENARIO_SEEDS
+            .iter()
+            .find(|it| it.0 == plant)
+            .map_or(scenario.seed, |it| it.1);
+        return Some(scenario.options(String::new()));
     }
     if let Some(&(_, seed, seconds)) = WHOLE_RUNS.iter().find(|it| it.0 == plant) {
         return Some(Options::of_seed(seed, Duration::from_secs(seconds)));

@@ -56,10 +56,17 @@ impl Coordinator {
             update.payload_bytes() > FLAT_BYTES_MAX
                 || update.is_function() && !self.supports_functions()
         };
-        if request.updates.iter().any(is_bound_here) || self.executor_of(key, &[]).is_none() {
+        // The sequencer executes updates between its groups of transactions, which would starve them elsewhere.
+        let is_sequenced =
+            self.is_sequenced(key.hash(), self.clock.monotonic()) && self.supports_proposals();
+        let next_executor = |failed: &[NodeId]| match is_sequenced {
+            true => self.sequencer(failed),
+            false => self.executor_of(key, failed),
+        };
+        if request.updates.iter().any(is_bound_here) || next_executor(&[]).is_none() {
             return;
         }
-        if self.is_cheaper_here(key, &request.updates) {
+        if !is_sequenced && self.is_cheaper_here(key, &request.updates) {
             self.execute_requests(key, slice::from_mut(request), Tries::Once, trace)
                 .await;
             if request.is_open() {
@@ -68,7 +75,7 @@ impl Coordinator {
         }
         let mut failed = Vec::new();
         while request.is_open()
-            && let Some(executor) = self.executor_of(key, &failed)
+            && let Some(executor) = next_executor(&failed)
         {
             self.forward(executor, key, request, trace).await;
             if request.is_open() {
