@@ -169,6 +169,8 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
 const SCENARIO_SEEDS: &[(PlantedBug, u64)] = &[
     (PlantedBug::BallotReused, 2),
     (PlantedBug::CutoffClaimed, 6),
+    (PlantedBug::PendingIntentRead, 1),
+    (PlantedBug::IntentSuperseded, 2),
     (PlantedBug::CommitUnconditional, 4),
     (PlantedBug::ResolveUnconditional, 2),
     (PlantedBug::DecisionReusedEarly, 9),

@@ -16,7 +16,8 @@ use crate::{
     clock::Monotonic,
     coordinator::{
         Coordinator, RequestError, RequestOptions, contention::RecentKeys,
-        decisions::DecisionRecords, forwarding::operation, update_request::UNKNOWN,
+        decisions::DecisionRecords, forwarding::operation, transaction::LEASE_MAX,
+        update_request::UNKNOWN,
     },
     intent::{ReplyRecord, TransactionId},
     key::{Database, Key},
@@ -136,7 +137,7 @@ impl Coordinator {
     }
 
     /// Lets the sequencer execute transactions at most once. Fences them if it has not answered after `patience`. `timeout` is
-    /// that of each update of the reply record.
+    /// that of each update of the reply record. A fence also waits for the lease that a failed sequencer may have left.
     ///
     /// # Errors
     /// The reply record could not be created, and nothing was sent.
@@ -184,7 +185,9 @@ impl Coordinator {
             Some(Ok(Some(Err(UpdateError::Declined)))) => ForwardOutcome::Declined,
             Some(Err(Failure::NotSent | Failure::NotFull)) => ForwardOutcome::SequencerFailed,
             answer => {
-                match Box::pin(self.fence_forward(id, self.clock.monotonic() + timeout)).await {
+                match Box::pin(self.fence_forward(id, self.clock.monotonic() + timeout + LEASE_MAX))
+                    .await
+                {
                     Ok(Some(ReplyRecord {
                         replies: Some(replies),
                         ..

@@ -286,7 +286,9 @@ impl<'a> Attempt<'a> {
                 .read(&[(wanted.key, wanted.need, Locking::None)])
                 .await?
                 .pop();
-            drop(read.map(|it| wanted.answer.send(it)));
+            if let Some(read) = read {
+                drop(wanted.answer.send(read));
+            }
         }
         run.end().await.map_err(Unfinished::Fault)
     }

@@ -42,6 +42,8 @@ use crate::{
 /// `LEASE_DOUBLINGS_MAX` times.
 const LEASE_MILLIS: u32 = 200;
 const LEASE_DOUBLINGS_MAX: u32 = 5;
+pub(super) const LEASE_MAX: Duration =
+    Duration::from_millis((LEASE_MILLIS as u64) << LEASE_DOUBLINGS_MAX);
 /// Limits for the keys that a transaction works on concurrently: their number, and the bytes that it sends for them.
 const WAVE_KEYS_MAX: usize = 256;
 const WAVE_BYTES_MAX: usize = 4 << 20;
