@@ -53,6 +53,8 @@ use crate::{
     transport::{LinkState, PushPull},
 };
 
+/// A node with shorter round trips is not reported as slow, because a busy machine causes such delays too.
+const NAMED_SLOW_MIN: Duration = Duration::from_millis(20);
 /// Maximum number of present (alive or suspect) members that a report lists. If there are more, the report lists none,
 /// because the total size of all reports would grow with the square of the cluster size.
 const ALIVE_NAMED_MAX: usize = 1024;
@@ -219,27 +221,14 @@ impl ClusterQueries for NodeStatus {
         let hints = self.hints.stats();
         let slots = self.slots.counts();
         let (mode, secrets) = self.security.peers.mode_and_secrets();
-        let slow = self
-            .coordinator
-            .round_trip()
-            .filter(|_| self.coordinator.is_slow());
-        let slowness = slow.map(|it| {
-            format!(
-                "slow: round trips to other members take {} ms",
-                it.as_millis()
-            )
-        });
-        let reasons = Some(health.reason.clone())
-            .filter(|it| !it.is_empty())
-            .into_iter()
-            .chain(slowness);
         pb::NodeReport {
-            slow: slow.is_some(),
+            slow: self.coordinator.round_trip() >= Some(NAMED_SLOW_MIN)
+                && self.coordinator.is_slow(),
             redis_address: address_text(Some(&self.redis_node.address)),
             redis_cluster_address: address_text(self.redis_node.cluster_address.as_ref()),
             redis_sentinel_address: address_text(self.redis_node.sentinel_address.as_ref()),
             status: health.condition.as_str().to_owned(),
-            reason: Vec::from_iter(reasons).join("; "),
+            reason: health.reason.clone(),
             version: health.version.to_owned(),
             uptime_seconds: health.uptime_seconds,
             entries: stats.entries as u64,

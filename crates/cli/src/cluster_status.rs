@@ -38,11 +38,12 @@ pub(super) fn health(wait: WaitArguments, query: &QueryArguments) -> Result<Exit
         .nodes
         .iter()
         .filter_map(|it| it.member.as_ref().zip(it.report.as_ref()));
-    let slow = Vec::from_iter(nodes.filter(|(_, report)| report.slow));
-    for (member, report) in slow.iter().filter(|(_, report)| report.status == "ok") {
-        text.push_str(&format!("\n{}: {}", member.name, report.reason));
+    let slow = Vec::from_iter(nodes.filter(|it| it.1.slow).map(|it| &it.0.name));
+    for name in &slow {
+        text.push_str(&format!(
+            "\n{name}: slow: its round trips take far longer than those of other nodes"
+        ));
     }
-    let slow = Vec::from_iter(slow.iter().map(|(member, _)| &member.name));
     let document = json!({ "healthy": is_healthy, "problems": problems, "slow": slow });
     query.output.print(&text, &document)?;
     Ok(if is_healthy { Exit::Ok } else { Exit::Degraded })
