@@ -123,7 +123,7 @@ pub struct NodeReport {
     /// The host:port at which Redis clients reach server.resp.sentinel_port. Empty if the node has no such port.
     #[prost(string, tag = "26")]
     pub redis_sentinel_address: ::prost::alloc::string::String,
-    /// The node's round trips take far longer than those of other members, so they avoid it. `reason` has the time.
+    /// The node's round trips take far longer than those of other members, so they forward nothing to it.
     #[prost(bool, tag = "27")]
     pub slow: bool,
 }
