@@ -172,8 +172,8 @@ const SCENARIO_SEEDS: &[(PlantedBug, u64)] = &[
     (PlantedBug::PendingIntentRead, 1),
     (PlantedBug::IntentSuperseded, 2),
     (PlantedBug::CommitUnconditional, 4),
-    (PlantedBug::ResolveUnconditional, 2),
-    (PlantedBug::DecisionReusedEarly, 9),
+    (PlantedBug::ResolveUnconditional, 5),
+    (PlantedBug::DecisionReusedEarly, 5),
 ];
 
 /// The options of the run that is known to reveal a bug. They do not plant it.
