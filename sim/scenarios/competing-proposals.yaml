@@ -1,5 +1,5 @@
-# Each node owns all keys, and proposes updates of them. There are so many keys that few are contended and
-# forwarded, and the jitter lets proposals cross each other.
+# Each node owns all keys, and proposes their updates. With 200 keys, nodes forward few updates. The jitter lets
+# proposals cross each other.
 seed: 1
 seconds: 20
 topology: {nodes: 3, replication_factor: 3, slots: 16}
