@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use shard_cache_client::cluster::{HotKey, Member, NodeReport, NodeStatus, StatusResponse, View};
 
 use super::{
@@ -27,13 +27,23 @@ pub(super) fn health(wait: WaitArguments, query: &QueryArguments) -> Result<Exit
     // Errors are retried as well, because the nodes may still be starting.
     let is_over = |response: &Result<_, _>| response.as_ref().is_ok_and(is_healthy);
     let status = block_on(wait.poll(ask, is_over))?;
-    let problems = problems(&status);
-    let is_healthy = problems.is_empty();
-    let mut text = headline(&status);
+    let (text, document) = describe_health(&status);
+    query.output.print(&text, &document)?;
+    Ok(if is_healthy(&status) {
+        Exit::Ok
+    } else {
+        Exit::Degraded
+    })
+}
+
+/// The output of `health` as text and as JSON.
+fn describe_health(status: &StatusResponse) -> (String, Value) {
+    let problems = problems(status);
+    let mut text = headline(status);
     for problem in &problems {
         text.push_str(&format!("\n{problem}"));
     }
-    // The others do not wait for a slow node, so the cluster is healthy.
+    // The other nodes do not wait for a slow node, so the cluster is healthy.
     let nodes = status
         .nodes
         .iter()
@@ -44,9 +54,10 @@ pub(super) fn health(wait: WaitArguments, query: &QueryArguments) -> Result<Exit
             "\n{name}: slow: its round trips take far longer than those of other nodes"
         ));
     }
-    let document = json!({ "healthy": is_healthy, "problems": problems, "slow": slow });
-    query.output.print(&text, &document)?;
-    Ok(if is_healthy { Exit::Ok } else { Exit::Degraded })
+    (
+        text,
+        json!({ "healthy": problems.is_empty(), "problems": problems, "slow": slow }),
+    )
 }
 
 /// Describes each problem in one line.
@@ -366,8 +377,6 @@ fn short_hash(hash: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::*;
 
     fn member(name: &str, liveness: &str) -> Member {
@@ -424,6 +433,25 @@ mod tests {
             read_quorum: 2,
             write_quorum: 2,
         }
+    }
+
+    #[test]
+    fn a_slow_node_is_named_and_is_no_problem() {
+        let mut status = StatusResponse {
+            views_agree: true,
+            ..status()
+        };
+        status.nodes.truncate(1);
+        status.nodes[0].report.as_mut().unwrap().slow = true;
+
+        let (text, document) = describe_health(&status);
+        assert!(text.contains("\nnode1: slow: "), "{text}");
+        assert_eq!(
+            document,
+            json!({ "healthy": true, "problems": [], "slow": ["node1"] })
+        );
+        // The console reads this document.
+        assert_eq!(status_document(&status)["nodes"][0]["report"]["slow"], true);
     }
 
     #[test]

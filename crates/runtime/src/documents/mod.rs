@@ -63,6 +63,7 @@ fn report_document(report: &NodeReport) -> Value {
         "status": report.status,
         "problems": Vec::from_iter(problems),
         "reason": report.reason,
+        "slow": report.slow,
         "version": report.version,
         "uptime_seconds": report.uptime_seconds,
         "entries": report.entries,
