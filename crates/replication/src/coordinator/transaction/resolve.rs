@@ -1,7 +1,8 @@
 //! Replaces the intents of a decided transaction by their values.
 //!
-//! The version of an intent is the [predecessor](crate::version::Version::predecessor) of a ballot. Once a write quorum has the intent, that
-//! ballot needs no prepare round. After a commit, the coordinator stores its own copies, and replies without waiting for its peers.
+//! The version of an intent is the [predecessor](crate::version::Version::predecessor) of a ballot. Once a write
+//! quorum has the intent, that ballot needs no prepare round. After a commit, the coordinator stores its own copies, and
+//! replies without waiting for its peers.
 
 use std::{
     collections::BTreeSet,

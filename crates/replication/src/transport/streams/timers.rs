@@ -43,8 +43,8 @@ impl StreamTransport {
         }
     }
 
-    /// Checks for stalled links, adapts the hold to the load, updates the round-trip time, and asks peers that have not answered recently for the time
-    /// of their clocks. Runs until it is dropped.
+    /// Checks for stalled links, adapts the hold to the load, updates the round-trip time, and asks peers that have not
+    /// answered recently for the time of their clocks. Runs until it is dropped.
     pub async fn monitor(self: Arc<Self>) {
         let (node, stall_timeout) = (&self.shared.node, self.shared.config.stall_timeout);
         let sent = node.metrics.link_operations.get(Direction::Sent);
