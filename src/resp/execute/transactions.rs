@@ -5,7 +5,7 @@
 //! values, and commit the changes.
 //!
 //! - `run`: executes the commands once. `group`: runs several transactions. `long_run`: does so on a separate thread.
-//!   `attempt`: reads, runs and commits. `retries`: repeats attempts.
+//!   `attempt`: reads, runs and commits. `unfinished`: why it can fail. `retries`: repeats attempts.
 //! - `jobs`: executes the transactions that share a key as groups. `schedule`: forms the groups. `scheduler`: their shared state.
 //!   `joined`: commands on one key that join them.
 //! - `outbox`: forwards transactions to the sequencer. `sequencer`: takes them. `encoding`: their messages.
@@ -27,6 +27,7 @@ mod run;
 mod schedule;
 pub(in crate::resp) mod scheduler;
 mod sequencer;
+mod unfinished;
 
 use std::{collections::HashMap, sync::Arc};
 

@@ -1,94 +1,39 @@
 //! An *attempt* reads the keys of a group of transactions, runs them until nothing is missing, and commits the changes.
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-    time::Duration,
-};
+mod reads;
+mod tracking;
 
-use futures_util::future::join_all;
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use super::{
-    CONCURRENT_REQUESTS, Item, deletes,
+    deletes,
     group::{Group, PartResults, SCHEDULED_KEYS_MAX},
     long_run,
-    run::Results,
+    unfinished::Unfinished,
 };
 use crate::{
     coordinator::{
-        Command, CommandResult, Leases,
-        transaction::{
-            self, KeyRead, Locking, Need, PROMISED_KEYS_MAX, Setback, TransactionOptions,
-        },
+        Leases,
+        transaction::{self, Locking, Need, TransactionOptions},
     },
-    frontend::ApiError,
     key::Key,
     resp::{
-        execute::{
-            requests::{Requests, refused},
-            scripts::TransactionState,
-        },
+        execute::{requests::Requests, scripts::TransactionState},
         push::tracking::TrackedRequest,
         wire::fault::Fault,
     },
     sync::lock,
     version::Version,
-    workers::yield_to_ready_tasks,
 };
 
 /// The time for the runs of an attempt. Each key and each reply that its scripts need adds to it.
 const RUNS_TIME: Duration = Duration::from_secs(10);
 const TIME_PER_KEY: Duration = Duration::from_millis(1);
 const TIME_PER_ANSWER: Duration = Duration::from_millis(10);
-/// Keys that scripts find get a lease only while the workspace has at most this many. Otherwise the commit or the next
-/// attempt leases them.
-const LEASED_KEYS_MAX: usize = 64;
-/// Number of keys that are read before the size of the workspace is checked again, without and with their values.
-const LOADED_KEYS: usize = PROMISED_KEYS_MAX;
-const LOADED_VALUES: usize = 128;
 /// A run of more commands, or on more keys, is long.
 const SHORT_RUN_MAX: usize = 2048;
 /// After this many runs with missing keys, a run is long, and waits for each further key. Its cost thus stays linear.
 const RESTARTS_MAX: u32 = 16;
-
-/// Why an attempt has not completed.
-#[derive(Debug)]
-pub(super) enum Unfinished {
-    /// Another transaction holds the lease of a key. Nothing was stored.
-    Leased,
-    /// Another client has changed a key. Nothing was stored.
-    Conflict,
-    /// A member needs a long run, for which this attempt is not prepared. Nothing was stored.
-    Long,
-    Fault(Fault),
-    Refused(ApiError),
-}
-
-impl Unfinished {
-    pub(super) fn results(&self) -> Results {
-        Results::of(match self {
-            Self::Leased | Self::Conflict | Self::Long => Fault::Contended.into(),
-            Self::Fault(fault) => fault.clone().into(),
-            Self::Refused(refusal) => refused(refusal),
-        })
-    }
-}
-
-impl From<ApiError> for Unfinished {
-    fn from(refusal: ApiError) -> Self {
-        Self::Refused(refusal)
-    }
-}
-
-impl From<Setback> for Unfinished {
-    fn from(setback: Setback) -> Self {
-        match setback {
-            Setback::Leased => Self::Leased,
-            Setback::Conflict => Self::Conflict,
-            Setback::Failed(error) => Self::Refused(error.into()),
-        }
-    }
-}
 
 /// What the attempts of a group pass on to each other.
 #[derive(Default)]
@@ -293,96 +238,6 @@ impl<'a> Attempt<'a> {
         run.end().await.map_err(Unfinished::Fault)
     }
 
-    async fn read(&mut self, reads: &[(Key, Need, Locking)]) -> Result<Vec<KeyRead>, Unfinished> {
-        self.begin_tracking(reads).await;
-        let results = self.transaction.read(reads).await?;
-        for ((key, ..), read) in reads.iter().zip(&results) {
-            self.requests
-                .route
-                .absent_watches
-                .note_read(key, read.0.has_value);
-        }
-        Ok(results)
-    }
-
-    /// Reads the missing keys. `is_first` is whether they are the declared ones.
-    async fn load(
-        &mut self,
-        state: &mut TransactionState,
-        is_first: bool,
-    ) -> Result<(), Unfinished> {
-        let missing = state.workspace.take_missing();
-        if !is_first && self.group.has_scripts() && state.workspace.len() <= LEASED_KEYS_MAX {
-            // If one of them is leased, the next attempt waits for it.
-            self.plan.keys = state.workspace.known_keys();
-            self.plan.keys.extend(
-                missing
-                    .iter()
-                    .map(|(place, need)| (state.workspace.key(*place).clone(), *need)),
-            );
-        }
-        let is_leasing =
-            self.plan.is_leasing && (is_first || state.workspace.len() <= LEASED_KEYS_MAX);
-        let promised = (is_leasing && is_first)
-            .then(|| self.promised_keys(missing.len()))
-            .flatten();
-        let has_values = missing.iter().any(|(_, need)| *need != Need::Presence);
-        for some in missing.chunks(if has_values {
-            LOADED_VALUES
-        } else {
-            LOADED_KEYS
-        }) {
-            let reads = some.iter().map(|(place, need)| {
-                let key = state.workspace.key(*place);
-                let locking = match &promised {
-                    _ if !is_leasing || self.per_key.is_some() => Locking::None,
-                    Some(promised) if promised.contains(key) => Locking::Promise,
-                    Some(_) | None => Locking::Lease,
-                };
-                (key.clone(), *need, locking)
-            });
-            let reads = Vec::from_iter(reads);
-            if let Some(leases) = self.per_key.as_mut().filter(|_| self.plan.is_leasing)
-                && !leases
-                    .acquire(&Vec::from_iter(reads.iter().map(|it| it.0.clone())))
-                    .await
-            {
-                return Err(Unfinished::Leased);
-            }
-            for ((place, need), read) in some.iter().zip(self.read(&reads).await?) {
-                state.workspace.store(*place, *need, read);
-            }
-            state.reserve_memory();
-            if state.workspace.is_too_large() {
-                return Err(Unfinished::Fault(state.workspace.size_fault()));
-            }
-            if missing.len() > some.len() {
-                yield_to_ready_tasks().await;
-            }
-        }
-        Ok(())
-    }
-
-    /// The keys that will probably change, if their first round should ask for promises.
-    fn promised_keys(&self, count: usize) -> Option<HashSet<&'a Key>> {
-        let is_predictable = self
-            .group
-            .transactions()
-            .all(|it| it.watched.is_empty() && it.scripts().next().is_none());
-        let changes = |item: &&Item| match item {
-            Item::Call(_, call) => call.usually_changes(),
-            Item::Plain(_, command, _) => matches!(command, Command::Set { .. }),
-            Item::Answer(_) | Item::Ask(..) | Item::Script(_) => false,
-        };
-        let changing = self
-            .group
-            .transactions()
-            .flat_map(|it| &it.items)
-            .filter(changes);
-        (self.plan.is_optimistic && is_predictable && count <= PROMISED_KEYS_MAX)
-            .then(|| changing.flat_map(Item::keys).collect())
-    }
-
     async fn commit(&mut self, mut state: TransactionState) -> Result<(), Unfinished> {
         let (may_write, has_scripts, workspace) = (
             self.group.may_write(),
@@ -416,46 +271,6 @@ impl<'a> Attempt<'a> {
             return Ok(());
         }
         Ok(self.transaction.commit(keys).await?)
-    }
-
-    /// Holds back the invalidations of keys, and watches them if the client keeps copies.
-    async fn begin_tracking(&mut self, reads: &[(Key, Need, Locking)]) {
-        let Some(tracked) = &self.requests.route.tracked else {
-            return;
-        };
-        let first = self.group.first().items.first();
-        // Only MSET has such items, and it overwrites all its keys.
-        let command = match first {
-            Some(Item::Plain(_, set @ Command::Set { .. }, _)) => set,
-            _ => &Command::Get,
-        };
-        for some in reads.chunks(CONCURRENT_REQUESTS) {
-            self.tracked
-                .extend(join_all(some.iter().map(|(key, ..)| tracked.begin(key, command))).await);
-        }
-    }
-
-    fn end_tracking(&mut self) {
-        let Some(tracked) = &self.requests.route.tracked else {
-            return;
-        };
-        let done = |version| CommandResult {
-            version: Some(version),
-            ..CommandResult::default()
-        };
-        let written: HashMap<_, _> = self
-            .transaction
-            .rewritten
-            .iter()
-            .map(|it| (&it.key, it.after))
-            .collect();
-        for it in &self.transaction.rewritten {
-            tracked.note_written(&it.key, &done(it.after));
-        }
-        for request in self.tracked.drain(..) {
-            let written = written.get(request.key()).copied().map(done);
-            request.end(written.as_ref());
-        }
     }
 
     /// An aborted attempt gives keys new versions without changing them. This must not fail the next one.

@@ -8,11 +8,11 @@ use shard_cache_membership::identity::NodeId;
 use tokio::sync::oneshot;
 
 use super::{
-    attempt::Unfinished,
     group::{Group, Part, PartResults, SCHEDULED_KEYS_MAX},
     retries::Ended,
     run::Results,
     schedule::{Scheduled, Started},
+    unfinished::Unfinished,
 };
 use crate::{
     coordinator::{ForwardOutcome, RequestError},

@@ -6,7 +6,7 @@ use std::{collections::HashSet, sync::Arc};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::{CONCURRENT_REQUESTS, Transaction, attempt::Unfinished};
+use super::{CONCURRENT_REQUESTS, Transaction, unfinished::Unfinished};
 use crate::{
     coordinator::{Leases, RequestOptions, transaction::TransactionKey},
     frontend::ApiError,

@@ -4,9 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Item, Transaction,
-    attempt::{Attempt, Plan, Unfinished},
+    attempt::{Attempt, Plan},
     group::{Group, Part, PartResults},
     run::{Member, Results},
+    unfinished::Unfinished,
 };
 use crate::{
     coordinator::{
