@@ -4,6 +4,7 @@
 mod clocks;
 mod configurations;
 mod durable_marks;
+mod own_copies;
 mod redis_cluster;
 mod restarts;
 mod round_trips;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Connection;
-use crate::harness::{Cluster, LaunchOptions};
+use crate::harness::{Cluster, LaunchOptions, Options};
 
 #[tokio::test]
 async fn refused_scripts_evict_nothing() {
@@ -47,4 +47,28 @@ async fn each_call_of_a_script_draws_other_random_numbers() {
             assert!(numbers.insert(number), "{keys}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_script_follows_a_chain_through_the_keys_of_other_nodes_in_one_long_run() {
+    const LINKS: usize = 300;
+    let cluster = Cluster::start(4, Options::default()).await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    for link in 0..LINKS {
+        assert_eq!(
+            connection
+                .line(&format!("SET link:{link} link:{}", link + 1))
+                .await,
+            "+OK"
+        );
+    }
+    let follow = "local key, count = 'link:0', -1 while key do key, count = redis.call('GET', key), count + 1 end \
+                  return redis.call('INCRBY', 'followed', count)";
+    assert_eq!(
+        connection.line(&format!("EVAL \"{follow}\" 0")).await,
+        format!(":{LINKS}")
+    );
+    // A busy machine can cause further attempts, but not one for each missing key.
+    let long_runs = cluster.sum(&[0], "shardcache_long_runs_total", &[]).await;
+    assert!((1..10).contains(&long_runs), "{long_runs}");
 }
