@@ -20,7 +20,7 @@ use crate::{
     world::network::{Path, ppm},
 };
 
-/// Number of keys that clients change with atomic updates at the same time. Small, so that updates conflict.
+/// Default of [`Load::updated_at_once`]. Small, so that updates conflict.
 pub(crate) const UPDATED_AT_ONCE: u32 = 6;
 
 /// All options of a run.
@@ -317,12 +317,15 @@ pub struct Load {
     /// Share of the atomic updates that clients send as Redis commands, or as Redis transactions that watch, read and
     /// change one or two keys.
     pub redis: u32,
+    /// Share of the single Redis commands that clients send in a pipeline with a command on another key.
+    pub pipelines: u32,
     /// Share of the other atomic updates that only append or add, so that values grow. The rest are of all kinds.
     pub appends: u32,
-    /// Total number of keys with atomic updates. Clients update six keys at a time, and change to the next six after 20
-    /// seconds. After the last keys, they start over. With the default of 6, they update the same keys throughout. In
-    /// runs with `has_turnover`, they update all keys throughout.
+    /// Total number of keys with atomic updates. After 20 seconds, clients change to the next `updated_at_once` of them, and
+    /// after the last ones they start over. In runs with `has_turnover`, they update all keys throughout.
     pub updated_keys: u32,
+    /// Number of keys that clients update at the same time. The more there are, the fewer updates nodes forward.
+    pub updated_at_once: u32,
     /// Requests per second on a separate database, which clients also scan and flush. With 0, there are no scans and
     /// flushes.
     pub flushed: u32,
@@ -358,8 +361,10 @@ impl Default for Load {
             deadline: Span(Duration::from_secs(1)),
             updates: 24,
             redis: 0,
+            pipelines: 0,
             appends: 0,
             updated_keys: UPDATED_AT_ONCE,
+            updated_at_once: UPDATED_AT_ONCE,
             flushed: 0,
             tracking_clients: 0,
             transactions: 0,

@@ -2,8 +2,8 @@
 //! of them over gRPC. It passes the percentage `load.redis` to this module instead. Both protocols use the same keys,
 //! and the checker judges all updates of a key together.
 //!
-//! A request is either a single command or a transaction. A transaction sends WATCH for one or two keys, reads and
-//! changes them, and ends with EXEC. It is recorded as one update of each key:
+//! A request is a single command, a pipeline of two, or a transaction. A transaction sends WATCH for one or two keys, reads
+//! and changes them, and ends with EXEC. It is recorded as one update of each key:
 //!
 //! - If EXEC succeeds, the checker requires that the key still had the value that the client had read, and had not
 //!   changed since WATCH.
@@ -28,12 +28,12 @@ use crate::{
     world::Nanos,
 };
 
-/// A command or a transaction.
+/// A command, a pipeline or a transaction.
 pub(crate) struct RedisRequest {
     pub(crate) node: u16,
     /// Number of the client, for the history.
     pub(crate) client: u32,
-    /// One change, or two in a transaction on two keys.
+    /// One change, or those of two different keys.
     pub(crate) changes: Vec<KeyChange>,
     pub(crate) is_transaction: bool,
     /// How long the client waits for all replies.
@@ -113,8 +113,18 @@ async fn execute(cluster: Cluster, port: Arc<Port>, request: Arc<RedisRequest>) 
     }
     let sent_ns = cluster.world().now();
     let mut outcomes = Vec::new();
-    for change in &request.changes {
-        let reply = ask(&mut client, &change.command()).await;
+    let replies = match &request.changes[..] {
+        [only] => vec![ask(&mut client, &only.command()).await],
+        changes => {
+            let commands = Vec::from_iter(changes.iter().map(|it| it.command()));
+            cluster.count_path("pipeline", 1);
+            reply_to_each(
+                Reply::decode(&mut client.execute_pipeline(&commands).await),
+                changes.len(),
+            )
+        }
+    };
+    for (change, reply) in request.changes.iter().zip(replies) {
         let outcome = change.outcome(reply, None);
         if matches!(outcome, Outcome::Unknown(_)) {
             cluster.recorder().mark(Event::ReportedUnknown {
@@ -168,12 +178,7 @@ async fn transact(
         _ => "transaction failed",
     };
     cluster.count_path(name, 1);
-    let replies = match reply {
-        Some(Reply::Array(replies)) if replies.len() == changes.len() => {
-            replies.into_iter().map(Some).collect()
-        }
-        reply => vec![reply; changes.len()],
-    };
+    let replies = reply_to_each(reply, changes.len());
     let outcomes = changes.iter().zip(replies).zip(values);
     Execution {
         watched_ns: Some(watched_ns),
@@ -181,6 +186,16 @@ async fn transact(
         outcomes: outcomes
             .map(|((change, reply), ids)| change.outcome(reply, Some(ids)))
             .collect(),
+    }
+}
+
+/// Splits an array of `count` replies. Any other reply applies to all commands.
+fn reply_to_each(reply: Option<Reply>, count: usize) -> Vec<Option<Reply>> {
+    match reply {
+        Some(Reply::Array(replies)) if replies.len() == count => {
+            replies.into_iter().map(Some).collect()
+        }
+        reply => vec![reply; count],
     }
 }
 

@@ -48,6 +48,22 @@ impl RedisClient {
         encoded
     }
 
+    /// Executes updates of different keys, and returns the encoded array of their replies.
+    pub(crate) async fn execute_pipeline(&mut self, commands: &[Vec<Bytes>]) -> Bytes {
+        if !self.cluster.options().has_one_fault {
+            return self.client.execute_pipeline(commands).await;
+        }
+        let text = Vec::from_iter(commands.iter().map(|it| self.describe(it))).join(", ");
+        let id = self.cluster.judge().begin(self.node, text, Duration::ZERO);
+        let encoded = self.client.execute_pipeline(commands).await;
+        let reply = Reply::decode(&mut encoded.clone());
+        self.cluster.judge().end(
+            id,
+            reply.as_ref().map_or(Some("malformed reply"), Reply::error),
+        );
+        encoded
+    }
+
     pub(crate) fn take_pushes(&mut self) -> Vec<Bytes> {
         self.client.take_pushes()
     }

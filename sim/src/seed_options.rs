@@ -139,6 +139,7 @@ impl Options {
         (topology.inline_bytes, load.appends) = large_values(seed);
         load.flushed = flushed(seed);
         load.redis = redis(seed);
+        load.pipelines = pipelines(seed);
         load.tracking_clients = tracking_clients(seed);
         (load.transactions, topology.lease_percent) = transactions(seed);
         load.collections = collections(seed);
@@ -318,6 +319,11 @@ fn large_values(seed: u64) -> (Option<usize>, u32) {
 fn flushed(seed: u64) -> u32 {
     let mut rng = option_rng(seed, *b"flushed_");
     if rng.random_bool(0.3) { 12 } else { 0 }
+}
+
+/// The percentage of the single Redis commands that are sent in pipelines. It is 0 in three of four runs.
+const fn pipelines(seed: u64) -> u32 {
+    if seed % 4 == 3 { 50 } else { 0 }
 }
 
 /// Draws the percentage of the atomic updates that are sent as Redis commands. It is 0 in most runs.

@@ -98,10 +98,11 @@ fn keys_at(options: &Options, now: Nanos) -> Range<u32> {
     if options.has_turnover {
         return all;
     }
-    let groups = (all.end - all.start).div_ceil(UPDATED_AT_ONCE);
+    let at_once = options.load.updated_at_once;
+    let groups = (all.end - all.start).div_ceil(at_once);
     let round = now / nanos(SAME_KEYS) % u64::from(groups);
-    let begin = all.start + UPDATED_AT_ONCE * u32::try_from(round).unwrap_or(0);
-    begin..all.end.min(begin + UPDATED_AT_ONCE)
+    let begin = all.start + at_once * u32::try_from(round).unwrap_or(0);
+    begin..all.end.min(begin + at_once)
 }
 
 impl Updater {
@@ -152,11 +153,16 @@ impl Updater {
         share > 0 && self.rng.random_range(0..100) < share
     }
 
-    /// Draws a command that changes `key`, or a transaction that may also change another one of `keys`.
+    /// Draws a command that changes `key`, or a transaction or a pipeline that may also change another one of `keys`.
     fn choose_redis(&mut self, key: u32, keys: Range<u32>) -> RedisRequest {
         let is_transaction = self.rng.random_bool(0.6);
         let other = self.rng.random_range(keys);
-        let has_other = is_transaction && other != key && self.rng.random_bool(0.5);
+        let pipelines = self.cluster.options().load.pipelines;
+        let has_other = other != key
+            && match is_transaction {
+                true => self.rng.random_bool(0.5),
+                false => pipelines > 0 && self.rng.random_ratio(pipelines, 100),
+            };
         let changed = [key].into_iter().chain(has_other.then_some(other));
         let changes = changed.map(|key| self.redis_change(key)).collect();
         let rng = &mut self.rng;

@@ -62,6 +62,7 @@ impl Options {
                 all: other_levels,
                 updates: 100,
                 redis: 40,
+                pipelines: 30,
                 collections: 40,
                 hot_key_clients: u16::from(option_rng(seed, *b"hot_keys").random_ratio(1, 3)),
                 updated_keys: updates::keys_for(duration),

@@ -175,6 +175,7 @@ fn load(load: &Load, found: &mut Errors) {
     found.within("keys", load.keys, 1..=1_000_000);
     found.within("updates", load.updates, 0..=1_000);
     found.within("updated_keys", load.updated_keys, 1..=1_000);
+    found.within("updated_at_once", load.updated_at_once, 1..=1_000);
     found.within("flushed", load.flushed, 0..=1_000);
     found.within("tracking_clients", load.tracking_clients, 0..=100);
     found.within("collections", load.collections, 0..=1_000);
@@ -191,6 +192,7 @@ fn load(load: &Load, found: &mut Errors) {
         (load.one.saturating_add(load.all), "all"),
         (load.degrade, "degrade"),
         (load.redis, "redis"),
+        (load.pipelines, "pipelines"),
         (load.appends, "appends"),
     ] {
         found.unless(share <= 100, key, || {

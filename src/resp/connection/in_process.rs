@@ -1,13 +1,16 @@
 //! A Redis client in the process of the node. The simulator uses it, because a real connection
 //! needs a socket.
 //!
-//! It executes one command at a time. The parser, pipelines and the limits of a connection are not involved.
+//! The parser, the window and the limits of a connection are not involved.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::session::Session;
+use super::{
+    queue::{Batch, update_of},
+    session::Session,
+};
 use crate::{
     coordinator::{RequestOptions, SingleOwner},
     key::{Database, Key},
@@ -64,6 +67,41 @@ impl InProcessClient {
             }
             reply => reply,
         };
+        self.encode(reply)
+    }
+
+    /// Executes updates of different keys as a connection executes a pipeline: as a batch if all can join one, and otherwise as
+    /// one transaction. Returns an array with their replies.
+    pub async fn execute_pipeline(&mut self, commands: &[Vec<Bytes>]) -> Bytes {
+        self.session.begin_batch();
+        let steps = Vec::from_iter(
+            commands
+                .iter()
+                .map(|it| self.session.take(&Arguments::of_parts(it))),
+        );
+        let requests = self.requests(ReplyPlace::Combined);
+        let can_join = |it| Batch::of(it, &self.route, requests.arrived) == Some(Batch::Update);
+        let reply = if steps.iter().all(can_join) {
+            let (keys, functions) = steps.into_iter().filter_map(update_of).unzip();
+            requests.update_batch(keys, functions).await
+        } else {
+            requests
+                .transact_pipeline(steps, self.session.next_caller())
+                .await
+        };
+        self.encode(reply)
+    }
+
+    fn requests(&self, place: ReplyPlace) -> Requests {
+        Requests {
+            route: Arc::clone(&self.route),
+            arrived: self.route.guard.clock.monotonic(),
+            trace: None,
+            place,
+        }
+    }
+
+    fn encode(&self, reply: Reply) -> Bytes {
         let reply = self.route.guard.wal.write(reply).into_inner();
 
         let mut encoded = BytesMut::new();
@@ -94,12 +132,7 @@ impl InProcessClient {
         {
             return reply;
         }
-        let requests = Requests {
-            route: Arc::clone(&self.route),
-            arrived: self.route.guard.clock.monotonic(),
-            trace: None,
-            place: ReplyPlace::Next,
-        };
+        let requests = self.requests(ReplyPlace::Next);
         match step.run(requests.clone()).await {
             Reply::Deferred(later) => {
                 let (key, bytes) = *later;

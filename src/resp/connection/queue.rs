@@ -10,12 +10,15 @@ use std::{
 
 use super::{Connection, PendingCommand, window::Place};
 use crate::{
+    clock::Monotonic,
     coordinator::{BATCH_KEYS_MAX, Command, Set},
+    key::Key,
     resp::{
         commands::{call::KeyFunction, command::Keys},
         execute::{
             access_set::{AccessSet, Order},
             many::CONCURRENT_MAX,
+            requests::Route,
             step::Step,
         },
     },
@@ -26,13 +29,58 @@ use crate::{
 const MULTI_GET_KEYS_MAX: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Batch {
+pub(super) enum Batch {
     Set,
     Update,
     /// `Op::Get` or `Op::Exists`.
     Read(Op),
     /// Reads of one element.
     Evaluate,
+}
+
+impl Batch {
+    /// The kind of batch that a command can join.
+    #[inline]
+    pub(super) fn of(step: &Step, route: &Route, arrived: Monotonic) -> Option<Self> {
+        let guard = &route.guard;
+        let may_update = || guard.may_batch(arrived) && guard.coordinator.supports_proposals();
+        let (key, batch) = match step {
+            Step::Plain(key, command @ (Command::Get | Command::Exists), _) => {
+                (key, Self::Read(command.op()))
+            }
+            Step::Plain(key, Command::Set { value, .. }, _)
+                if guard.is_small(value) && guard.may_batch(arrived) =>
+            {
+                (key, Self::Set)
+            }
+            Step::Delete(key) if may_update() => (key, Self::Update),
+            Step::Call(key, call, caller)
+                if call.is_write && !caller.has_events && may_update() =>
+            {
+                (key, Self::Update)
+            }
+            // Another node would send the whole value.
+            Step::Call(key, call, _)
+                if call.reads_one() && guard.coordinator.owner_rank(key).is_some() =>
+            {
+                (key, Self::Evaluate)
+            }
+            _ => return None,
+        };
+        let is_write = matches!(batch, Self::Set | Self::Update);
+        (!route.joins_transactions(key, is_write, arrived)).then_some(batch)
+    }
+}
+
+/// The key and the function of a member of [`Batch::Update`]. DEL has no function.
+pub(super) fn update_of(step: Step) -> Option<(Key, Option<Arc<KeyFunction>>)> {
+    match step {
+        Step::Call(key, call, caller) => {
+            Some((key, Some(Arc::new(KeyFunction::single(call, caller)))))
+        }
+        Step::Delete(key) => Some((key, None)),
+        _ => None,
+    }
 }
 
 pub(super) struct QueuedCommand {
@@ -86,38 +134,9 @@ impl Connection {
     }
 
     fn batch_of(&self, next: &PendingCommand) -> Option<Batch> {
-        let guard = &self.port.guard;
-        let may_update = || {
-            next.reservation.is_empty()
-                && guard.may_batch(self.arrived)
-                && guard.coordinator.supports_proposals()
-        };
-        let (key, batch) = match &next.step {
-            _ if next.span.is_some() => return None,
-            Step::Plain(key, command @ (Command::Get | Command::Exists), _) => {
-                (key, Batch::Read(command.op()))
-            }
-            Step::Plain(key, Command::Set { value, .. }, _)
-                if guard.is_small(value) && guard.may_batch(self.arrived) =>
-            {
-                (key, Batch::Set)
-            }
-            Step::Delete(key) if may_update() => (key, Batch::Update),
-            Step::Call(key, call, caller)
-                if call.is_write && !caller.has_events && may_update() =>
-            {
-                (key, Batch::Update)
-            }
-            // Another node would send the whole value.
-            Step::Call(key, call, _)
-                if call.reads_one() && guard.coordinator.owner_rank(key).is_some() =>
-            {
-                (key, Batch::Evaluate)
-            }
-            _ => return None,
-        };
-        let is_write = matches!(batch, Batch::Set | Batch::Update);
-        (!self.route.joins_transactions(key, is_write, self.arrived)).then_some(batch)
+        Batch::of(&next.step, &self.route, self.arrived).filter(|it| {
+            next.span.is_none() && (*it != Batch::Update || next.reservation.is_empty())
+        })
     }
 
     /// Starts consecutive MGETs together, so that they share their round trips. Returns `false` if there are fewer than two.
@@ -233,13 +252,7 @@ impl Connection {
             }
             Batch::Update => {
                 let mut updates = (Vec::with_capacity(count), Vec::with_capacity(count));
-                updates.extend(steps.filter_map(|step| match step {
-                    Step::Call(key, call, caller) => {
-                        Some((key, Some(Arc::new(KeyFunction::single(call, caller)))))
-                    }
-                    Step::Delete(key) => Some((key, None)),
-                    _ => None,
-                }));
+                updates.extend(steps.filter_map(update_of));
                 self.window.start_batch(
                     places,
                     requests.update_batch(updates.0, updates.1),
