@@ -73,9 +73,17 @@ class System:
         return dataclasses.replace(self, name=f"{self.name}, WAIT 1", is_waiting=True)
 
 
+def await_check(machine: Machine, node: launcher.Node, *command: str) -> None:
+    """Waits until a command of the node's program, such as `cluster health`, succeeds."""
+    with machine.entered():
+        subprocess.run([node.command[0], *command, f"--wait={TIMEOUT_SECONDS}s", "--endpoint", node.addresses["grpc"]],
+                       env=launcher.without_settings(), check=True, capture_output=True, text=True,
+                       timeout=2 * TIMEOUT_SECONDS)
+
+
 @contextlib.contextmanager
-def cluster(binary: str, machines: Sequence[Machine]) -> Iterator[System]:
-    """A healthy cluster with default settings. Except on loopback, each node has its own zone."""
+def healthy_nodes(binary: str, machines: Sequence[Machine]) -> Iterator[list[launcher.Node]]:
+    """The nodes of a cluster with default settings. Except on loopback, each has its own zone."""
     program = str(pathlib.Path(binary).resolve())
     with tempfile.TemporaryDirectory(prefix="shard-cache-") as folder, contextlib.ExitStack() as stack:
         nodes: list[launcher.Node] = []
@@ -86,12 +94,19 @@ def cluster(binary: str, machines: Sequence[Machine]) -> Iterator[System]:
             with machine.entered():
                 nodes.append(stack.enter_context(launcher.running(command, pathlib.Path(folder) / f"node{number}")))
         for machine, node in zip(machines, nodes, strict=True):
-            with machine.entered():
-                subprocess.run([program, "cluster", "health", f"--wait={TIMEOUT_SECONDS}s", "--endpoint",
-                                node.addresses["grpc"]], env=launcher.without_settings(), check=True, capture_output=True,
-                               text=True, timeout=2 * TIMEOUT_SECONDS)
-        yield System(f"{len(nodes)} nodes", [Route(machine, node.client()) for machine, node in
-                                             zip(machines, nodes, strict=True)], [node.process.pid for node in nodes])
+            await_check(machine, node, "cluster", "health")
+        yield nodes
+
+
+def system_of(machines: Sequence[Machine], nodes: Sequence[launcher.Node]) -> System:
+    routes = [Route(machine, node.client()) for machine, node in zip(machines, nodes, strict=True)]
+    return System(f"{len(nodes)} nodes", routes, [node.process.pid for node in nodes])
+
+
+@contextlib.contextmanager
+def cluster(binary: str, machines: Sequence[Machine]) -> Iterator[System]:
+    with healthy_nodes(binary, machines) as nodes:
+        yield system_of(machines, nodes)
 
 
 @contextlib.contextmanager
