@@ -6,7 +6,7 @@
 //! - `local`: GET, MGET and MSET of keys that only this node owns.
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
-//!   `pending_keys`: the keys that a script has created or deleted.
+//!   `pending_keys`: the keys that a script has created or deleted. `turnaround`: how soon a client sends its next one.
 //! - `absent_watches`: watched keys that had no value. `own_flush`: keeps them across a flush of their connection.
 //!   `watch_checks`: reads them again.
 //! - `blocking`: BLPOP and its relatives.
@@ -31,5 +31,6 @@ pub(super) mod scripts;
 pub(super) mod step;
 pub(super) mod traced;
 pub(super) mod transactions;
+mod turnaround;
 mod watch_checks;
 mod workspace;

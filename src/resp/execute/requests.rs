@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::{
     absent_watches::AbsentWatches,
     reply_order::{ReplyPlace, SentReplies},
+    turnaround::Turnaround,
 };
 use crate::{
     clock::{BoxFuture, Monotonic},
@@ -128,6 +129,7 @@ pub(in crate::resp) struct Route {
     /// Number of MGETs since the last one with large values. At most this many MGETs start together, because their values use
     /// memory before they reserve it.
     pub(in crate::resp) small_multi_gets: AtomicUsize,
+    pub(super) turnaround: Turnaround,
 }
 
 impl Route {
@@ -140,6 +142,7 @@ impl Route {
             absent_watches: AbsentWatches::default(),
             sent_replies: Arc::default(),
             small_multi_gets: AtomicUsize::new(0),
+            turnaround: Turnaround::default(),
         })
     }
 
@@ -193,6 +196,7 @@ impl Requests {
             absent_watches: self.route.absent_watches.clone(),
             sent_replies: Arc::clone(&self.route.sent_replies),
             small_multi_gets: AtomicUsize::new(0),
+            turnaround: Turnaround::default(),
         };
         Self {
             arrived: route.guard.clock.monotonic(),

@@ -7,7 +7,7 @@
 //! - `run`: executes the commands once. `group`: runs several transactions. `long_run`: does so on a separate thread.
 //!   `attempt`: reads, runs and commits. `unfinished`: why it can fail. `retries`: repeats attempts.
 //! - `jobs`: executes the transactions that share a key as groups. `schedule`: forms the groups. `scheduler`: their shared state.
-//!   `joined`: commands on one key that join them.
+//!   `joined`: commands on one key that join them. `gather`: waits for the clients of the next group.
 //! - `outbox`: forwards transactions to the sequencer. `sequencer`: takes them. `encoding`: their messages.
 //! - `inline`: transactions whose keys only this node owns.
 //! - `deletes`: commits a script that deletes very many keys. `per_key`: commits while a member runs an older release.
@@ -15,6 +15,7 @@
 mod attempt;
 mod deletes;
 mod encoding;
+mod gather;
 mod group;
 mod inline;
 mod jobs;

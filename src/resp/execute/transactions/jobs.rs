@@ -8,6 +8,7 @@ use shard_cache_membership::identity::NodeId;
 use tokio::sync::oneshot;
 
 use super::{
+    gather::Gathering,
     group::{Group, Part, PartResults, SCHEDULED_KEYS_MAX},
     retries::Ended,
     run::Results,
@@ -23,11 +24,6 @@ use crate::{
     },
     sync::lock,
 };
-
-/// After a group that has taken `SLOW_GROUP`, the next one waits up to `GATHER_TIME` for the next commands of its clients.
-/// They would otherwise miss every second group.
-const SLOW_GROUP: Duration = Duration::from_millis(8);
-const GATHER_TIME: Duration = Duration::from_millis(1);
 
 /// Gets the outcome of a job.
 pub(super) enum Recipient {
@@ -46,6 +42,8 @@ pub(super) struct Job {
     pub(super) is_alone: bool,
     /// Whether it has returned to the schedule after a conflict.
     pub(super) is_rescheduled: bool,
+    /// How long after its last reply the client has sent it. `None` for a forward.
+    turnaround: Option<Duration>,
     /// How often it has been forwarded. `None` if this node has to execute it.
     pub(super) forwards: Option<u32>,
     /// The sequencers that have failed to execute it.
@@ -74,6 +72,12 @@ impl Job {
                 .any(|it| requests.route.notes_reads(&it.transaction));
         Self {
             forwards: (!is_alone && part.forward.is_none()).then_some(0),
+            turnaround: part.forward.is_none().then(|| {
+                requests
+                    .route
+                    .turnaround
+                    .note_request(requests.route.guard.clock.monotonic())
+            }),
             _counted: coordinator.count_waiting(),
             part,
             requests,
@@ -100,7 +104,11 @@ impl Job {
 
     pub(super) fn finish(self, results: PartResults) {
         match (self.recipient, results) {
-            (Recipient::Client(client), PartResults::Client(results)) => drop(client.send(results)),
+            (Recipient::Client(client), PartResults::Client(results)) => {
+                let route = &self.requests.route;
+                route.turnaround.note_reply(route.guard.clock.monotonic());
+                drop(client.send(results));
+            }
             (Recipient::Origin(answer), PartResults::Forward(outcome)) => answer(outcome),
             // Does not occur. Dropping the recipient leaves the outcome unknown.
             _ => {}
@@ -210,16 +218,22 @@ impl Busy {
         jobs.retain(|it| !it.is_abandoned());
         jobs.extract_if(.., |it| it.sequencer().is_some())
             .for_each(Job::forward);
-        let clients = jobs.iter().filter(|it| it.part.forward.is_none()).count();
-        let began = self.requests.route.guard.clock.monotonic();
+        let clients = jobs
+            .iter()
+            .filter_map(|it| Some((&it.requests.route, it.turnaround?)));
+        let (gathering, is_shared) = (
+            Gathering::begin(&self.requests.route, clients),
+            jobs.len() > 1,
+        );
         let mut groups = vec![jobs];
         while let Some(jobs) = groups.pop().filter(|it| !it.is_empty()) {
             groups.extend(self.execute(jobs).await.into_iter().flatten());
         }
+        let route = &self.requests.route;
         if self.unfinished.is_empty()
-            && self.requests.route.guard.clock.monotonic() >= began + SLOW_GROUP
+            && (is_shared || route.port.transactions.is_awaited(&self.hashes))
         {
-            self.gather(clients).await;
+            gathering.await_clients(route).await;
         }
     }
 
@@ -257,26 +271,6 @@ impl Busy {
             Ended::Failed(unfinished) => jobs.into_iter().for_each(|it| it.fail(&unfinished)),
         }
         None
-    }
-
-    /// Waits briefly for `count` jobs, if others wait for the keys.
-    async fn gather(&self, count: usize) {
-        let (scheduler, clock) = (
-            &self.requests.route.port.transactions,
-            &self.requests.route.guard.clock,
-        );
-        if count > 0 && scheduler.is_awaited(&self.hashes) {
-            let arrivals = async {
-                for _ in 0..count {
-                    scheduler.arrivals.notified().await;
-                }
-            };
-            tokio::select! {
-                biased;
-                () = arrivals => {}
-                () = clock.sleep(GATHER_TIME) => {}
-            }
-        }
     }
 }
 
