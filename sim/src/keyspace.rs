@@ -414,7 +414,7 @@ async fn execute(
                     value: value.clone(),
                     ttl,
                 });
-                let mut results = coordinator.set_batch(sets.into(), options).await;
+                let mut results = coordinator.set_batch(&sets, options).await;
                 let result = results.pop().transpose()?;
                 return result
                     .map(|_| DatabaseReply::Done)

@@ -130,21 +130,15 @@ impl RequestGuard {
     /// Executes a batch. Returns the results in the order of `sets`. The caller must write the write-ahead log before it
     /// sends them.
     ///
-    /// # Errors
-    /// Returns `sets` unexecuted if the node cannot admit them as a group. The caller must then execute each Set
-    /// separately.
+    /// `None` if the node cannot admit them as a group. The caller must then execute each Set separately.
     pub(crate) async fn set_batch(
         &self,
         api: Api,
         arrived: Monotonic,
-        sets: Vec<Set>,
-    ) -> Result<Vec<Result<CommandResult, ApiError>>, Vec<Set>> {
-        let Ok(mut options) = self.default_options(arrived) else {
-            return Err(sets);
-        };
-        let Some(_permit) = self.admit_batch(api, sets.len(), &mut options).await else {
-            return Err(sets);
-        };
+        sets: &[Set],
+    ) -> Option<Vec<Result<CommandResult, ApiError>>> {
+        let mut options = self.default_options(arrived).ok()?;
+        let _permit = self.admit_batch(api, sets.len(), &mut options).await?;
         let count = sets.len() as u64;
         let mut recorder = Recorder::begin(self, (api, Op::Set), arrived, count, None);
         let results = self.coordinator.set_batch(sets, options).await;
@@ -153,6 +147,6 @@ impl RequestGuard {
             let result = result.map_err(ApiError::from);
             result.inspect_err(|error| recorder.fail_one(error.statuses().label))
         });
-        Ok(results.collect())
+        Some(results.collect())
     }
 }

@@ -61,11 +61,11 @@ impl Requests {
         let mut results = match self
             .route
             .guard
-            .set_batch(Api::Resp, self.arrived, sets.clone())
+            .set_batch(Api::Resp, self.arrived, &sets)
             .await
         {
-            Ok(results) => results,
-            Err(sets) => Box::pin(self.set_each(sets)).await,
+            Some(results) => results,
+            None => Box::pin(self.set_each(sets.clone())).await,
         };
         if results.iter().any(|it| it.as_ref().is_err_and(is_leased)) {
             let repeats = results

@@ -159,21 +159,21 @@ impl Coordinator {
     /// dropped, any of them may still be applied.
     pub async fn set_batch(
         &self,
-        sets: Vec<Set>,
+        sets: &[Set],
         options: RequestOptions,
     ) -> Vec<Result<CommandResult, RequestError>> {
         debug_assert!(
             sets.len() <= BATCH_KEYS_MAX,
             "more Sets than a token can number"
         );
-        for set in &sets {
+        for set in sets {
             self.hot_keys.note(&set.key, options.deadline, &*self.clock);
         }
         let read = match self.writes_once(options) {
-            true => Some(self.read_versions_of(&sets, options).await),
+            true => Some(self.read_versions_of(sets, options).await),
             false => None,
         };
-        let (attempts, sent) = match self.begin_batch(&sets, read, options) {
+        let (attempts, sent) = match self.begin_batch(sets, read, options) {
             Some((handle, sent)) => (
                 self.await_batch(&handle, read.is_some(), options).await,
                 sent,
@@ -195,7 +195,7 @@ impl Coordinator {
         let mut attempts = attempts.into_iter();
         let attempts =
             (0..sets.len()).map(|index| (sent >> index & 1 == 1).then(|| attempts.next())?);
-        let rest = sets.into_iter().zip(attempts);
+        let rest = sets.iter().zip(attempts);
         // Boxed, so that this rare path does not enlarge the future of every batch.
         let results = Box::pin(join_all(
             rest.map(|(set, attempt)| self.finish_set(set, attempt, options)),
@@ -281,7 +281,7 @@ impl Coordinator {
     /// `attempt` is `None`, which means that it was not sent with the batch.
     async fn finish_set(
         &self,
-        set: Set,
+        set: &Set,
         attempt: Option<FirstAttempt>,
         options: RequestOptions,
     ) -> Result<CommandResult, RequestError> {
@@ -310,7 +310,7 @@ impl Coordinator {
                 let result = match version {
                     Some(version) => {
                         record.version = version;
-                        self.set_single(&set, *record, options).await
+                        self.set_single(set, *record, options).await
                     }
                     None => Err(unacknowledged(may_be_applied, 0, requirement)),
                 };
@@ -324,7 +324,7 @@ impl Coordinator {
                 result.inspect_err(fence)
             }
             None => {
-                let write = (Body::Value(set.value), self.effective_ttl(set.ttl));
+                let write = (Body::Value(set.value.clone()), self.effective_ttl(set.ttl));
                 self.write(&set.key, write, options, &Recorder::off(self))
                     .await
             }

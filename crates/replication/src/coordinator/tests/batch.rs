@@ -33,9 +33,8 @@ impl TestCluster {
             value: text(value),
             ttl: Ttl::Never,
         });
-        let batched = self
-            .coordinator
-            .set_batch(sets.collect(), self.options(MILLIS));
+        let sets = Vec::from_iter(sets);
+        let batched = self.coordinator.set_batch(&sets, self.options(MILLIS));
         self.run(batched).await
     }
 
@@ -81,7 +80,7 @@ impl TestCluster {
         let results = self
             .run(
                 self.coordinator
-                    .set_batch(sets.collect(), self.options(MILLIS)),
+                    .set_batch(&Vec::from_iter(sets), self.options(MILLIS)),
             )
             .await;
         assert!(results.iter().all(Result::is_ok), "{results:?}");
@@ -226,8 +225,8 @@ async fn a_dropped_batch_still_leaves_hints() {
         ttl: Ttl::Never,
     };
     {
-        let sets = keys().map(set).collect();
-        let mut batch = std::pin::pin!(world.coordinator.set_batch(sets, options));
+        let sets = Vec::from_iter(keys().map(set));
+        let mut batch = std::pin::pin!(world.coordinator.set_batch(&sets, options));
         assert!(futures_util::poll!(&mut batch).is_pending());
     }
     assert_eq!(world.hint_count(), 0);
