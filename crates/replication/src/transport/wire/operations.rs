@@ -223,7 +223,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
                 Origin::Valid | Origin::ValidRead => end.varint(7, VALID),
                 Origin::Client | Origin::Read | Origin::Update => {}
             }
-            let mut rest = Vec::new();
+            let mut rest = SmallVec::new();
             if let Some(list) = receipts {
                 put_list(&list, base.as_deref(), &mut rest);
             }
@@ -322,7 +322,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
 }
 
 /// Appends `Write.receipts`, and `Write.proposal` if there is a base.
-fn put_list(list: &ReceiptList, base: Option<&Base>, out: &mut Vec<u8>) {
+fn put_list(list: &ReceiptList, base: Option<&Base>, out: &mut SmallVec<[u8; 512]>) {
     let versions = |versions: [Version; 3]| {
         let mut fields = Head::<72>::new();
         for (number, version) in (1..).zip(versions).filter(|it| it.1 != Version::default()) {
@@ -370,14 +370,14 @@ fn put_list(list: &ReceiptList, base: Option<&Base>, out: &mut Vec<u8>) {
 
 /// Copies the replies, so that a stored list does not keep its whole message allocated.
 fn read_list(mut fields: Fields<'_>) -> Result<Arc<ReceiptList>, Malformed> {
-    let ([ballot, since, plain], mut receipts) = (fields.versions()?, Vec::new());
+    let ([ballot, since, plain], mut receipts) = (fields.versions()?, SmallVec::<[_; 4]>::new());
     while let Some(mut receipt) = fields.message(4)? {
         let [id, ballot, plain] = receipt.versions()?;
         let replies = receipt
             .message(4)?
             .map(|it| Bytes::copy_from_slice(it.rest));
         receipt.end()?;
-        receipts.reserve_exact(1);
+
         receipts.push(Receipt {
             id,
             ballot,
@@ -386,11 +386,14 @@ fn read_list(mut fields: Fields<'_>) -> Result<Arc<ReceiptList>, Malformed> {
         });
     }
     fields.end()?;
+    // Owners keep the list, and its memory counts by its length.
+    let mut exact = Vec::with_capacity(receipts.len());
+    exact.extend(receipts);
     Ok(Arc::new(ReceiptList {
         ballot,
         since,
         plain,
-        receipts,
+        receipts: exact,
     }))
 }
 
