@@ -11,8 +11,7 @@ use crate::{
     receipts::ReceiptList,
     ring::slot::Vote,
     staging::{Purpose, Wanted},
-    store::{Applied, Lookup, NotPromised, Record},
-    store::{Base, Known},
+    store::{Applied, Base, Known, Lookup, NotPromised, PREFETCHED_KEYS, Record},
     version::Version,
 };
 
@@ -99,6 +98,11 @@ impl Replica {
         proposal: &TransactionProposal,
         wall_millis: u64,
     ) -> OperationReply {
+        for some in proposal.keys.chunks(PREFETCHED_KEYS) {
+            self.snapshot.prefetch(some.iter().map(|it| it.slot));
+            self.store
+                .prefetch_for_updates(some.iter().map(|it| &it.key));
+        }
         let snapshot = self.snapshot.load();
         if !proposal.keys.iter().all(|it| {
             self.snapshot

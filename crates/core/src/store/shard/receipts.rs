@@ -2,7 +2,7 @@
 //! alone. A slot's *horizon* stands for its forgotten lists. Keys with the same position share a list.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
     ops::Range,
     sync::Arc,
 };
@@ -128,13 +128,16 @@ impl Shard {
     fn forget_oldest_list(&mut self) -> Option<Version> {
         let table = &mut self.receipts;
         let (position, queued) = table.ages.pop_front()?;
-        let ballot = table.lists.get(&position)?.ballot;
+        let Entry::Occupied(held) = table.lists.entry(position) else {
+            return None;
+        };
+        let ballot = held.get().ballot;
         if ballot != queued {
             table.ages.push_back((position, ballot));
             return None;
         }
         table.unnoted.remove(&position);
-        table.list_bytes -= table.lists.remove(&position)?.memory_bytes();
+        table.list_bytes -= held.remove().memory_bytes();
         self.raise_horizon(position.slot(), ballot);
         Some(ballot)
     }
