@@ -1,5 +1,4 @@
-# Each node owns all keys, and proposes their updates. With 200 keys, nodes forward few updates. The jitter lets
-# proposals cross each other.
+# Each node owns all keys, and proposes their updates. The jitter lets proposals cross each other.
 seed: 1
 seconds: 20
 topology: {nodes: 3, replication_factor: 3, slots: 16}

@@ -2,7 +2,7 @@
 seed: 1
 seconds: 20
 topology: {nodes: 3, replication_factor: 3, slots: 16}
-network: {delay: 1ms, jitter: 4ms, loss_percent: 1}
+network: {delay: 1ms, jitter: 4ms}
 load: {rate: 10, keys: 20, updates: 400, redis: 50, pipelines: 100, updated_keys: 400, updated_at_once: 400}
 faults:
   - {at: 3s, kind: kill, nodes: [0], for: 2s}

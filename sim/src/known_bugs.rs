@@ -108,9 +108,7 @@ const CASES: &[Case] = &[
 /// Bugs whose runs need all clients of their seed, each with the seed and the number of seconds.
 const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
     (PlantedBug::PlainForgotten, 4, 30),
-    (PlantedBug::ConfirmedPastPromise, 30, 30),
     (PlantedBug::FetchStored, 51, 30),
-    (PlantedBug::AnyConfiguration, 8, 30),
     (PlantedBug::NewerIgnored, 2, 30),
     (PlantedBug::HintBeyondExpiry, 0, 30),
     (PlantedBug::WrongBase, 0, 30),
@@ -130,10 +128,12 @@ const OUTDATED_OWNER: &str = "copy-from-an-outdated-owner.yaml";
 const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::TombstonePurgedEarly, OUTDATED_OWNER),
     (PlantedBug::PromisedByAnyone, "updates-during-a-copy.yaml"),
+    (PlantedBug::AnyConfiguration, "joins-during-a-pause.yaml"),
+    (PlantedBug::ConfirmedPastPromise, "competing-executors.yaml"),
     (PlantedBug::OwnCopyFirst, PROPOSALS),
     (PlantedBug::BaseIgnored, PROPOSALS),
     (PlantedBug::TombstoneIgnored, PROPOSALS),
-    (PlantedBug::ListIgnored, PROPOSALS),
+    (PlantedBug::ListIgnored, "missed-receipts.yaml"),
     (PlantedBug::ProposalPastPromise, PROPOSALS),
     (PlantedBug::StagedCounted, LARGE_VALUES),
     (PlantedBug::BallotReused, LARGE_VALUES),
@@ -152,7 +152,7 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::ReadsValidatedEarly, SHORT_LEASES),
     (PlantedBug::PendingIntentRead, "slow-resolving.yaml"),
     (PlantedBug::RollbackUndecided, SHORT_LEASES),
-    (PlantedBug::NoRestart, SHORT_LEASES),
+    (PlantedBug::NoRestart, "abandoned-intents.yaml"),
     (PlantedBug::NoSecondRead, PROPOSED_TRANSACTIONS),
     (PlantedBug::CommitUnconditional, PROPOSED_TRANSACTIONS),
     (PlantedBug::ResolveUnconditional, PROPOSED_TRANSACTIONS),
