@@ -171,8 +171,8 @@ const SCENARIO_SEEDS: &[(PlantedBug, u64)] = &[
     (PlantedBug::CutoffClaimed, 6),
     (PlantedBug::PendingIntentRead, 1),
     (PlantedBug::IntentSuperseded, 2),
-    (PlantedBug::CommitUnconditional, 4),
-    (PlantedBug::ResolveUnconditional, 5),
+    (PlantedBug::ReadsNotCompared, 2),
+    (PlantedBug::ResolveUnconditional, 8),
     (PlantedBug::DecisionReusedEarly, 5),
 ];
 
