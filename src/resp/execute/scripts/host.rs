@@ -123,7 +123,7 @@ impl Host for SingleKey {
             Ok(ParsedCommand::Call(call)) if call.uses_only(&self.name) => {
                 let reply = call.apply_to_one(&mut self.entry);
                 let value_bytes = self.entry.accessed_bytes();
-                self.work.note_command(&call, value_bytes);
+                self.work.note_command(&call, value_bytes, &reply);
                 reply
             }
             Ok(ParsedCommand::Node(About::Time)) => {
@@ -186,7 +186,7 @@ impl Keyspace {
         let workspace = &mut self.state.workspace;
         let used_before = workspace.used_keys();
         let (reply, value_bytes) = workspace.apply(&keys, call);
-        self.work.note_command(call, value_bytes);
+        self.work.note_command(call, value_bytes, &reply);
         self.work.note_keys(workspace.used_keys() - used_before);
         self.state.reserve_memory();
         Ok(reply)

@@ -7,6 +7,7 @@ use crate::{
     resp::{
         commands::{call::Call, entry::Caller},
         scripts::lua::MEMORY_BYTES_MIN,
+        wire::reply::{Reply, streamed::Shape},
     },
 };
 
@@ -18,8 +19,8 @@ pub(in crate::resp) struct ScriptWork {
     done: Cell<u64>,
     /// The limit for one script: `server.resp.script_timeout`, converted to the unit of the estimate.
     script_max: u64,
-    /// What the script has earned beyond `script_max` by its keys, and by its writes. For a transaction, the most that one of
-    /// its scripts has earned.
+    /// What the script has earned beyond `script_max` by its keys, and by its commands. For a transaction, the most that one
+    /// of its scripts has earned.
     credit: Cell<(u64, u64)>,
     /// On a thread that serves connections, how much work is left until the run counts as *long*. `None` elsewhere.
     short_max: Option<u64>,
@@ -48,21 +49,26 @@ impl ScriptWork {
     const READ_SHARE: u64 = 16;
     /// A longer run is repeated on a separate thread.
     const SHORT_MAX: u64 = 5 * Self::PER_MILLISECOND;
-    /// What a script earns for each distinct key, and for each write command. The size of the workspace bounds the former,
-    /// and `WRITE_CREDITS_MAX` times the limit bounds the latter.
+    /// What a script earns for each distinct key. The size of the workspace bounds the sum.
     const KEY_CREDIT: u64 = Self::PER_MILLISECOND / 50;
-    const WRITE_CREDIT: u64 = Self::PER_MILLISECOND / 500;
-    const WRITE_CREDITS_MAX: u64 = 4;
+    /// What a script earns for each write command, and for each element of a reply. The sum is at most `COMMAND_CREDITS_MAX`
+    /// times the limit.
+    const COMMAND_CREDIT: u64 = Self::PER_MILLISECOND / 500;
+    const COMMAND_CREDITS_MAX: u64 = 4;
     /// The work for each byte of the reply to a command such as SCAN.
     const ANSWER_BYTE: u64 = 16;
 
     pub(super) fn new(caller: &Caller) -> Self {
+        Self::with_limits(caller.script_timeout_millis, caller.value_bytes_max)
+    }
+
+    fn with_limits(timeout_millis: u32, value_bytes_max: u32) -> Self {
         Self {
             done: Cell::new(0),
-            script_max: u64::from(caller.script_timeout_millis) * Self::PER_MILLISECOND,
+            script_max: u64::from(timeout_millis) * Self::PER_MILLISECOND,
             credit: Cell::new((0, 0)),
             short_max: Some(Self::SHORT_MAX),
-            memory_bytes_max: MEMORY_BYTES_MIN.max(caller.value_bytes_max as usize),
+            memory_bytes_max: MEMORY_BYTES_MIN.max(value_bytes_max as usize),
             needs_memory: Cell::new(false),
             started: Cell::new(None),
             checked: Cell::new(None),
@@ -104,8 +110,8 @@ impl ScriptWork {
     }
 
     const fn limit(&self) -> u64 {
-        let (for_keys, for_writes) = self.credit.get();
-        self.script_max + for_keys + for_writes
+        let (for_keys, for_commands) = self.credit.get();
+        self.script_max + for_keys + for_commands
     }
 
     /// Whether the script has stopped within its limit, because it would hold up the other connections of this thread.
@@ -146,26 +152,29 @@ impl ScriptWork {
     }
 
     /// Counts a command on values with this total size.
-    pub(super) fn note_command(&self, command: &Call, value_bytes: usize) {
+    pub(super) fn note_command(&self, command: &Call, value_bytes: usize, reply: &Reply) {
         let share = if command.is_write {
             1
         } else {
             Self::READ_SHARE
         };
         self.spend(value_bytes as u64 / share);
-        if command.is_write {
-            let (for_keys, for_writes) = self.credit.get();
-            let for_writes =
-                (for_writes + Self::WRITE_CREDIT).min(Self::WRITE_CREDITS_MAX * self.script_max);
-            self.credit.set((for_keys, for_writes));
-        }
+        self.earn(usize::from(command.is_write), reply);
+    }
+
+    fn earn(&self, writes: usize, reply: &Reply) {
+        let credits = (writes + elements_of(reply)) as u64;
+        let (for_keys, for_commands) = self.credit.get();
+        let for_commands = (for_commands + credits * Self::COMMAND_CREDIT)
+            .min(Self::COMMAND_CREDITS_MAX * self.script_max);
+        self.credit.set((for_keys, for_commands));
     }
 
     /// Counts keys that the script uses for the first time.
     pub(super) fn note_keys(&self, count: usize) {
-        let (for_keys, for_writes) = self.credit.get();
+        let (for_keys, for_commands) = self.credit.get();
         self.credit
-            .set((for_keys + count as u64 * Self::KEY_CREDIT, for_writes));
+            .set((for_keys + count as u64 * Self::KEY_CREDIT, for_commands));
     }
 
     pub(super) fn note_answer(&self, bytes: usize) {
@@ -187,5 +196,35 @@ impl ScriptWork {
     /// Whether the scripts of a transaction have exceeded their limit.
     pub(in crate::resp) fn is_exceeded(&self) -> bool {
         self.done.get() > self.limit() * Self::SCRIPTS_PER_TRANSACTION
+    }
+}
+
+/// The number of a reply's elements, without those of nested replies. A pair counts twice.
+fn elements_of(reply: &Reply) -> usize {
+    match reply {
+        Reply::Array(items) | Reply::Set(items) => items.len(),
+        Reply::Map(pairs) | Reply::NestedMap(pairs) | Reply::Pairs(pairs) => 2 * pairs.len(),
+        Reply::Streamed(streamed) => match streamed.shape {
+            Shape::Array(count) | Shape::Set(count) => count,
+            Shape::Map(pairs) | Shape::Pairs(pairs) | Shape::NestedMap(pairs) => 2 * pairs,
+            Shape::Encoded => 0,
+        },
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_elements_of_replies_extend_the_limit_up_to_a_bound() {
+        let work = ScriptWork::with_limits(100, 0);
+        let members = Reply::Set(vec![Reply::Null; 100_000]);
+        let limits = [&Reply::Integer(1), &members, &members, &members].map(|reply| {
+            work.earn(0, reply);
+            work.limit().div_ceil(ScriptWork::PER_MILLISECOND)
+        });
+        assert_eq!(limits, [100, 300, 500, 500]);
     }
 }
