@@ -94,6 +94,16 @@ def same_page(theirs: Reply, ours: Reply, sent: Sent) -> bool:
             and same_members(theirs.items[1], ours.items[1], sent))
 
 
+def same_scores(theirs: Reply, ours: Reply, sent: Sent) -> bool:
+    """Accepts another order in the single page of ZSCAN, and different texts for the same score."""
+    if not (len(theirs.items) == len(ours.items) == 2 and theirs.items[0] == ours.items[0]):
+        return False
+    one, other = (sorted(zip(map(str, page.items[::2]), page.items[1::2], strict=False), key=lambda pair: pair[0])
+                  for page in (theirs.items[1], ours.items[1]))
+    return len(theirs.items[1].items) == len(ours.items[1].items) > 0 and all(
+        left[0] == right[0] and nearly(left[1], right[1], sent) for left, right in zip(one, other, strict=True))
+
+
 def reordered(size: int) -> Condition:
     """After a command that sets the expiry of a field, accepts another order of groups of `size` elements."""
     def groups(reply: Reply) -> list[str]:
@@ -205,7 +215,8 @@ ALLOWED = [
     Allowed("TIME", "time passes", clocks),
     Allowed("KEYS", "the order is not defined", same_members),
     Allowed("SMEMBERS|SINTER|SUNION|SDIFF", "the order is not defined", same_members),
-    Allowed("Z?SCAN|SSCAN", "the order is not defined", same_page),
+    Allowed("S?SCAN", "the order is not defined", same_page),
+    Allowed("ZSCAN", "the order is not defined, and the same score can have different texts", same_scores),
     Allowed("HKEYS|HVALS|HSCAN", "Redis sorts the fields of a small hash by their expiries", reordered(1)),
     Allowed("HGETALL", "Redis sorts the fields of a small hash by their expiries", reordered(2)),
     Allowed("SPOP|SRANDMEMBER|HRANDFIELD|ZRANDMEMBER|RANDOMKEY", "the members are random", random_members),
@@ -219,7 +230,7 @@ ALLOWED = [
     Allowed("CLIENT ID", "the connection id differs", positive),
     Allowed("MEMORY USAGE", "the memory layout differs", positive),
     Allowed("INCRBYFLOAT", "floats have 64 bits, not 80", nearly),
-    Allowed("B?Z(POPMIN|POPMAX|MPOP)|Z(ADD|INCRBY|M?SCORE|SCAN|(REV)?RANGE(BYSCORE)?|UNION|INTER|DIFF)",
+    Allowed("B?Z(POPMIN|POPMAX|MPOP)|Z(ADD|INCRBY|M?SCORE|(REV)?RANGE(BYSCORE)?|UNION|INTER|DIFF)",
             "the same score can have different texts", nearly),
     Allowed("SETRANGE|SETBIT|BITFIELD", "the maximum size differs", too_large),
     Allowed("NOSUCH", "errors are text, so invalid UTF-8 is replaced", as_text),
