@@ -375,6 +375,9 @@ redis: $(NODE_BUILD) ## Compare the responses of a node and a cluster with those
 	@for nodes in 1 3; do for run in oracle.py pushes.py clients.py programs.py monitoring.py; do \
 		echo "tests/redis/$$run --nodes $$nodes"; $(PYTHON) tests/redis/$$run --nodes $$nodes $(OR_SKIPPED) || exit 1; \
 	done; done
+	@for flags in --pipelined --contended "--pipelined --contended"; do \
+		echo "tests/redis/oracle.py --nodes 3 $$flags"; $(PYTHON) tests/redis/oracle.py --nodes 3 $$flags $(OR_SKIPPED) || exit 1; \
+	done
 	@echo tests/redis/failover.py; CARGO="$(CARGO)" $(PYTHON) tests/redis/failover.py --untimed $(OR_SKIPPED)
 	$(PYTHON) tests/redis/backlog.py
 	$(PYTHON) tests/redis/moving.py --untimed $(OR_SKIPPED)

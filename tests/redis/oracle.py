@@ -5,6 +5,8 @@
     oracle.py --only 'SET with'      only the cases whose names match, and no pipelines
     oracle.py --seed 7 --steps 12    only the first 12 steps of the pipeline with seed 7
     oracle.py --nodes 3              test a cluster, with each command at a random node
+    oracle.py --nodes 3 --pipelined  only the pipelines, each sent to one node at once
+    oracle.py --nodes 3 --contended  only the pipelines, while scripts at all nodes compete for their keys
 
 judge.py lists the accepted differences. The cases in cases/redis-8 and cases/valkey have commands that Redis 7.4 lacks, and
 use those servers. Takes the servers from the PATH, or installs them from conda-forge into the target directory.
@@ -36,6 +38,7 @@ from collections.abc import Callable, Iterator, Sequence
 sys.dont_write_bytecode = True
 
 import pipelines  # noqa: E402
+import rivals  # noqa: E402
 import servers  # noqa: E402
 import syntax  # noqa: E402
 import wire  # noqa: E402
@@ -68,6 +71,15 @@ class Side:
 
     name: str
     nodes: list[servers.Address]
+    # Whether one node gets a whole pipeline. Otherwise each command goes to a random node.
+    is_pipelined: bool = True
+    is_contended: bool = False
+
+    def flags(self) -> str:
+        """The flags that select this side."""
+        if len(self.nodes) == 1:
+            return ""
+        return f" --nodes {len(self.nodes)}" + " --pipelined" * self.is_pipelined + " --contended" * self.is_contended
 
 
 class Session:
@@ -274,9 +286,7 @@ class Oracle:
         length, lines = found[0] + 1, [found[1]]
         while length < count and first(steps[:length]) is None:
             length = min(2 * length, count)
-        nodes = len(self.sides[1].nodes)
-        replay = f"tests/redis/oracle.py --seed {seed} --steps {length}" + (f" --nodes {nodes}" if nodes > 1 else "")
-        lines.append(f"replay: {replay}")
+        lines.append(f"replay: tests/redis/oracle.py --seed {seed} --steps {length}{self.sides[1].flags()}")
         needed = reduced(steps[:length], first)
         if needed is None:
             lines.append("the difference did not occur again")
@@ -305,11 +315,11 @@ def reduced(steps: list[Step], first: Callable[[list[Step]], tuple[int, str] | N
 
 
 def session_answers(session: Session, commands: list[list[bytes]], pieces: random.Random | None) -> list[Reply]:
-    """Sends commands as one pipeline, split at random positions if `pieces` is given. Sends them one by one to a cluster.
-    Returns the replies."""
+    """Sends commands as one pipeline, split at random positions if `pieces` is given. Sends them one by one if the side is
+    not pipelined. Returns the replies."""
     answers: list[Reply] = []
     try:
-        if len(session.side.nodes) > 1:
+        if not session.side.is_pipelined:
             for words in commands:
                 answers.append(session.call(words))
             return answers
@@ -416,23 +426,25 @@ def cases(folder: pathlib.Path = CASES) -> Iterator[Case]:
 
 @contextlib.contextmanager
 def our_side(arguments: argparse.Namespace, redis: servers.Redis) -> Iterator[Side]:
-    if arguments.itself:
-        with redis.running() as address:
-            yield Side("ours", [address])
-        return
-    if arguments.ours:
-        nodes = [(host, int(port)) for host, port in (each.rsplit(":", 1) for each in arguments.ours.split(","))]
-        yield Side("ours", nodes)
-        return
-    binary = arguments.binary.resolve()
-    with servers.node(binary) if arguments.nodes == 1 else servers.cluster(binary, arguments.nodes) as nodes:
-        yield Side("ours", nodes)
+    with contextlib.ExitStack() as stack:
+        if arguments.itself:
+            nodes = [stack.enter_context(redis.running())]
+        elif arguments.ours:
+            nodes = [(host, int(port)) for host, port in (each.rsplit(":", 1) for each in arguments.ours.split(","))]
+        else:
+            binary, count = arguments.binary.resolve(), arguments.nodes
+            nodes = stack.enter_context(servers.node(binary) if count == 1 else servers.cluster(binary, count))
+        if arguments.contended:
+            stack.enter_context(rivals.running(nodes, pipelines.ALL_KEYS))
+        yield Side("ours", nodes, arguments.pipelined or len(nodes) == 1, arguments.contended)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=pathlib.Path, default=servers.ROOT / "shard-cache", help="the shard-cache binary")
     parser.add_argument("--nodes", type=int, default=1, help="number of nodes")
+    parser.add_argument("--pipelined", action="store_true", help="send each pipeline to one node at once")
+    parser.add_argument("--contended", action="store_true", help="let scripts at all nodes compete for the pipelines' keys")
     parser.add_argument("--ours", metavar="HOST:PORT,...", help="use these running nodes, and delete all their keys")
     parser.add_argument("--itself", action="store_true", help="compare two Redis servers, which must not differ")
     parser.add_argument("--only", metavar="PATTERN", help="run only the cases whose names match, and no pipelines")
@@ -449,7 +461,8 @@ def main() -> int:
     elif arguments.pipelines is not None:
         seeds, chosen = [*range(fresh, fresh + arguments.pipelines)], []
     else:
-        seeds, chosen = [*range(FIXED_SEEDS), *range(fresh, fresh + FRESH_SEEDS)], list(cases())
+        seeds = [*range(FIXED_SEEDS), *range(fresh, fresh + FRESH_SEEDS)]
+        chosen = [] if arguments.pipelined or arguments.contended else list(cases())
     if missing := syntax.missing():
         print(f"syntax.py and the commands of the node differ: {', '.join(missing)}")
         return 1
