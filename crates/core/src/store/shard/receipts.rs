@@ -224,7 +224,9 @@ impl Shard {
         after: Version,
     ) -> Note {
         let table = &self.receipts;
-        let unnoted = table.unnoted.get(&position).copied();
+        // A list that derives from another owner's unknown list can hide plain writes up to its `since`.
+        let since = table.lists.get(&position).map(|it| it.since);
+        let unnoted = table.unnoted.get(&position).copied().max(since);
         if table.notes.contains(&version) {
             Note::Present
         } else if version <= table.notes_since

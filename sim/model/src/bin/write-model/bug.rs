@@ -66,6 +66,8 @@ pub(crate) enum Bug {
     HandoffListNotNoted,
     /// An owner takes an empty list without raising `notes_since`.
     EmptyListKeepsNotesSince,
+    /// A witness without a note answers although the write is not above its list's `since`.
+    WitnessIgnoresSince,
     /// An owner forgets notes without raising `notes_since`.
     NotesSinceNotRaised,
     /// A peer that may have accepted the proposal counts as a witness.

@@ -6,7 +6,8 @@
 //! Attempts are numbered across all operations, so a scenario must have the counts that its prefix expects.
 
 use crate::world::step::Step::{
-    self, Accept, Execute, ExecuteAndTrim, Open, Prepare, Propose, Read, Replace, Store, WriteBack,
+    self, Accept, Execute, ExecuteAndTrim, ForgetList, Open, Prepare, Propose, Read, Replace,
+    Store, WriteBack,
 };
 
 type Prefix = &'static [&'static [Step]];
@@ -40,6 +41,10 @@ pub(crate) const WRITE_HANDED_OFF: Prefix =
 /// A repeated update returns the write from its receipt, in a list with a newer `plain`.
 pub(crate) const RECEIPT_INHERITED: Prefix = &[PROPOSE, UPDATE, OVERWRITE, INHERIT];
 
+/// An update returns an update of the write, whose list owner 2 has forgotten.
+pub(crate) const LIST_FORGOTTEN: Prefix =
+    &[PROPOSE, UPDATE, &[ForgetList(2, 0)], INHERIT, OVERWRITE];
+
 /// A Get returns an update of the write after a write-back. A fence then replaces the update's receipt.
 pub(crate) const UPDATE_WRITTEN_BACK: Prefix = &[
     PROPOSE,
@@ -70,14 +75,15 @@ pub(crate) const LATE_ACCEPT: Prefix = &[
 
 /// The continuation succeeds at its second attempt. An accept between the two can still reach owner 1.
 pub(crate) const SKIPPED_TWICE: Prefix = &[
+    &[Open(2, 0)],
     PROPOSE,
     // The update takes the write as its base.
     &[Prepare(3, 2, 0), Execute(3, 1), Accept(3, 2)],
     OVERWRITE,
     // The continuation is skipped.
-    &[Prepare(0, 2, 0), Execute(0, 0), Accept(0, 2)],
+    &[Open(0, 0), Prepare(0, 2, 0), Execute(0, 0), Accept(0, 2)],
     // Owner 1 gets a higher list without the update's receipt.
-    &[Prepare(5, 1, 0), Execute(5, 0), Accept(5, 1)],
+    &[Open(3, 0), Prepare(5, 1, 0), Execute(5, 0), Accept(5, 1)],
     // The update finds its receipt.
     &[Prepare(4, 2, 0), Execute(4, 0), Accept(4, 2)],
     // The continuation finds its receipt, and drops that of the update.

@@ -93,13 +93,16 @@ pub(crate) const CASES: &[Case] = &[
     exhaustive("set@0*2 set@1 update*2")
         .after(prefixes::RECEIPT_INHERITED)
         .detects(&[Bug::ReceiptsNotNoted]),
+    exhaustive("set@0*2 set@1 update update forget-list")
+        .after(prefixes::LIST_FORGOTTEN)
+        .detects(&[Bug::WitnessIgnoresSince]),
     exhaustive("set@0*2 set@1 update get fence>2")
         .after(prefixes::UPDATE_WRITTEN_BACK)
         .detects(&[Bug::EmptyListKeepsNotesSince]),
     exhaustive("set@0*2 set@1 update get fence>2 replace")
         .after(prefixes::UPDATE_HANDED_OFF)
         .detects(&[Bug::HandoffListNotNoted]),
-    exhaustive("set@0*3 set@1 update*2 fence trim")
+    exhaustive("set@0*3 set@1 update*2 fence ids trim")
         .after(prefixes::SKIPPED_TWICE)
         .detects(&[Bug::WitnessAwaitsReceiptBallot]),
     // Large scenarios.

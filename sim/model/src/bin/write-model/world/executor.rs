@@ -120,10 +120,10 @@ impl World<'_> {
         let is_conditional = request.is_continuation && self.bug != Bug::ContinuationUnconditional;
         let is_too_old = written.version <= list.since && self.bug != Bug::ContinuationIgnoresSince;
         let reply = match command.kind {
-            Kind::Set if is_conditional && is_too_old => Reply::Unknown,
             Kind::Set if is_conditional && list.plain >= written.version => {
                 Reply::Skipped(list.ballot)
             }
+            Kind::Set if is_conditional && is_too_old => Reply::Unknown,
             Kind::Set => {
                 record.value = written.value;
                 Reply::Applied(Value::default())

@@ -109,6 +109,9 @@ impl World<'_> {
         }
         require(witness.stored.list.ballot >= *ballot || bug == Bug::WitnessAnswersEarly)?;
         require(witness.horizon.max(witness.notes_since) < write.record.version)?;
+        require(
+            witness.stored.list.since < write.record.version || bug == Bug::WitnessIgnoresSince,
+        )?;
         if without_note.completes_quorum(owner) {
             write.stage = Stage::Unconditional;
             write.stale_request = write.request.take();
