@@ -52,6 +52,7 @@ async fn each_call_of_a_script_draws_other_random_numbers() {
 #[tokio::test]
 async fn a_script_follows_a_chain_through_the_keys_of_other_nodes_in_one_long_run() {
     const LINKS: usize = 300;
+    const RESTARTS_MAX: u64 = 16;
     let cluster = Cluster::start(4, Options::default()).await;
     let mut connection = Connection::to(&cluster[0]).await;
     for link in 0..LINKS {
@@ -69,6 +70,11 @@ async fn a_script_follows_a_chain_through_the_keys_of_other_nodes_in_one_long_ru
         format!(":{LINKS}")
     );
     // A busy machine can cause further attempts, but not one for each missing key.
+    let retries = cluster.sum(&[0], "shardcache_update_retries_total", &[]);
+    let attempts = 1 + retries.await;
+    assert!(attempts < 10, "{attempts}");
+    // It can also make the runs before the one that waits take over 5 ms. These then count as long.
     let long_runs = cluster.sum(&[0], "shardcache_long_runs_total", &[]).await;
-    assert!((1..10).contains(&long_runs), "{long_runs}");
+    let most = (RESTARTS_MAX + 1) * attempts;
+    assert!((1..=most).contains(&long_runs), "{long_runs}");
 }
