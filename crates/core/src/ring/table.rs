@@ -313,6 +313,17 @@ impl SlotTable {
         }
     }
 
+    /// Schedules the deletion of a slot's data again if it has settled with other owners (rule 15). Returns whether it has.
+    /// A node that is not in the ring keeps its data, because it copies its future slots before it enters.
+    pub fn repeat_drop(&mut self, slot: Slot) -> bool {
+        let own = self.own;
+        let is_member = (self.ring.as_ref()).is_some_and(|it| it.members().contains(&own));
+        let is_foreign = self.state(slot).is_some_and(|state| {
+            !state.configuration().names(own) && !state.succeeds_owner(own, &self.former_boots)
+        });
+        is_member && is_foreign && self.is_settled() && self.drops.insert(slot)
+    }
+
     /// Enters the configuration of `grant` if this node has no configuration of the slot yet (rule 13). Returns whether
     /// it entered the configuration. `grant` must be the state with the highest configuration among those that peers
     /// have returned.

@@ -83,6 +83,7 @@ impl Rounds {
     /// shortest pause before the next round.
     async fn round(&mut self) -> Duration {
         let (peers, slots) = (self.poller.peers(), &self.poller.slots);
+        slots.drop_late_intents();
         {
             let mut table = slots.table();
             // While a cluster forms, no node has a ring, and none knows a slot.

@@ -52,6 +52,8 @@ pub(super) type Replies = Vec<(RingMember, Vec<Reply>)>;
 
 /// About this many records are deleted in one step, which takes a few milliseconds.
 const STEP_RECORDS: usize = 4096;
+/// Maximum number of intents that one search for late ones examines.
+const INTENTS_MAX: usize = 1024;
 
 pub struct Slots {
     table: Mutex<SlotTable>,
@@ -242,6 +244,18 @@ impl Slots {
     /// Whether all slots are settled.
     pub fn is_settled(&self) -> bool {
         lock(&self.table).is_settled()
+    }
+
+    /// Deletes the data of slots that this node does not own if they have an intent. A page, hint or write-back can arrive
+    /// after the slot's copy was deleted. Its intents would stay forever, because only owners resolve them.
+    pub(super) fn drop_late_intents(&self) {
+        let snapshot = self.map.snapshot.load();
+        let keys = self.store.intents_older_than(u64::MAX, INTENTS_MAX);
+        let slots: SlotSet = keys.iter().map(|key| snapshot.slot(key)).collect();
+        let mut table = lock(&self.table);
+        if slots.iter().filter(|it| table.repeat_drop(*it)).count() > 0 {
+            self.apply_changes(&mut table);
+        }
     }
 
     /// Records the state of the slots on a peer, and replies to its questions, each of which asks for this node's state

@@ -6,6 +6,7 @@ use shard_cache_membership::{identity::NodeId, record::Phase, view::Liveness};
 use super::*;
 use crate::{
     context::NodeContext,
+    intent::{Intent, TransactionId},
     key::Slot,
     ring::table::SlotTable,
     slot_copy::slots::Slots,
@@ -226,6 +227,39 @@ async fn a_former_owner_deletes_large_slots_in_separate_steps() {
         assert!(before - own.context.store.stats().entries < 5000);
     }
     assert_eq!(own.context.store.stats().entries, 0);
+}
+
+#[tokio::test]
+async fn intents_that_arrive_after_their_slots_have_settled_stay_only_at_owners() {
+    let nodes = [OWN, PEER, OTHER, FORMER];
+    let peers = Peers::new(SLOTS, &nodes, Arc::default(), Tracer::off());
+    let (ring, nodes) = (ring_of(&nodes), nodes.map(|it| Node::new(&peers, it)));
+    for node in &nodes {
+        node.slots.form(&ring);
+        node.slots.set_ring(Arc::clone(&ring));
+    }
+    let (own, mut intent) = (&nodes[0], record(Duration::ZERO));
+    let mut handoff = own.handoff();
+    while !own.slots.is_settled() {
+        round(&mut handoff).await;
+    }
+
+    let id = TransactionId {
+        record: intent.version,
+        number: 1,
+    };
+    intent.body = Body::Value(Intent::build(id, None, None));
+    let keys = Vec::from_iter((0..100).map(|it| key(&it.to_string())));
+    for key in &keys {
+        own.context.store.merge(key, intent.clone(), 0);
+    }
+    assert_eq!(own.context.store.intents(), keys.len());
+    round(&mut handoff).await;
+
+    let is_owned = |key| ring.owners(ring.slot(key)).position(OWN).is_some();
+    let owned = keys.iter().filter(|it| is_owned(it)).count();
+    assert!((1..keys.len()).contains(&owned), "{owned}");
+    assert_eq!(own.context.store.intents(), owned);
 }
 
 /// The node under test (`OWN`) copies a slot from `PEER`. `PEER` sends its page first, and only then receives the
