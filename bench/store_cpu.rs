@@ -68,6 +68,7 @@ impl Driver {
                 ghosts,
                 promises: 0,
                 slots: 16384,
+                key_hash: Default::default(),
             }),
             value: Bytes::from(vec![7; VALUE_BYTES]),
             reply: Vec::with_capacity(REPLY_BYTES_MAX),

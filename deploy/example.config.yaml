@@ -69,6 +69,11 @@ server:
     # `per_key`, which is faster: MSET, DEL, EXEC of independent commands and
     # pipelines treat each key separately.
     isolation: atomic
+    # How the node answers read-only commands. quorum: they return every
+    # acknowledged write. local: an owner answers from its own copy, like a
+    # Redis replica, and may miss recent writes that other nodes have
+    # acknowledged.
+    reads: quorum
   # Gossip between nodes, which detects failed members.
   gossip:
     # UDP port for gossip and TCP port for peer links, 0 to 65535. 0 selects a
@@ -176,8 +181,8 @@ server:
   # such as grpcurl learn the API.
   reflection: true
 
-# Membership, slots (parts of the key space) and replicas. id, slots and
-# replication_factor must be equal on all nodes.
+# Membership, slots (parts of the key space) and replicas. id, slots, key_hash
+# and replication_factor must be equal on all nodes.
 cluster:
   # Name of the cluster, 1 to 64 bytes. The node ignores nodes of clusters with
   # another name.
@@ -185,8 +190,13 @@ cluster:
   # Gossip addresses of nodes through which this node joins the cluster, as
   # host:port: one or a list. A node skips its own address.
   seeds: []
-  # Number of slots that the key space is divided into, 1 to 65535.
-  slots: 16384
+  # Number of slots that the key space is divided into, 1 to 65535, or at most
+  # 16384 with key_hash redis. Not set: 16384, or 1024 with key_hash redis.
+  # slots: 16384
+  # How keys map to slots. xxh3: by the whole key. redis: by the hash slots and
+  # hash tags of Redis Cluster, so that cluster clients send each key to an
+  # owner. It cannot change after the cluster has formed.
+  key_hash: xxh3
   # Number of owners of each key (N), which are the nodes that store it, 1 to 7.
   # In a cluster with fewer nodes, all of them store every key.
   replication_factor: 3
@@ -249,6 +259,10 @@ node:
   # key are in different zones if there are enough zones. Empty: the node counts
   # as a zone of its own.
   zone: ""
+  # Name of the set of nodes that store the same slots as this one, up to 40
+  # bytes. Give a set as many nodes as cluster.replication_factor, one in each
+  # zone. Empty: the node shares slots with all other nodes.
+  replica_set: ""
   # Time limit for a graceful shutdown after SIGTERM, at least 5s. At the limit
   # the process ends with exit code 3. A node whose slots still need it
   # continues, until their handoff has made no progress for this long, and for

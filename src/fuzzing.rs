@@ -173,6 +173,7 @@ fn request<M: KeyMessage + Message + Default>(bytes: &Bytes) {
         script_timeout: Duration::from_secs(1),
         slowlog_threshold: Duration::from_millis(10),
         isolation: crate::config::Isolation::Atomic,
+        reads: crate::config::Reads::Quorum,
     };
     let window = Window {
         arrived: NOW.monotonic,

@@ -610,6 +610,7 @@ fn limits(config: &Config) -> Limits {
         max_batch_bytes: limits.max_batch_bytes,
         script_timeout: config.server.resp.script_timeout,
         isolation: config.server.resp.isolation,
+        reads: config.server.resp.reads,
         slowlog_threshold: config.server.resp.slowlog_threshold,
         degrade: if config.quorum.degrade {
             Degrade::Accept
@@ -621,10 +622,15 @@ fn limits(config: &Config) -> Limits {
 
 /// Settings that must be equal on all nodes. Peers compare this text.
 fn parameters(config: &Config) -> String {
+    let crate::key::Partitioner { slots, key_hash } = config.cluster.partitioner();
+    // Earlier releases have the default hash, and do not name it.
+    let key_hash = match key_hash {
+        crate::key::KeyHash::Xxh3 => String::new(),
+        other @ crate::key::KeyHash::Redis => format!(" key_hash={}", other.as_str()),
+    };
     format!(
-        "protocol={} slots={} replication_factor={} read_quorum={} write_quorum={}",
+        "protocol={} slots={slots}{key_hash} replication_factor={} read_quorum={} write_quorum={}",
         protocol::OLDEST,
-        config.cluster.slots,
         config.cluster.replication_factor,
         config.client.quorum.read_quorum,
         config.client.quorum.write_quorum,

@@ -22,6 +22,7 @@ pub(crate) fn measure() -> f64 {
         .map(|node_id| Candidate {
             node_id,
             zone: None,
+            replica_set: None,
         })
         .collect();
     let table = SlotTable::place(SLOTS, &members, OWNERS);

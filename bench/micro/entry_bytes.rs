@@ -36,6 +36,7 @@ fn main() {
             eviction: Eviction::All,
             policy: Policy::S3Fifo,
             slots: 16384,
+            key_hash: Default::default(),
         });
         for round in 1..=2 {
             for number in 0..ENTRIES {

@@ -86,6 +86,7 @@ fn store(criterion: &mut Criterion) {
         eviction: Eviction::All,
         policy: shard_cache::store::Policy::S3Fifo,
         slots: 16384,
+        key_hash: Default::default(),
     };
     for (name, expires) in [("lasting", false), ("expiring", true)] {
         let store = Store::new(limits);
@@ -133,6 +134,7 @@ fn ring(criterion: &mut Criterion) {
                 boot_id: BootId(number),
             },
             zone: None,
+            replica_set: None,
         });
         let shape = Shape {
             slots: 16384,

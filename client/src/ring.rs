@@ -1,6 +1,6 @@
 //! Computes the owners of keys, as nodes do.
 
-use shard_cache_placement::{Candidate, Slot, SlotTable, key_hash, zone_id};
+use shard_cache_placement::{Candidate, KeyHash, Partitioner, SlotTable, zone_id};
 use shard_cache_proto::cluster::{Member, MembersResponse};
 
 /// The owners of all keys, computed from a list of members.
@@ -10,18 +10,23 @@ use shard_cache_proto::cluster::{Member, MembersResponse};
 /// owners.
 #[derive(Clone, Debug)]
 pub struct Ring {
-    slots: u16,
+    partitioner: Partitioner,
     members: Box<[Member]>,
     table: SlotTable,
 }
 
 impl Ring {
-    /// Computes the ring of these members. Returns `None` if the node that sent the list has not joined a ring yet.
+    /// Computes the ring of these members. Returns `None` if the node that sent the list has not joined a ring yet, or
+    /// uses a key hash that this release does not know.
     #[must_use]
     pub fn of_members(response: MembersResponse) -> Option<Self> {
         let slots = u16::try_from(response.slots)
             .ok()
             .filter(|slots| *slots > 0)?;
+        let key_hash = match response.key_hash.as_str() {
+            "" => KeyHash::default(),
+            name => KeyHash::of_name(name)?,
+        };
         let mut members = response.members;
         members.retain(|member| member.in_ring);
         members.sort_unstable_by_key(|member| member.node_id);
@@ -31,12 +36,13 @@ impl Ring {
             .map(|member| Candidate {
                 node_id: member.node_id,
                 zone: zone_id(&member.zone),
+                replica_set: Some(member.replica_set_id).filter(|id| *id != 0),
             })
             .collect();
         let most = u8::try_from(response.replication_factor).unwrap_or(u8::MAX);
         let table = SlotTable::place(slots, &candidates, most);
         (table.owner_count() > 0).then(|| Self {
-            slots,
+            partitioner: Partitioner { slots, key_hash },
             members: members.into(),
             table,
         })
@@ -55,8 +61,7 @@ impl Ring {
 
     /// The owners of a key as indices into [`members`](Self::members).
     pub(crate) fn owner_indices<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = usize> + use<'a> {
-        let slot = Slot::of_hash(key_hash(key), self.slots);
-        let owners = self.table.owners(slot).iter();
+        let owners = self.table.owners(self.partitioner.slot(key)).iter();
         owners.map(|index| usize::from(*index))
     }
 }

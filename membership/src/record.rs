@@ -27,8 +27,8 @@ pub const ATTACHMENT_BYTES_MAX: usize = 64;
 /// define a new format of the push-pull message in `state.rs`, or a new kind of record. Send it only if all members can
 /// read it.
 ///
-/// Do not put new data into `attachment` either. Nodes decode the attachment as a `Bootstrap`: 16 bytes that identify
-/// the cluster's first ring. If the attachment has another length, they treat the member as a node without a ring.
+/// Older releases treat a member whose `attachment` has an unknown form as a node without a ring. Announce a new form only if
+/// all members can read it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeRecord {
     /// Id of the node.
@@ -54,7 +54,7 @@ pub struct NodeRecord {
     pub http_addr: String,
     /// Phase of the node.
     pub phase: Phase,
-    /// Bytes that the membership layer does not interpret: the encoded `Bootstrap` of the node's ring, or nothing.
+    /// Bytes that the membership layer does not interpret: the node's ring and replica set, or nothing.
     pub attachment: Vec<u8>,
 }
 

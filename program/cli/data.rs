@@ -206,6 +206,7 @@ fn describe(loaded: &Loaded) -> Vec<(&'static str, Value)> {
         ("logged_records", json!(loaded.records)),
         ("ring", json!(members)),
         ("slots", json!(identity.slots)),
+        ("key_hash", json!(identity.key_hash.as_str())),
         ("full_slots", json!(full.count())),
         ("ending", json!(ending)),
         ("start", json!(start)),

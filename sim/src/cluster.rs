@@ -72,7 +72,7 @@ struct Slot {
     is_member: bool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -155,6 +155,9 @@ impl Cluster {
         let astray = lock(&self.shared.astray).get(&index).copied();
         self.set_clock(index, astray.unwrap_or(usual));
         let mut config = options.config(index);
+        if options.topology.adopts_sets && life == 1 {
+            config.node.replica_set.clear();
+        }
         if let Some(plant) = options.plant {
             plant.configure(&mut config);
         }

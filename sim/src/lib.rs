@@ -11,6 +11,7 @@
 //! - [`cluster`]: the nodes of a run; [`recorder`]: records their history
 //! - [`workload`], `updates`, `redis`, `keyspace`, `notifications`, `transactions`: clients; [`client_request`]: their
 //!   requests; [`faults`]: fault injection
+//! - `local_reads`: clients that read from the own copies of nodes
 //! - `collections`: clients of large lists and hashes; `hot_keys`: clients that compete for two keys
 //! - [`plant`], `client_bugs`: known bugs that test the checker; [`known_bugs`]: a run that reveals each
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
@@ -45,6 +46,7 @@ mod hot_keys;
 mod invariants;
 mod keyspace;
 pub mod known_bugs;
+mod local_reads;
 pub mod masking;
 pub mod node;
 mod notifications;

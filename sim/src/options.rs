@@ -5,8 +5,9 @@ use std::{collections::BTreeSet, fmt, ops::Range, time::Duration};
 
 use rand::{SeedableRng as _, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
+use shard_cache_node::key::Partitioner;
 use shard_cache_node::{
-    config::{Config, GossipProfile, Isolation, SyncPolicy},
+    config::{ClusterConfig, Config, GossipProfile, Isolation, KeyHash, SyncPolicy},
     staging::StagingLimits,
 };
 
@@ -117,6 +118,15 @@ pub struct Topology {
     /// Number of availability zones. Node 0 is in the first zone, node 1 in the second one, and so on. After the last
     /// zone, the assignment starts over. With 0, the nodes have no zones.
     pub zones: u16,
+    /// If present, node 0 and the following nodes form replica sets of this size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replica_set_size: Option<u16>,
+    /// Whether a node has its replica set only after its first restart.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub adopts_sets: bool,
+    /// `cluster.key_hash`. `xxh3` if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_hash: Option<KeyHash>,
     /// Whether the nodes have a cluster secret, which encrypts gossip.
     pub secret: bool,
     /// Maximum rate at which a node sends or copies data in the background, in bytes per second: for hints, repair and
@@ -187,6 +197,9 @@ impl Default for Topology {
             tombstone_bytes: 32 << 20,
             ghosts: 65_536,
             zones: 0,
+            replica_set_size: None,
+            adopts_sets: false,
+            key_hash: None,
             secret: false,
             copied_bytes: 32 << 20,
             queue_bytes: 16 << 20,
@@ -213,6 +226,15 @@ impl Topology {
             true => self.tombstone_life.0,
             false => Duration::ZERO,
         }
+    }
+
+    pub fn partitioner(&self) -> Partitioner {
+        let cluster = ClusterConfig {
+            slots: Some(self.slots),
+            key_hash: self.key_hash.unwrap_or(KeyHash::Xxh3),
+            ..ClusterConfig::default()
+        };
+        cluster.partitioner()
     }
 
     const fn majority(&self) -> u8 {
@@ -341,6 +363,9 @@ pub struct Load {
     /// Number of Redis clients at each node that keep changing the same two keys, with updates and transactions. Runs in
     /// which nodes may evict omit them.
     pub hot_key_clients: u16,
+    /// Writes per second of Redis clients with local reads, which read each key after they have written it. Runs in which
+    /// nodes may evict omit them.
+    pub local_reads: u32,
 }
 
 impl Default for Load {
@@ -370,6 +395,7 @@ impl Default for Load {
             transactions: 0,
             collections: 0,
             hot_key_clients: 0,
+            local_reads: 0,
         }
     }
 }
@@ -459,11 +485,18 @@ impl Options {
         if let Some(zone) = index.checked_rem(topology.zones) {
             config.node.zone = format!("zone-{zone}");
         }
+        if let Some(set) = topology
+            .replica_set_size
+            .and_then(|size| index.checked_div(size))
+        {
+            config.node.replica_set = format!("set-{set}");
+        }
         let cluster = &mut config.cluster;
+        cluster.key_hash = topology.key_hash.unwrap_or(KeyHash::Xxh3);
         cluster.id = "simulated".to_owned();
         let seeds = topology.seeds().into_iter();
         cluster.seeds = seeds.map(|seed| node::address(seed).to_string()).collect();
-        cluster.slots = topology.slots;
+        cluster.slots = Some(topology.slots);
         cluster.replication_factor = usize::from(topology.replication_factor);
         cluster.min_members = Some(usize::from(self.min_members()));
         cluster.ring_down_grace = Some(topology.ring_down_grace.0);

@@ -16,7 +16,7 @@ use crate::{
     history::{self, Clocks, Consistency, Event, Floors, Header, History, Invariant, Promises},
     hot_keys,
     invariants::InvariantChecks,
-    keyspace,
+    keyspace, local_reads,
     masking::Cause,
     node, notifications,
     options::Options,
@@ -183,6 +183,9 @@ async fn disturb(cluster: &Cluster, transactions: Option<transactions::Workload>
     {
         working.push(begin(cluster, hot_keys::run(cluster.clone(), until)));
     }
+    if cluster.options().load.local_reads > 0 && keyspace::is_ample(&cluster.options().topology) {
+        working.push(begin(cluster, local_reads::run(cluster.clone(), until)));
+    }
     working.extend(transactions.map(|it| begin(cluster, it.run(until))));
     let fault_injectors = faults::fault_injectors(cluster).into_iter();
     let fault_injectors: Vec<_> = fault_injectors
@@ -280,7 +283,8 @@ fn unquiet(cluster: &Cluster) -> Option<String> {
         .topology
         .log_bytes
         .map_or(0, |_| LOG_TASKS_MAX);
-    let tasks_max = TASKS_MAX + log_tasks + TASKS_PER_PEER_MAX * (nodes - 1);
+    let local_read_tasks = usize::from(cluster.options().load.local_reads > 0);
+    let tasks_max = TASKS_MAX + log_tasks + local_read_tasks + TASKS_PER_PEER_MAX * (nodes - 1);
     cluster.left_over().into_iter().find_map(|left| {
         let is_quiet = left.exchanges == 0 && left.hints == 0 && left.tasks <= tasks_max;
         (!is_quiet).then(|| format!("{left:?}, at most {tasks_max} tasks are expected"))
@@ -383,6 +387,9 @@ pub fn replay(options: &Options) -> String {
     }
     if options.topology.tombstone_bytes != drawn.topology.tombstone_bytes {
         command.push_str(" --scarce");
+    }
+    if options.topology.replica_set_size.is_some() {
+        command.push_str(" --replica-sets");
     }
     if options.faults != drawn.faults {
         let faults: Vec<_> = options.faults.iter().map(FaultKind::to_string).collect();

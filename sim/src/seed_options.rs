@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use clap::ValueEnum as _;
 use rand::{RngExt as _, rngs::SmallRng};
-use shard_cache_node::config::{GossipProfile, SyncPolicy};
+use shard_cache_node::config::{GossipProfile, KeyHash, SyncPolicy};
 
 use crate::{
     client_request::KEY_BYTES_MAX,
@@ -105,6 +105,25 @@ impl Options {
         self.load.delete = self.load.delete.max(10);
         if rng.random_ratio(1, 3) {
             self.topology.capacity_entries = rng.random_range(5..50);
+        }
+        self
+    }
+
+    /// Puts the nodes into replica sets, most of them of N nodes. Most runs also have the key hash of Redis, and local reads.
+    #[must_use]
+    pub fn with_replica_sets(mut self) -> Self {
+        let (rng, topology) = (&mut option_rng(self.seed, *b"rep_sets"), &mut self.topology);
+        topology.replica_set_size = Some(match rng.random_bool(0.8) {
+            true => topology.replication_factor.into(),
+            false => rng.random_range(1..=4),
+        });
+        topology.adopts_sets = rng.random_bool(0.25);
+        topology.key_hash = rng.random_bool(0.75).then_some(KeyHash::Redis);
+        // These clients judge their own replies, and do not know what was synced.
+        let may_lose_writes =
+            self.faults.contains(&FaultKind::Blackout) && topology.sync != Some(SyncPolicy::Batch);
+        if rng.random_bool(0.75) && !may_lose_writes {
+            self.load.local_reads = 20;
         }
         self
     }

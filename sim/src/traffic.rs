@@ -3,12 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
-use shard_cache_membership::agent::AgentError;
-use shard_cache_node::{config::Config, grpc::cache::CacheApi, node::Node};
+use shard_cache_membership::{agent::AgentError, identity::NodeId};
+use shard_cache_node::{
+    config::{Config, KeyHash},
+    grpc::cache::CacheApi,
+    node::Node,
+};
 use tokio::sync::mpsc;
 
 use crate::{
-    client_request::{ClientRequest, UPDATED},
+    client_request::{ClientRequest, UPDATED, key_name},
     history::{Consistency, Outcome, Request, TimeToLive, ValueId},
     node::{self, NodeOptions},
     port,
@@ -27,6 +31,8 @@ const IDLE: Duration = Duration::from_secs(60);
 const CLIENTS: u32 = 32;
 const CLIENT_REQUESTS: u32 = 20;
 const VALUE_BYTES: usize = 100;
+/// How many keys a client that routes draws, to find one for its node.
+const KEY_DRAWS_MAX: u32 = 100_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TrafficError {
@@ -65,6 +71,8 @@ struct Cluster {
     config: Config,
     rng: SmallRng,
     nodes: Vec<Arc<Node>>,
+    /// Whether the nodes form replica sets, and clients send each key to its first owner.
+    is_routed: bool,
 }
 
 impl Cluster {
@@ -74,6 +82,12 @@ impl Cluster {
         let mut config = self.config.clone();
         config.node.name = Some(node::name(index));
         config.server.cache.max_memory = Some(256 << 20);
+        if self.is_routed {
+            config.node.replica_set = format!(
+                "set-{}",
+                usize::from(index) / config.cluster.replication_factor
+            );
+        }
         if index > 0 {
             config.cluster.seeds = vec![node::address(0).to_string()];
         }
@@ -126,9 +140,21 @@ impl Cluster {
             for _ in 0..CLIENTS {
                 let (api, failures) = (CacheApi::new(node.guard()), failures.clone());
                 let mut rng = self.rng.fork();
+                let (ring, partitioner) = (
+                    node.ring().filter(|_| self.is_routed),
+                    self.config.cluster.partitioner(),
+                );
+                let own = NodeId::of_name(&node::name(index));
+                let is_sent_here = move |key: &u32| {
+                    let slot = || partitioner.slot(key_name(*key).as_bytes());
+                    ring.as_ref()
+                        .is_none_or(|it| it.owners(slot()).position(own) == Some(0))
+                };
                 let client = async move {
                     for _ in 0..CLIENT_REQUESTS {
-                        let key = rng.random_range(0..UPDATED);
+                        // A node can be the first owner of no slot.
+                        let mut keys = (0..KEY_DRAWS_MAX).map(|_| rng.random_range(0..UPDATED));
+                        let key = keys.find(&is_sent_here).unwrap_or_default();
                         let sent = ClientRequest {
                             request,
                             value_bytes: VALUE_BYTES,
@@ -177,7 +203,8 @@ impl Drop for Cluster {
     }
 }
 
-/// Measures a cluster whose nodes have the settings of `config`. Calls `progress` before each phase.
+/// Measures a cluster whose nodes have the settings of `config`. With `cluster.key_hash: redis`, they form replica sets, and
+/// clients send each key to its first owner. Calls `progress` before each phase.
 ///
 /// # Errors
 /// [`TrafficError`].
@@ -192,6 +219,7 @@ pub fn measure(
         config: config.clone(),
         rng: SmallRng::seed_from_u64(seed),
         nodes: Vec::new(),
+        is_routed: config.cluster.key_hash == KeyHash::Redis,
     };
     for index in 0..=nodes {
         cluster.world.add_host(node::address(index));
@@ -257,7 +285,7 @@ pub fn render(columns: &[Results]) -> String {
         let kibibytes = it.bytes / 1024.0;
         format!("{:.1}, {:.0}, {kibibytes:.0}", it.seconds, it.messages)
     };
-    let rate = |it: Phase| format!("{:.1}, {:.0}", it.messages, it.bytes);
+    let rate = |it: Phase| format!("{:.2}, {:.0}", it.messages, it.bytes);
     [
         row("nodes", &|it| it.nodes.to_string()),
         format!("|---|{}\n", "---|".repeat(columns.len())),

@@ -56,7 +56,7 @@ fn the_documented_table_has_the_shape_that_the_command_prints() {
 #[test]
 fn the_traffic_of_a_request_does_not_grow_with_the_cluster() {
     let mut config = Config::default();
-    config.cluster.slots = 256;
+    config.cluster.slots = Some(256);
     let columns = [4, 8].map(|nodes| traffic::measure(&config, nodes, 1, &mut |_| {}).unwrap());
     for results in &columns {
         // At most a request and a reply for each of three owners, or for two.

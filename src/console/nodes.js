@@ -30,8 +30,9 @@ function row(node) {
   const history = report && historyOf(member.name);
   const line = (...children) => element('div', {}, children);
   const of = (source, text) => (source ? line(text(source)) : '–');
+  const place = [member.grpc_address, member.zone, member.replica_set && `set ${member.replica_set}`];
   return [
-    [line(element('b', {}, member.name)), muted([member.grpc_address, member.zone].filter(Boolean).join(', '))],
+    [line(element('b', {}, member.name)), muted(place.filter(Boolean).join(', '))],
     [line(stateOf(node)), muted(report?.reason ?? node.error)],
     of(report, (it) => it.version),
     of(report, (it) => format.duration(it.uptime_seconds)),
@@ -58,6 +59,7 @@ export function nodesView() {
   ];
   return card('Nodes',
     table(titles, nodes.map(row)),
+    ...cluster.latest.status.placement_warnings.map((text) => element('p', { class: 'warning' }, text)),
     muted(`Each key has up to ${replicas} replicas. Reads need ${reads}, and writes ${writes}.`),
     session.drain_denied && muted(`You cannot drain nodes: ${session.drain_denied}.`));
 }

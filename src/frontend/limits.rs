@@ -35,6 +35,8 @@ pub struct Limits {
     /// CPU time after which a Lua script is stopped.
     pub script_timeout: Duration,
     pub isolation: Isolation,
+    /// How Redis clients read, unless their user has another setting.
+    pub reads: crate::config::Reads,
     /// Duration from which SLOWLOG lists a Redis command.
     pub slowlog_threshold: Duration,
 }
@@ -67,6 +69,7 @@ impl Limits {
             degrade: Degrade::Refuse,
             script_timeout: Duration::from_millis(100),
             isolation: Isolation::Atomic,
+            reads: crate::config::Reads::Quorum,
             slowlog_threshold: Duration::from_millis(10),
             max_batch_items: 100,
             max_batch_bytes: 64 * 1024,

@@ -164,7 +164,7 @@ impl Node {
         if wal.is_enabled() {
             store.hold_tombstones(0);
         }
-        let map = ClusterMap::new(config.cluster.slots);
+        let map = ClusterMap::new(config.cluster.partitioner());
         let snapshot = || Arc::clone(&map.snapshot);
         let hints = PendingHints::new(
             HintLimits {
@@ -172,7 +172,7 @@ impl Node {
                 total_bytes_max: config.hints.total_bytes_max,
                 window_millis: millis(config.hints.window),
             },
-            config.cluster.slots,
+            map.partitioner,
             Arc::clone(&clock),
             Arc::clone(&metrics),
         );
@@ -243,7 +243,7 @@ impl Node {
             config::OnLoss::Auto => OnLoss::Auto,
             config::OnLoss::Manual => OnLoss::Manual,
         };
-        let table = SlotTable::new(config.cluster.slots, own, quorums);
+        let table = SlotTable::new(context.map.partitioner, own, quorums);
         let slots = Arc::new(Slots::new(table, &context, Arc::clone(&hints), on_loss));
         let (agreements, departure) = (Agreements::default(), Departure::new());
         let parts = RingControllerParts {
@@ -253,10 +253,12 @@ impl Node {
             hints: Arc::clone(&hints),
             agreements: agreements.clone(),
             zone: ZoneId::of_name(&config.node.zone),
+            replica_set: config.node.replica_set.clone(),
             new_boot: Box::new(move || new_boot(&mut boots)),
             pull_rng,
             bytes_per_second_max: config.handoff.bytes_per_second_max as u64,
             leaving: departure.leaving.clone(),
+            stopping: departure.stopping.clone(),
             directory,
             cluster_id: config.cluster.id.clone(),
             address: advertised.peer,
@@ -431,6 +433,9 @@ impl Node {
             store,
             Arc::new(move |slot| slots.checkpoint(slot)),
         );
+        if config.server.resp.reads == config::Reads::Local {
+            status.coordinator.begin_local_reads();
+        }
         spawn("duplicates", Box::pin(duplicates.run()));
         spawn("ring controller", Box::pin(ring_controller.run(targets)));
     }
@@ -509,7 +514,8 @@ fn store_limits(config: &Config, memory_limit_bytes: u64) -> store::Limits {
         tombstone_life_millis: millis(config.tombstones.life),
         ghosts: config.ghosts_max(),
         promises: config.updates.promises_max,
-        slots: config.cluster.slots,
+        slots: config.cluster.partitioner().slots,
+        key_hash: config.cluster.partitioner().key_hash,
     }
 }
 
@@ -574,7 +580,7 @@ fn roster_config(config: &Config) -> RosterConfig {
     let min_members = config.cluster.first_ring_members();
     RosterConfig {
         shape: Shape {
-            slots: config.cluster.slots,
+            slots: config.cluster.partitioner().slots,
             replication_factor: owners(config.cluster.replication_factor),
         },
         min_members,

@@ -90,6 +90,9 @@ fn check(found: &Identity, own: &Identity, config: &Config) -> Result<(), Mismat
     require(found.node_name == own.node_name, "node.name", &|it| {
         format!("{:?}", it.node_name)
     })?;
+    require(found.key_hash == own.key_hash, "cluster.key_hash", &|it| {
+        it.key_hash.as_str().to_owned()
+    })?;
     require(found.slots == own.slots, "cluster.slots", &|it| {
         it.slots.to_string()
     })?;
@@ -122,7 +125,8 @@ pub(super) fn identity(config: &Config, name: &str, boot_id: BootId) -> Identity
         cluster_id: config.cluster.id.clone(),
         node_name: name.to_owned(),
         boot_id,
-        slots: config.cluster.slots,
+        slots: config.cluster.partitioner().slots,
+        key_hash: config.cluster.partitioner().key_hash,
         replication_factor: owners(config.cluster.replication_factor),
         write_quorum: owners(config.client.quorum.write_quorum),
     }

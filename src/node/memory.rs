@@ -252,6 +252,7 @@ mod tests {
             eviction,
             policy: crate::store::Policy::S3Fifo,
             slots: 256,
+            key_hash: Default::default(),
         });
         for number in 0..80 {
             let value = Value::Flat {

@@ -23,8 +23,9 @@ use super::{Addresses, Advertised, redis_addresses::reported_node, status::NodeS
 use crate::{
     clock::Monotonic,
     config::Advertise,
-    resp::discovery::{Directory, Nodes, RedisNode},
-    ring::RingMember,
+    key::KeyHash,
+    resp::discovery::{Directory, Nodes, Placement, RedisNode},
+    ring::{RingMember, attachment::Attachment},
     sync::{Mutex, lock},
     transport::LinkState,
 };
@@ -174,6 +175,18 @@ impl Directory for RedisDirectory {
         self.status.departure.stopping.is_cancelled()
     }
 
+    fn placement(&self) -> Option<(Placement, Monotonic)> {
+        let (status, map) = (&self.status, &self.status.context.map);
+        let has_routes = map.partitioner.key_hash == KeyHash::Redis
+            && status.redis_node.cluster_address.is_some();
+        let placement = has_routes.then(|| Placement {
+            partitioner: map.partitioner,
+            ring: map.ring.load_full(),
+            is_admitting: status.coordinator.check_admitting().is_ok(),
+        });
+        Some((placement?, status.context.clock.monotonic()))
+    }
+
     fn nodes(&self) -> Nodes {
         let (status, view) = (&self.status, self.status.view());
         let is_serving = !self.is_stopping() && status.coordinator.check_serving().is_ok();
@@ -195,8 +208,12 @@ impl Directory for RedisDirectory {
     }
 }
 
-/// Whether the current process of a member is neither joining nor leaving.
+/// Whether the current process of a member is not joining, leaving or stopping.
 fn is_active(member: &Member) -> bool {
     let record = member.record.as_deref();
-    record.is_some_and(|record| record.phase == Phase::Active && record.boot_id == member.boot_id)
+    record.is_some_and(|record| {
+        record.phase == Phase::Active
+            && record.boot_id == member.boot_id
+            && !Attachment::decode(&record.attachment).is_stopping
+    })
 }

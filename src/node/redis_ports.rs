@@ -12,6 +12,8 @@ use crate::{
 /// How long the cluster port redirects clients after the links to the peers have closed. Until then, a peer can still name this
 /// node as the primary.
 const REDIRECTION_TIME: Duration = Duration::from_millis(500);
+/// How often the node checks which slots it serves on the cluster port.
+const ROUTES_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Node {
     /// Closes the cluster port. Call this after the links to the peers have closed.
@@ -40,6 +42,13 @@ impl Node {
         self.redis_port.get_or_init(|| Arc::clone(commands));
         let following = Arc::clone(&directory).follow_peers();
         workers.spawn("Redis addresses", Box::pin(following));
+        let (port, clock) = (Arc::clone(commands), Arc::clone(&self.context.clock));
+        let routing = async move {
+            while port.discovery.update_routes() {
+                clock.tick(ROUTES_INTERVAL).await;
+            }
+        };
+        workers.spawn("Redis routes", Box::pin(routing));
         for (kind, listeners) in [
             (PortKind::Standalone, listeners.standalone),
             (PortKind::Cluster, listeners.cluster),

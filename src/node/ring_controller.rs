@@ -41,17 +41,19 @@ use crate::{
     context::NodeContext,
     frontend::AdminError,
     hints::PendingHints,
+    key::KeyHash,
     protocol::Feature,
     repair::Agreements,
     ring::{
         Bootstrap, Ring, RingMember,
+        attachment::Attachment,
         operator_commands::OperatorCommands,
         roster::{
             AdoptError, DatedRoster, RECOVERING, Roster, RosterEffect, RosterState,
             members_in_phase,
         },
         slot::Quorums,
-        zone::{ZoneId, ZonedMember},
+        zone::{ReplicaSetId, ZoneId, ZonedMember},
     },
     slot_copy::{
         pull::{Pull, PullPlan, PullProgress},
@@ -95,6 +97,8 @@ pub(super) struct RingControllerParts {
     pub(super) agreements: Agreements,
     /// Zone of this node.
     pub(super) zone: Option<ZoneId>,
+    /// `node.replica_set`.
+    pub(super) replica_set: String,
     /// Generates boot ids.
     pub(super) new_boot: Box<dyn FnMut() -> BootId + Send + Sync>,
     /// Random generator for the bulk pull, in which a joining node copies its future slots.
@@ -103,6 +107,8 @@ pub(super) struct RingControllerParts {
     pub(super) bytes_per_second_max: u64,
     /// Cancelled when this node shuts down.
     pub(super) leaving: CancellationToken,
+    /// Cancelled when this node begins to stop, even if it stays in the ring.
+    pub(super) stopping: CancellationToken,
     pub(super) directory: Option<DataDirectory>,
     pub(super) cluster_id: String,
     /// The advertised address for peer links.
@@ -116,6 +122,9 @@ pub(super) struct RingController {
     parts: RingControllerParts,
     roster: Roster,
     own: RingMember,
+    /// Whether this node announces its replica set.
+    announces_set: bool,
+    announces_stop: bool,
     /// Set while the node has loaded its data directory, and has not decided yet if it uses the data.
     waiting: Option<Box<Waiting>>,
     /// The boot ids whose successor this node is after power losses.
@@ -210,6 +219,8 @@ impl RingController {
             parts,
             roster,
             own,
+            announces_set: false,
+            announces_stop: false,
             waiting: None,
             former_boots: Vec::new(),
             saved: None,
@@ -237,7 +248,8 @@ impl RingController {
 
     /// Runs as long as the node. `targets` yields the peers that the membership protocol selects for push-pulls.
     pub(super) async fn run(mut self, mut targets: mpsc::Receiver<SocketAddr>) {
-        let mut attempt = 0;
+        let (mut attempt, has_routes) =
+            (0, self.context.map.partitioner.key_hash == KeyHash::Redis);
         self.load(&mut targets).await;
         while self.node_phase.borrow().start_failure.is_none() {
             self.step(&mut attempt).await;
@@ -246,6 +258,11 @@ impl RingController {
                 biased;
                 () = self.parts.leaving.cancelled(), if self.phase() != Phase::Leaving => {
                     self.announce(Phase::Leaving).await;
+                }
+                () = self.parts.stopping.cancelled(), if has_routes && !self.announces_stop => {
+                    self.announces_stop = true;
+                    self.announce(self.phase()).await;
+                    self.sync_all_members(&self.view.borrow());
                 }
                 Some(offer) = self.receivers.rings.recv() => self.take_offer(offer),
                 Some(event) = self.receivers.commands.recv() => self.process_command(event).await,
@@ -280,6 +297,11 @@ impl RingController {
     async fn step(&mut self, attempt: &mut u64) {
         let view = self.view.borrow_and_update().clone();
         self.connect(&view);
+        let announces_set = !self.parts.replica_set.is_empty()
+            && Feature::ReplicaSets.is_supported_by_offline_members_too(&view);
+        if std::mem::replace(&mut self.announces_set, announces_set) != announces_set {
+            self.announce(self.phase()).await;
+        }
         if self.is_waiting(&view).await {
             return;
         }
@@ -417,6 +439,13 @@ impl RingController {
             })
             .collect();
         self.context.transport.retarget(&targets);
+        if let Some(zone) = self.parts.zone {
+            let zone_of = |it: &Member| ZoneId::of_name(&it.record.as_ref()?.zone);
+            let peers = view.members.iter().filter(|it| zone_of(it) == Some(zone));
+            self.context
+                .transport
+                .set_own_zone(&peers.map(|it| it.node_id).collect());
+        }
     }
 
     /// Makes the current ring visible to the other components of this node. Also stores the roster's state for
@@ -563,6 +592,7 @@ impl RingController {
             ZonedMember {
                 member: self.own,
                 zone: self.parts.zone,
+                replica_set: ReplicaSetId::of_name(self.announced_set()),
             },
             joiners,
         );
@@ -766,15 +796,30 @@ impl RingController {
     /// Announces the phase and the ring of this node to the other members.
     async fn announce(&self, phase: Phase) {
         let attachment = match self.roster.bootstrap() {
-            Some(bootstrap) => bootstrap.to_bytes().to_vec(),
             None if self.waiting.is_some() => RECOVERING.to_vec(),
-            None => Vec::new(),
+            bootstrap => {
+                let replica_set = self.announced_set();
+                Attachment {
+                    bootstrap,
+                    replica_set,
+                    is_stopping: self.announces_stop,
+                }
+                .encode()
+            }
         };
         let attachment = self.context.wal.write(attachment).into_inner();
         self.node_phase
             .send_modify(|node_phase| node_phase.phase = phase);
         if let Err(error) = self.parts.membership.update_record(phase, attachment).await {
             tracing::error!(%error, "cannot update this node's record in the membership");
+        }
+    }
+
+    /// The name of this node's replica set. Empty while a member does not support sets.
+    fn announced_set(&self) -> &str {
+        match self.announces_set {
+            true => &self.parts.replica_set,
+            false => "",
         }
     }
 
@@ -807,6 +852,6 @@ fn oldest_announced(view: &View) -> Option<Bootstrap> {
     let peers = view.present().filter(|member| member.node_id != view.own);
     peers
         .filter_map(|member| member.record.as_deref())
-        .filter_map(|record| Bootstrap::from_bytes(&record.attachment))
+        .filter_map(|record| Attachment::decode(&record.attachment).bootstrap)
         .min()
 }

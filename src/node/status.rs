@@ -5,6 +5,7 @@ mod health;
 pub(super) mod history;
 mod problems;
 pub(super) mod reload;
+mod replica_sets;
 mod scrape;
 
 use std::{
@@ -45,7 +46,7 @@ use crate::{
     peer::PeerQueries,
     repair::Agreements,
     resp::discovery::RedisNode,
-    ring::{Ring, RingMember},
+    ring::{Ring, RingMember, attachment::Attachment},
     security::Security,
     slot_copy::slots::Slots,
     store::SlotSet,
@@ -145,6 +146,9 @@ impl NodeStatus {
             let member = RingMember::of(member);
             ring.members().contains(&member)
         });
+        let replica_set = ring
+            .as_deref()
+            .and_then(|it| it.replica_set(member.node_id));
         let known = pb::Member {
             name: self.name_of(&self.view(), member.node_id),
             node_id: member.node_id.0,
@@ -152,6 +156,7 @@ impl NodeStatus {
             liveness: member.liveness.as_str().to_owned(),
             peer_address: member.peer_addr.to_string(),
             in_ring,
+            replica_set_id: replica_set.map_or(0, |it| it.0),
             protocol_max: member.protocol_max.into(),
             ..pb::Member::default()
         };
@@ -164,6 +169,9 @@ impl NodeStatus {
             grpc_address: record.grpc_addr.clone(),
             http_address: record.http_addr.clone(),
             zone: record.zone.clone(),
+            replica_set: Attachment::decode(&record.attachment)
+                .replica_set
+                .to_owned(),
             ..known
         }
     }
@@ -274,13 +282,14 @@ impl ClusterQueries for NodeStatus {
             view_version: view.version,
             slots: shape.map_or(0, |shape| shape.slots.into()),
             replication_factor: shape.map_or(0, |shape| shape.replication_factor.into()),
+            key_hash: self.context.map.partitioner.key_hash.as_str().to_owned(),
         }
     }
 
     fn owners(&self, key: &Key) -> Option<pb::OwnersResponse> {
         let ring = self.context.map.ring.load_full()?;
         let view = self.view();
-        let slot = ring.slot(key);
+        let slot = key.slot(self.context.map.partitioner);
         let owners = ring.owners(slot).iter().map(|owner| pb::Owner {
             member: Some(view.member(owner.node_id).map_or_else(
                 || pb::Member {
@@ -290,6 +299,7 @@ impl ClusterQueries for NodeStatus {
                 |member| self.member_to_proto(member),
             )),
             score: Ring::score(owner.node_id, slot),
+            set_score: ring.set_score(owner.node_id, slot),
         });
         Some(pb::OwnersResponse {
             slot: u32::from(slot.0),

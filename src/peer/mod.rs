@@ -266,6 +266,7 @@ impl PeerParts {
             replies,
             wall_millis,
             durable_mark: 0,
+            hint_targets: self.coordinator.hint_targets(),
             round_trip_micros: self
                 .coordinator
                 .round_trip()

@@ -262,7 +262,11 @@ async fn a_directory_belongs_to_one_process_of_one_node() {
 
     cluster[0].kill9();
     refused(scratch.launch("n2", "n1", 1), 7, &["node.name", "n1", "n2"]).await;
-    for (field, value) in [("cluster.id", "other"), ("cluster.slots", "64")] {
+    for (field, value) in [
+        ("cluster.id", "other"),
+        ("cluster.slots", "64"),
+        ("cluster.key_hash", "redis"),
+    ] {
         let launch = scratch.launch("n1", "n1", 1).setting(field, value);
         refused(launch, 7, &[field, value, "data discard"]).await;
     }

@@ -6,7 +6,9 @@ use shard_cache_client::{
     CallOptions, Client, ClientError, ClientOptions, Explain, Ring, Routing, Ttl, Value,
 };
 
-use crate::harness::{Cluster, Options, PATIENCE, RESPONSE_TIMEOUT, node::client_options, until};
+use crate::harness::{
+    Cluster, LaunchOptions, Options, PATIENCE, RESPONSE_TIMEOUT, node::client_options, until,
+};
 
 const KEYS: usize = 100;
 
@@ -39,6 +41,43 @@ async fn all_at_owners(client: &Client, except: &str) -> Result<BTreeSet<String>
         coordinators.insert(explain.coordinator);
     }
     Ok(coordinators)
+}
+
+#[tokio::test]
+async fn a_client_routes_by_replica_sets_and_hash_slots() {
+    let launches = (0..5).map(|index| {
+        LaunchOptions::new(&format!("n{index}"), 5)
+            .setting("node.replica_set", format!("set{}", index / 3))
+            .setting("cluster.key_hash", "redis")
+    });
+    let cluster = Cluster::launch(launches).await;
+    let options = ClientOptions {
+        routing: Routing::Owners,
+        ..client_options(RESPONSE_TIMEOUT)
+    };
+    let client = Client::connect(&cluster[0].addresses().grpc.to_string(), options).await;
+    let client = client.expect("a node that runs");
+    until("calls go to owners", PATIENCE, async || {
+        all_at_owners(&client, "").await
+    })
+    .await;
+
+    let ring = Ring::of_members(client.cluster_members().await.expect("members")).expect("a ring");
+    let sets = (0..KEYS).map(|number| {
+        Vec::from_iter(
+            ring.owners(key(number).as_bytes())
+                .map(|it| it.replica_set.as_str()),
+        )
+    });
+    assert_eq!(
+        BTreeSet::from_iter(sets),
+        [vec!["set0"; 3], vec!["set1", "set1", "set0"]].into()
+    );
+    assert!(ring.owners(b"a{tag}").eq(ring.owners(b"{tag}b")));
+    let status = cluster[0].run("cluster status").await;
+    status
+        .exits(0)
+        .says(&["SET", "replica set set1 needs 3 members, and has 2: n3, n4"]);
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ async fn a_joining_node_with_different_settings_is_rejected_with_the_reason() {
     let before = cluster[0].health().await.expect("an answer");
     for (name, path, value, word) in [
         ("slots", "cluster.slots", "1024", "slots=1024"),
+        ("hash", "cluster.key_hash", "redis", "key_hash=redis"),
         ("quorum", "client.quorum.read_quorum", "3", "read_quorum=3"),
     ] {
         let launch = LaunchOptions::new(name, 2)

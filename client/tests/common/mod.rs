@@ -56,6 +56,7 @@ impl Cluster for Members {
             view_version: 1,
             slots: 16,
             replication_factor: 3,
+            ..MembersResponse::default()
         }))
     }
 

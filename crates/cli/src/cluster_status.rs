@@ -118,10 +118,10 @@ pub(super) fn run(exit_code: bool, query: &QueryArguments) -> Result<Exit, Failu
     Ok(if degraded { Exit::Degraded } else { Exit::Ok })
 }
 
-fn order(node: &NodeStatus) -> (&str, &str) {
+fn order(node: &NodeStatus) -> [&str; 3] {
     node.member
         .as_ref()
-        .map_or(("", ""), |member| (&member.zone, &member.name))
+        .map_or([""; 3], |it| [&it.replica_set, &it.zone, &it.name])
 }
 
 /// Whether all nodes are healthy and agree.
@@ -147,13 +147,23 @@ fn render(status: &StatusResponse) -> String {
         "VIEW",
         ">PROTOCOL",
     ];
-    let rows = status.nodes.iter().map(row);
+    // Programs that parse the table expect the other columns at their places.
+    let has_sets = status.nodes.iter().any(|it| !order(it)[0].is_empty());
+    let columns = Vec::from_iter(columns.into_iter().chain(has_sets.then_some("SET")));
+    let rows = status.nodes.iter().map(|node| {
+        let mut cells = row(node);
+        cells.extend(has_sets.then(|| dash(order(node)[0])));
+        cells
+    });
     let mut text = format!(
         "{}\n{LEGEND}\n{}",
         headline(status),
         output::table(&columns, rows)
     );
-    for line in disagreement(status) {
+    for line in disagreement(status)
+        .iter()
+        .chain(&status.placement_warnings)
+    {
         text.push_str(&format!("\n{line}"));
     }
     for node in &status.nodes {
@@ -430,6 +440,7 @@ mod tests {
                 not_alive: vec!["node3".to_owned()],
             }],
             replication_factor: 3,
+            placement_warnings: Vec::new(),
             read_quorum: 2,
             write_quorum: 2,
         }

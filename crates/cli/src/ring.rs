@@ -93,7 +93,11 @@ fn document(key: &str, response: &OwnersResponse) -> Value {
         .map(|owner| {
             let member = owner.member.as_ref().map(member_document);
             // A string, because many JSON parsers lose the precision of 64-bit numbers.
-            json!({ "member": member, "score": format!("{:016x}", owner.score) })
+            json!({
+                "member": member,
+                "score": format!("{:016x}", owner.score),
+                "set_score": format!("{:016x}", owner.set_score),
+            })
         })
         .collect();
     let configuration = response.configuration.as_ref().map(|configuration| {
@@ -133,6 +137,7 @@ mod tests {
                 ..Member::default()
             }),
             score,
+            set_score: score,
         };
         let response = OwnersResponse {
             slot: 7,

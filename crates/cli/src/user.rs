@@ -27,6 +27,9 @@ pub enum UserCommand {
         /// Restrict the permissions to keys with this prefix. Repeat the flag for several.
         #[arg(long = "prefix", value_name = "PREFIX", value_parser = StringValueParser::new())]
         prefixes: Vec<String>,
+        /// How nodes answer the user's read-only Redis commands, instead of server.resp.reads.
+        #[arg(long, value_name = "MODE", value_parser = forms::keyword::<Reads>())]
+        reads: Option<Reads>,
         /// The file, which is created if it does not exist. Copy it to all nodes, and set security.users_file.
         #[arg(long, value_name = "FILE", env = "SHARD_CACHE_USERS_FILE")]
         users: PathBuf,
@@ -38,6 +41,12 @@ pub enum Right {
     Read,
     Write,
     Admin,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum Reads {
+    Quorum,
+    Local,
 }
 
 fn name(text: &str) -> Result<String, String> {
@@ -53,13 +62,17 @@ pub fn run(command: &UserCommand) -> Result<Exit, Failure> {
         name,
         rights,
         prefixes,
+        reads,
         users,
     } = command;
     let rights = rights.iter().filter_map(ValueEnum::to_possible_value);
     let rights: Vec<_> = rights.map(|right| right.get_name().to_owned()).collect();
     let rights = format!("[{}]", rights.join(", "));
     let token = Token::generate()?;
-    let entry = token.entry(name, &rights, prefixes);
+    let mut entry = token.entry(name, &rights, prefixes);
+    if let Some(mode) = reads.and_then(|it| it.to_possible_value()) {
+        entry.push_str(&format!("  reads: {}\n", mode.get_name()));
+    }
     check_users(users, &entry)?;
     let written = File::options()
         .create(true)

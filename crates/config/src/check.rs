@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use shard_cache_membership::config::{AgentConfig, DOWN_MEMORY_MAX, Profile};
 
+use shard_cache_core::key::{HASH_SLOTS, KeyHash, Partitioner};
+
 use super::{
     durations::format_duration,
     fields::{Config, GossipProfile, OnStop, RESP_VALUE_BYTES_MAX, SecurityMode, SyncPolicy},
@@ -25,6 +27,7 @@ const QUEUE_SLACK_BYTES: usize = 64 * 1024;
 pub(super) fn check(config: &Config) -> Vec<Violation> {
     let mut violations = Violations(Vec::new());
     config.check("", &mut violations.0);
+    slots(config, &mut violations);
     quorums(config, &mut violations);
     sizes(config, &mut violations);
     durations(config, &mut violations);
@@ -70,6 +73,13 @@ fn gossip(config: &Config, violations: &mut Violations) {
             format_duration(agent.down_memory_min()),
             format_duration(DOWN_MEMORY_MAX)
         )
+    });
+}
+
+fn slots(config: &Config, violations: &mut Violations) {
+    let Partitioner { slots, key_hash } = config.cluster.partitioner();
+    violations.require(key_hash != KeyHash::Redis || slots <= HASH_SLOTS, "cluster.slots", || {
+        format!("{slots} is more than the {HASH_SLOTS} hash slots of cluster.key_hash redis; use 1024")
     });
 }
 
@@ -382,7 +392,7 @@ mod tests {
     #[test]
     fn each_broken_rule_is_reported_for_its_field() {
         type Change = fn(&mut Config);
-        let cases: [(&str, Change); 19] = [
+        let cases: [(&str, Change); 21] = [
             ("server.resp.port", |c| c.server.resp.port = Some(8080)),
             ("server.resp.sentinel_port", |c| {
                 c.server.resp.sentinel_port = Some(7946)
@@ -427,6 +437,10 @@ mod tests {
             ("cluster.id", |c| c.cluster.id.clear()),
             ("node.name", |c| c.node.name = Some("a b".to_owned())),
             ("node.zone", |c| c.node.zone = "z".repeat(65)),
+            ("node.replica_set", |c| c.node.replica_set = "s".repeat(41)),
+            ("cluster.slots", |c| {
+                (c.cluster.key_hash, c.cluster.slots) = (crate::KeyHash::Redis, Some(16_385));
+            }),
         ];
         for (path, change) in cases {
             assert_eq!(violated_fields(change), [path]);

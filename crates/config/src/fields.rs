@@ -5,6 +5,7 @@
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use serde::{Deserialize, Serialize};
+use shard_cache_core::key;
 
 use super::{
     advertise::Advertise,
@@ -28,7 +29,7 @@ sections! {
     pub struct Config {
         /// Ports, addresses, cache and request limits of this node.
         pub server { ServerConfig },
-        /// Membership, slots (parts of the key space) and replicas. id, slots and replication_factor must be equal on
+        /// Membership, slots (parts of the key space) and replicas. id, slots, key_hash and replication_factor must be equal on
         /// all nodes.
         pub cluster { ClusterConfig },
         /// Secret between nodes, and TLS and users for clients.
@@ -165,6 +166,10 @@ sections! {
         /// for expiry commands and runs of one command. `strict`: all commands of a pipeline take effect in their order.
         /// `per_key`, which is faster: MSET, DEL, EXEC of independent commands and pipelines treat each key separately.
         pub isolation: Isolation = Isolation::Atomic,
+        /// How the node answers read-only commands. quorum: they return every acknowledged write. local: an owner answers
+        /// from its own copy, like a Redis replica, and may miss recent writes that other nodes have acknowledged.
+        #[serde(deserialize_with = "forms::keyword")]
+        pub reads: Reads = Reads::Quorum,
     }
 
     #[derive(Copy)]
@@ -304,9 +309,15 @@ sections! {
         #[check(rules::seeds)]
         #[serde(deserialize_with = "lists::one_or_many")]
         pub seeds: Vec<String> = Vec::new(),
-        /// Number of slots that the key space is divided into, 1 to 65535.
-        #[serde(deserialize_with = "forms::integer::<_, _, 1, 65535>")]
-        pub slots: u16 = 16_384,
+        /// Number of slots that the key space is divided into, 1 to 65535, or at most 16384 with key_hash redis. Not set:
+        /// 16384, or 1024 with key_hash redis.
+        #[sample = "16384"]
+        #[serde(deserialize_with = "forms::optional_integer::<_, _, 1, 65535>")]
+        pub slots: Option<u16> = None,
+        /// How keys map to slots. xxh3: by the whole key. redis: by the hash slots and hash tags of Redis Cluster, so that
+        /// cluster clients send each key to an owner. It cannot change after the cluster has formed.
+        #[serde(deserialize_with = "forms::keyword")]
+        pub key_hash: KeyHash = KeyHash::Xxh3,
         /// Number of owners of each key (N), which are the nodes that store it, 1 to 7. In a cluster with fewer nodes,
         /// all of them store every key.
         #[serde(deserialize_with = "forms::integer::<_, _, 1, 7>")]
@@ -394,6 +405,10 @@ sections! {
         /// there are enough zones. Empty: the node counts as a zone of its own.
         #[check(rules::zone)]
         pub zone: String = String::new(),
+        /// Name of the set of nodes that store the same slots as this one, up to 40 bytes. Give a set as many nodes as
+        /// cluster.replication_factor, one in each zone. Empty: the node shares slots with all other nodes.
+        #[check(rules::replica_set)]
+        pub replica_set: String = String::new(),
         /// Time limit for a graceful shutdown after SIGTERM, at least 5s. At the limit the process ends with exit code
         /// 3. A node whose slots still need it continues, until their handoff has made no progress for this long, and for
         /// at least 30s.
@@ -732,6 +747,18 @@ impl SecurityConfig {
 }
 
 impl ClusterConfig {
+    /// Maps keys to slots by `slots` and `key_hash`.
+    pub fn partitioner(&self) -> key::Partitioner {
+        let (key_hash, slots) = match self.key_hash {
+            KeyHash::Xxh3 => (key::KeyHash::Xxh3, 16_384),
+            KeyHash::Redis => (key::KeyHash::Redis, 1024),
+        };
+        key::Partitioner {
+            slots: self.slots.unwrap_or(slots),
+            key_hash,
+        }
+    }
+
     /// Number of members that must be present before they form the first ring, the set of members that store data. By
     /// default 1 without seeds, and 2 with seeds.
     pub fn first_ring_members(&self) -> usize {
@@ -852,6 +879,22 @@ pub enum OnLoss {
     Auto,
     /// The slots are unavailable until an operator runs `shard-cache cluster accept-losses`.
     Manual,
+}
+
+/// The hash from which the cluster derives the slot of a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum KeyHash {
+    Xxh3,
+    Redis,
+}
+
+/// How a node answers read-only Redis commands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Reads {
+    Quorum,
+    Local,
 }
 
 /// What a node does on SIGTERM.

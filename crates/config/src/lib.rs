@@ -1,7 +1,7 @@
 //! Configuration of a node: parsed and validated once, into typed values.
 //!
 //! Precedence: defaults < file < `OTEL_*` variables < `SHARD_CACHE_*` variables < flags. All nodes of a cluster need
-//! the same `cluster.id`, `cluster.slots`, `cluster.replication_factor` and `client.quorum`.
+//! the same `cluster.id`, `cluster.slots`, `cluster.key_hash`, `cluster.replication_factor` and `client.quorum`.
 //!
 //! To add a field, add one entry to the module `fields`, with the field's documentation, format and default.
 //!
@@ -48,10 +48,10 @@ pub use example::{example, print, print_with_origins};
 pub use fields::{
     BackgroundConfig, CacheConfig, ClientConfig, ClusterConfig, Config, Console, DebugConfig,
     DegradeConfig, Eviction, Exposure, GossipConfig, GossipProfile, GrpcConfig, HandoffConfig,
-    HedgingConfig, HintsConfig, HttpConfig, Isolation, LimitsConfig, LinkKind, LogFormat, LogLevel,
-    NodeConfig, OnLoss, OnStop, PeerConfig, PersistenceConfig, Policy, QuorumConfig, RepairConfig,
-    SecurityConfig, SecurityMode, ServerConfig, SyncPolicy, TelemetryConfig, TombstonesConfig,
-    TracesConfig, TracesSampler,
+    HedgingConfig, HintsConfig, HttpConfig, Isolation, KeyHash, LimitsConfig, LinkKind, LogFormat,
+    LogLevel, NodeConfig, OnLoss, OnStop, PeerConfig, PersistenceConfig, Policy, QuorumConfig,
+    Reads, RepairConfig, SecurityConfig, SecurityMode, ServerConfig, SyncPolicy, TelemetryConfig,
+    TombstonesConfig, TracesConfig, TracesSampler,
 };
 pub use forms::parse_boolean;
 pub use load::{Loaded, Sources, load, load_system, of_text};

@@ -126,6 +126,14 @@ pub(super) fn zone(zone: &str) -> Option<String> {
     identifier(zone, 0, ZONE_BYTES_MAX)
 }
 
+pub(super) fn replica_set(name: &str) -> Option<String> {
+    identifier(
+        name,
+        0,
+        shard_cache_core::ring::attachment::REPLICA_SET_BYTES_MAX,
+    )
+}
+
 fn identifier(text: &str, min: usize, max: usize) -> Option<String> {
     let is_clean = !text.chars().any(|c| c.is_control() || c.is_whitespace());
     let least = if min > 0 {

@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 18;
+pub const NEWEST: u8 = 19;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,6 +56,8 @@ pub enum Feature {
     /// Proposals of updates and transactions, locks, deltas, and the sequencer. With older members, an update takes two round
     /// trips, and a transaction up to six.
     Proposals = 18,
+    /// Replica sets and local reads. Older members would compute other owners, and do not report the hints that they keep.
+    ReplicaSets = 19,
 }
 
 impl Feature {
@@ -94,6 +96,7 @@ mod tests {
             Feature::Streams,
             Feature::Reads,
             Feature::Proposals,
+            Feature::ReplicaSets,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }

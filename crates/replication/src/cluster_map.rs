@@ -7,7 +7,7 @@ use shard_cache_membership::{identity::NodeId, view::View};
 use tokio::sync::Notify;
 
 use crate::{
-    key::Slot,
+    key::{Partitioner, Slot},
     ring::{MEMBERS_MAX, Ring, slot_snapshot::PublishedSlots},
     slot_set::SlotSet,
     sync::{Mutex, lock},
@@ -16,6 +16,7 @@ use crate::{
 /// The current ring and slot configurations, with notifications of changes.
 #[derive(Clone)]
 pub struct ClusterMap {
+    pub partitioner: Partitioner,
     /// The current ring. `None` until the node has one.
     pub ring: Arc<ArcSwapOption<Ring>>,
     pub snapshot: Arc<PublishedSlots>,
@@ -28,18 +29,21 @@ pub struct ClusterMap {
     /// nodes have dropped hints that were meant for this node, or this node coordinated a flush (a deletion of all
     /// keys) that another owner may have missed.
     pub to_repair: MarkedSlots,
+    pub backlog: Arc<crate::backlog::Backlog>,
     pub names: MemberNames,
 }
 
 impl ClusterMap {
-    /// Creates a map without a ring, for `slots` slots.
-    pub fn new(slots: u16) -> Self {
+    /// Creates a map without a ring.
+    pub fn new(partitioner: Partitioner) -> Self {
         Self {
+            partitioner,
             ring: Arc::default(),
-            snapshot: Arc::new(PublishedSlots::new(slots)),
+            snapshot: Arc::new(PublishedSlots::new(partitioner.slots)),
             changed: Arc::default(),
             stale: MarkedSlots::default(),
             to_repair: MarkedSlots::default(),
+            backlog: Arc::default(),
             names: MemberNames::default(),
         }
     }

@@ -16,6 +16,7 @@
     reason = "only this repository uses the library, and comments do not repeat names"
 )]
 
+pub mod backlog;
 pub mod cluster_map;
 pub mod context;
 pub mod coordinator;

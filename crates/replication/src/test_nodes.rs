@@ -173,8 +173,12 @@ impl NodeState {
             eviction: Eviction::All,
             policy: crate::store::Policy::S3Fifo,
             slots,
+            key_hash: Default::default(),
         }));
-        let (hybrid, map) = (Arc::new(HybridClock::default()), ClusterMap::new(slots));
+        let (hybrid, map) = (
+            Arc::new(HybridClock::default()),
+            ClusterMap::new(slots.into()),
+        );
         let snapshot = Arc::clone(&map.snapshot);
         let replica = Replica::new(Arc::clone(&store), Arc::clone(&hybrid), snapshot);
         Self {
@@ -512,6 +516,7 @@ impl PeerTransport for Peers {
 
     fn peer_health(&self, peer: NodeId, _now: Monotonic) -> PeerHealth {
         PeerHealth {
+            is_in_own_zone: false,
             has_batch: false,
             reach: self.reach(peer),
             round_trip: Duration::ZERO,
@@ -733,7 +738,7 @@ pub fn hints_of(context: &NodeContext, slots: u16) -> Arc<PendingHints> {
         window_millis: 1 << 40,
     };
     let NodeContext { clock, metrics, .. } = context.clone();
-    Arc::new(PendingHints::new(limits, slots, clock, metrics))
+    Arc::new(PendingHints::new(limits, slots.into(), clock, metrics))
 }
 
 /// A ring of three nodes, and a further node that is not in the ring.

@@ -310,6 +310,9 @@ pub struct Forward {
     /// Hashes of keys that their scripts have used without declaring them.
     #[prost(fixed64, repeated, tag = "3")]
     pub found_keys: ::prost::alloc::vec::Vec<u64>,
+    /// The replies must list the changed keys. Since version 19 of the protocol between nodes.
+    #[prost(bool, tag = "4")]
+    pub wants_changed_keys: bool,
 }
 /// Nested message and enum types in `Forward`.
 pub mod forward {
@@ -454,9 +457,17 @@ pub struct ForwardReplies {
     /// Hashes of the keys that other nodes use too. A reply record does not have them.
     #[prost(fixed64, repeated, tag = "2")]
     pub shared_keys: ::prost::alloc::vec::Vec<u64>,
+    /// Includes all keys that the transactions have changed. Absent if the asker does not want them, or if they are too large.
+    #[prost(message, optional, tag = "3")]
+    pub changed_keys: ::core::option::Option<forward_replies::ChangedKeys>,
 }
 /// Nested message and enum types in `ForwardReplies`.
 pub mod forward_replies {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct ChangedKeys {
+        #[prost(bytes = "bytes", repeated, tag = "1")]
+        pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Result {
         /// The encoded reply, or with `array` the encoded reply of each item. Empty without `array` if a watched
@@ -1047,6 +1058,9 @@ pub struct ReplyBatch {
     /// the protocol between nodes.
     #[prost(uint32, tag = "6")]
     pub round_trip_micros: u32,
+    /// The ids of the nodes for which the sender has a backlog of hints. Since version 19 of the protocol between nodes.
+    #[prost(fixed64, repeated, tag = "7")]
+    pub hint_targets: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reply {

@@ -25,6 +25,9 @@ pub struct StatusResponse {
     /// The different membership views of the nodes that replied, most common first. Only one if all nodes agree.
     #[prost(message, repeated, tag = "9")]
     pub views: ::prost::alloc::vec::Vec<View>,
+    /// Why replica sets give nodes uneven shares of the slots. Empty without replica sets, and from older releases.
+    #[prost(string, repeated, tag = "10")]
+    pub placement_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A membership view that one or more nodes share.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -183,6 +186,12 @@ pub struct Member {
     /// The newest version of the protocol between nodes that the member supports. 0 if the called node does not report it.
     #[prost(uint32, tag = "11")]
     pub protocol_max: u32,
+    /// The name of the member's replica set. Empty if it has none, or if another member does not support sets.
+    #[prost(string, tag = "12")]
+    pub replica_set: ::prost::alloc::string::String,
+    /// The id of the member's replica set in the called node's ring, from which clients compute owners. 0 if it has none there.
+    #[prost(fixed64, tag = "13")]
+    pub replica_set_id: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {}
@@ -198,6 +207,9 @@ pub struct MembersResponse {
     pub slots: u32,
     #[prost(uint32, tag = "4")]
     pub replication_factor: u32,
+    /// cluster.key_hash: xxh3 or redis. Empty from older releases, which use xxh3.
+    #[prost(string, tag = "5")]
+    pub key_hash: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OwnersRequest {
@@ -241,9 +253,12 @@ pub struct SlotConfiguration {
 pub struct Owner {
     #[prost(message, optional, tag = "1")]
     pub member: ::core::option::Option<Member>,
-    /// Rendezvous score for the slot. Owners are sorted by descending score.
+    /// Rendezvous score for the slot. Owners are sorted by descending set_score, and then by descending score.
     #[prost(fixed64, tag = "2")]
     pub score: u64,
+    /// The score of the member's replica set, or its own if it has none. 0 from older releases.
+    #[prost(fixed64, tag = "3")]
+    pub set_score: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryRequest {

@@ -39,6 +39,9 @@ pub struct RunParameters {
     /// Give the nodes little room for tombstones and ghosts, and sometimes for values.
     #[arg(long)]
     pub scarce: bool,
+    /// Put the nodes into replica sets. Most runs also have `cluster.key_hash: redis`, and clients with local reads.
+    #[arg(long)]
+    pub replica_sets: bool,
     /// Use default settings and one faulty node at a time. Every command at the other nodes must succeed within 1 s.
     #[arg(long, conflicts_with_all = ["disks", "blackouts", "scarce"])]
     pub one_fault: bool,
@@ -62,6 +65,9 @@ impl RunParameters {
         let mut options = of_seed(seed, Duration::from_secs(self.seconds()));
         if self.scarce {
             options = options.scarce();
+        }
+        if self.replica_sets {
+            options = options.with_replica_sets();
         }
         if let Some(only) = &self.faults {
             options.faults = only.iter().copied().collect();

@@ -346,6 +346,7 @@ fn replay(arguments: &SweepArguments) -> String {
         (parameters.disks, " --disks"),
         (parameters.blackouts, " --blackouts"),
         (parameters.scarce, " --scarce"),
+        (parameters.replica_sets, " --replica-sets"),
         (parameters.one_fault, " --one-fault"),
     ];
     command.extend(

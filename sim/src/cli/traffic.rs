@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use shard_cache_node::config::Config;
+use shard_cache_node::config::{Config, KeyHash};
 
 use super::{check::Exit, scale::publish};
 use crate::traffic::{measure, render};
@@ -19,6 +19,9 @@ pub struct TrafficArguments {
         value_parser = clap::value_parser!(u16).range(3..=1000)
     )]
     pub nodes: Vec<u16>,
+    /// Use replica sets and `cluster.key_hash: redis`, and send each key to its first owner.
+    #[arg(long)]
+    pub replica_sets: bool,
     /// Seed that determines the whole run.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
@@ -29,10 +32,13 @@ pub struct TrafficArguments {
 
 /// Runs the command.
 pub fn run(arguments: &TrafficArguments) -> Exit {
-    let mut columns = Vec::new();
+    let (mut columns, mut config) = (Vec::new(), Config::default());
+    if arguments.replica_sets {
+        config.cluster.key_hash = KeyHash::Redis;
+    }
     for nodes in &arguments.nodes {
         let mut progress = |step: &str| eprintln!("{nodes} nodes: {step}");
-        match measure(&Config::default(), *nodes, arguments.seed, &mut progress) {
+        match measure(&config, *nodes, arguments.seed, &mut progress) {
             Ok(results) => columns.push(results),
             Err(error) => {
                 eprintln!("{nodes} nodes: {error}");

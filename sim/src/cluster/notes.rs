@@ -100,7 +100,11 @@ impl Cluster {
             for (index, node) in self.running_nodes() {
                 let own = NodeId::of_name(&node::name(index));
                 let ring = node.ring();
-                if ring.is_some_and(|ring| ring.owners(ring.slot(&key)).position(own).is_some()) {
+                if ring.is_some_and(|ring| {
+                    ring.owners(key.slot(self.options().topology.partitioner()))
+                        .position(own)
+                        .is_some()
+                }) {
                     self.recorder().copy(OwnerCopy {
                         at_ns,
                         node: index.into(),

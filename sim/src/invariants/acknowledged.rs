@@ -89,7 +89,7 @@ impl AllWritten {
             let name = client_request::key_name(place);
             let key = Key::new(name.clone().into());
             let index = all.keys.len();
-            let slot = key.slot(options.topology.slots);
+            let slot = key.slot(options.topology.partitioner());
             all.by_slot.entry(slot).or_default().push(index);
             all.by_name.insert(name.clone(), index);
             all.keys.push(KeyWrites {

@@ -4,8 +4,10 @@
 mod clocks;
 mod configurations;
 mod durable_marks;
+mod local_reads;
 mod own_copies;
 mod redis_cluster;
+mod replica_sets;
 mod restarts;
 mod round_trips;
 mod sequencer;
@@ -45,13 +47,24 @@ fn start_with(
     entropy: u64,
     options: NodeOptions,
 ) -> Arc<Node> {
+    node::start(
+        world,
+        HostId(index),
+        &config(index, min_members),
+        entropy,
+        options,
+    )
+    .unwrap()
+}
+
+fn config(index: u16, min_members: usize) -> Config {
     let mut config = Config::default();
     config.node.name = Some(node::name(index));
     config.cluster.seeds = vec![node::address(0).to_string()];
-    config.cluster.slots = 64;
+    config.cluster.slots = Some(64);
     config.cluster.min_members = Some(min_members);
     config.server.cache.max_memory = Some(64 << 20);
-    node::start(world, HostId(index), &config, entropy, options).unwrap()
+    config
 }
 
 fn run_for(world: &World, time: Duration) {

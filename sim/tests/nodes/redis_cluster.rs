@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use shard_cache_node::{
+    config::Config,
     key::Key,
     node::Node,
     resp::{InProcessClient, Port},
@@ -47,12 +48,34 @@ pub(crate) async fn execute(client: &mut InProcessClient, commands: &str) -> Str
 
 impl RedisCluster {
     pub(crate) fn new(size: u16, round_trip: Duration) -> Self {
+        Self::with(size, round_trip, |_, _| {})
+    }
+
+    /// `configure` changes the settings of each node.
+    pub(crate) fn with(
+        size: u16,
+        round_trip: Duration,
+        configure: impl Fn(u16, &mut Config),
+    ) -> Self {
         let world = World::new(1);
         (0..size).for_each(|index| _ = world.add_host(node::address(index)));
         world.network(|it| it.set_all(path(round_trip)));
-        let nodes = Vec::from_iter(
-            (0..size).map(|index| super::start(&world, index, size.into(), 100 + u64::from(index))),
-        );
+        let nodes = Vec::from_iter((0..size).map(|index| {
+            let mut config = super::config(index, size.into());
+            configure(index, &mut config);
+            let options = node::NodeOptions {
+                secret: node::SECRET,
+                ..node::NodeOptions::default()
+            };
+            node::start(
+                &world,
+                HostId(index),
+                &config,
+                100 + u64::from(index),
+                options,
+            )
+            .unwrap()
+        }));
         let ports = nodes.iter().map(|it| Port::new(it.guard(), 0)).collect();
         run_for(&world, Duration::from_secs(30));
         Self {

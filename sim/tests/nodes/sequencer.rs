@@ -35,7 +35,7 @@ fn find_sequencer(cluster: &RedisCluster) -> u16 {
     let position = cluster
         .nodes
         .iter()
-        .position(|it| it.coordinator().sequencer(&[]).is_none());
+        .position(|it| it.coordinator().sequencer([].into_iter(), &[]).is_none());
     position.unwrap().try_into().unwrap()
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{RequestGuard, Requests};
 use crate::{
     clock::Monotonic,
-    coordinator::{Command, CommandResult, SingleOwner},
+    coordinator::{Command, CommandResult, RequestOptions, SingleOwner},
     key::Key,
     overload::Permit,
     store::Value,
@@ -46,11 +46,37 @@ impl RequestGuard {
         arrived: Monotonic,
         first: &Key,
     ) -> Option<InlineRequests<'_>> {
-        if tracing::enabled!(tracing::Level::DEBUG) || self.wal.is_behind() || self.has_events() {
+        if tracing::enabled!(tracing::Level::DEBUG) || self.has_events() {
             return None;
         }
-        let options = self.default_options(arrived).ok()?;
-        let single_owner = self.coordinator.single_owner(first, options)?;
+        self.begin(api, arrived, |options| {
+            self.coordinator.single_owner(first, options)
+        })
+    }
+
+    /// Like [`Self::begin_inline`], for local reads. Returns `None` if `first` needs a quorum read.
+    pub(crate) fn begin_local_reads(
+        &self,
+        api: Api,
+        arrived: Monotonic,
+        first: &Key,
+    ) -> Option<InlineRequests<'_>> {
+        self.begin(api, arrived, |options| {
+            self.coordinator.local_reader(first, options)
+        })
+    }
+
+    #[inline]
+    fn begin<'a>(
+        &'a self,
+        api: Api,
+        arrived: Monotonic,
+        single_owner: impl FnOnce(RequestOptions) -> Option<SingleOwner<'a>>,
+    ) -> Option<InlineRequests<'a>> {
+        if self.wal.is_behind() {
+            return None;
+        }
+        let single_owner = single_owner(self.default_options(arrived).ok()?)?;
         let permit = self.admit(Requests::Group { places: 1 }).ok()?;
         self.metrics.requests_in_flight.get(api).inc();
         Some(InlineRequests {
@@ -81,11 +107,11 @@ impl InlineRequests<'_> {
 
     /// Executes `count` Gets.
     #[inline]
-    pub(crate) fn get(
+    pub(crate) fn get<T>(
         &mut self,
         count: usize,
-        execute: impl FnOnce(&SingleOwner<'_>) -> Option<()>,
-    ) -> Option<()> {
+        execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>,
+    ) -> Option<T> {
         self.run((Op::Get, count), execute)
     }
 

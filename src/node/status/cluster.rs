@@ -41,6 +41,10 @@ impl NodeStatus {
                 replication_factor: u32::from(replication_factor),
                 read_quorum: u32::from(owners(quorum.read_quorum)),
                 write_quorum: u32::from(owners(quorum.write_quorum)),
+                placement_warnings: super::replica_sets::warnings(
+                    &nodes,
+                    replication_factor.into(),
+                ),
                 nodes,
                 views,
             };
@@ -135,13 +139,9 @@ fn agree<'a>(mut values: impl Iterator<Item = &'a str>) -> bool {
     first.is_some_and(|first| !first.is_empty() && values.all(|value| value == first))
 }
 
-fn sort_key(node: &pb::NodeStatus) -> (String, String) {
-    let member = node.member.as_ref();
-    let zone = member.map(|member| member.zone.clone()).unwrap_or_default();
-    (
-        zone,
-        member.map(|member| member.name.clone()).unwrap_or_default(),
-    )
+fn sort_key(node: &pb::NodeStatus) -> [String; 3] {
+    let key = |it: &pb::Member| [&it.replica_set, &it.zone, &it.name].map(String::clone);
+    node.member.as_ref().map(key).unwrap_or_default()
 }
 
 #[cfg(test)]

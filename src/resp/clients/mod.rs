@@ -56,7 +56,12 @@ pub(super) struct Socket {
     /// The address at which the client has reached this node.
     pub(super) local: SocketAddr,
     pub(super) connection: Arc<OpenConnection>,
+    /// Set if the client gets keyspace events only for this node's ranges, because it subscribes at every primary.
+    pub(super) is_own_key: Option<KeyFilter>,
 }
+
+/// A condition on the name of a key.
+pub(super) type KeyFilter = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 pub(super) struct Client {
     /// The reply to `CLIENT ID`.

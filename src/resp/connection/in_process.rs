@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::{
+    local_reads,
     queue::{Batch, update_of},
     session::Session,
 };
@@ -48,6 +49,11 @@ impl InProcessClient {
             session: Session::new(Arc::clone(port), None, false),
             route: Route::new(port),
         }
+    }
+
+    /// Overrides `server.resp.reads`, as the setting of a user does.
+    pub const fn set_reads(&mut self, reads: crate::config::Reads) {
+        self.session.reads = reads;
     }
 
     /// Executes a command, which consists of its name and its arguments. Returns the encoded reply.
@@ -117,6 +123,15 @@ impl InProcessClient {
     }
 
     async fn run(&mut self, step: Step) -> Reply {
+        if self.session.reads_locally()
+            && local_reads::is_read(&step)
+            && let now = self.route.guard.clock.monotonic()
+            && let Some(reply) =
+                local_reads::read_one(&self.route, &step, self.session.protocol, now)
+                    .filter(|it| !matches!(it, Reply::Deferred(_)))
+        {
+            return reply;
+        }
         if let Some((key, call, caller)) = step.change()
             && let Some(reply) = self.change_inline(key, call, caller)
         {

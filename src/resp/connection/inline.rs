@@ -1,7 +1,7 @@
 //! Executes commands synchronously if this node is the only owner of their keys. If a function of this module
 //! returns `None` instead of a reply, the command takes the asynchronous path.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::BytesMut;
 
@@ -41,19 +41,8 @@ impl Connection {
     /// Executes commands synchronously, as long as this node is the only owner of their keys. Call this only if no
     /// command is in flight.
     pub(super) fn execute_inline(&mut self) -> Option<Event> {
-        let named;
         let step = &self.pending.front().filter(|it| it.span.is_none())?.step;
-        let first = match step {
-            Step::Each(database, Keys::Set(pairs), _) => {
-                named = Key::new(database.stored(pairs.first()?.0.clone()));
-                &named
-            }
-            Step::Each(database, Keys::Get(names) | Keys::Delete(names), _) => {
-                named = Key::new(database.stored(names.first()?.clone()));
-                &named
-            }
-            _ => step.first_key()?,
-        };
+        let first = &first_key(step)?;
         let route = Arc::clone(&self.route);
         let mut inline = route.guard.begin_inline(Api::Resp, self.arrived, first)?;
         let mut replies = Vec::new();
@@ -100,9 +89,22 @@ impl Connection {
     }
 }
 
+/// The first key of any command on keys.
+#[inline]
+pub(super) fn first_key(step: &Step) -> Option<Cow<'_, Key>> {
+    let (database, name) = match step {
+        Step::Each(database, Keys::Set(pairs), _) => (database, &pairs.first()?.0),
+        Step::Each(database, Keys::Get(names) | Keys::Delete(names) | Keys::Exist(names), _) => {
+            (database, names.first()?)
+        }
+        _ => return step.first_key().map(Cow::Borrowed),
+    };
+    Some(Cow::Owned(Key::new(database.stored(name.clone()))))
+}
+
 /// Executes GET or MGET, and appends the reply to `out`.
 #[inline]
-fn write_reply(
+pub(super) fn write_reply(
     inline: &mut InlineRequests<'_>,
     route: &Route,
     (step, protocol): (&Step, Protocol),

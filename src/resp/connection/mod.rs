@@ -11,6 +11,7 @@
 pub(super) mod in_process;
 mod inline;
 mod large_replies;
+mod local_reads;
 mod order;
 mod outbox;
 mod pushes;
@@ -140,6 +141,8 @@ struct PendingCommand {
     span: Option<Box<Span>>,
     /// The protocol of the reply.
     protocol: Protocol,
+    /// Whether the node may answer from its own copy, if the command only reads.
+    reads_locally: bool,
     /// Memory reservation for the arguments.
     reservation: Reservation,
 }
@@ -212,12 +215,13 @@ impl Connection {
             remote,
             local,
             connection: Arc::clone(&entry.connection),
+            is_own_key: port.discovery.own_keys(kind),
         };
         let session = Session::new(Arc::clone(&port), Some(socket), stream.is_certified());
         Self {
             stream,
             entry,
-            route: Route::new(&port),
+            route: Route::for_port(&port, kind),
             parser: Parser::new(bounds),
             input: first,
             transfer: Transfer::new(port.unread.for_connection()),
@@ -408,6 +412,14 @@ impl Connection {
                 self.restart_deadline();
                 self.note_batch();
             }
+            if self.pending.front().is_some_and(|it| it.reads_locally) {
+                if let Some(event) = self.read_locally() {
+                    return Some(event);
+                }
+                if self.pending.is_empty() || self.out.is_full() {
+                    continue;
+                }
+            }
             // Inline reads would bypass `AbsentWatches`.
             let may_be_inline = self.window.is_empty() && !self.session.is_watching();
             if may_be_inline && !self.pending.is_empty() {
@@ -549,6 +561,7 @@ impl Connection {
                 command,
                 span,
                 protocol: self.session.protocol,
+                reads_locally: self.session.reads_locally(),
                 reservation: std::mem::replace(&mut self.reservation, Reservation::EMPTY),
             });
         }
@@ -584,6 +597,9 @@ impl Connection {
             Ok(Parsed::Rejected(reason)) => self.session.refuse(reason.into()),
             Ok(Parsed::Command) => {
                 self.entry.connection.note_request();
+                let is_alone =
+                    || self.input.is_empty() && self.pending.is_empty() && self.window.is_empty();
+                self.session.may_report_loss = self.session.has_unreported_loss && is_alone();
                 let step = self.session.take(&self.arguments);
                 self.timer
                     .add(self.session.last_command, self.arguments.take_encoded());

@@ -32,6 +32,7 @@ impl PendingCommand {
             command: CommandId::NONE,
             span: None,
             protocol,
+            reads_locally: false,
             reservation: Reservation::EMPTY,
         }
     }

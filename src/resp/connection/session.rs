@@ -2,6 +2,7 @@
 
 mod monitoring;
 mod pushes;
+mod redirections;
 mod replies;
 
 use std::{
@@ -12,7 +13,7 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    config::Isolation,
+    config::{Isolation, Reads},
     frontend::{
         ApiError,
         transit::{Overdraft, SMALL_BYTES},
@@ -34,6 +35,7 @@ use crate::{
             plain::plain,
             table::{self, CommandId},
         },
+        discovery::Routes,
         execute::{
             about,
             blocking::Blocked,
@@ -105,6 +107,15 @@ pub(in crate::resp) struct Session {
     is_muted: bool,
     /// Whether the node is stopping, and sends this cluster client to another node.
     is_redirecting: bool,
+    /// The primaries of the hash slots, for a client of the cluster port with `cluster.key_hash: redis`.
+    routes: Option<Arc<Routes>>,
+    /// The value of [`Routes::losses`] that the client knows.
+    known_losses: Option<u64>,
+    /// Whether the client should be made to ask for the slots again, and whether the next command may be used for that.
+    pub(super) has_unreported_loss: bool,
+    pub(super) may_report_loss: bool,
+    /// Applies unless the user has a setting.
+    pub(super) reads: Reads,
     /// Whether the last command must start before the next one is parsed, because it changes what that one means.
     pub(in crate::resp) ends_batch: bool,
     /// The value of `Accounts::changes` for which the subscriptions and the tracking were checked.
@@ -122,6 +133,7 @@ impl Session {
         Self {
             client: port.clients.connect(&port.guard, socket),
             identity: Identity::new(&port.guard, is_certified),
+            reads: port.guard.limits.reads,
             port,
             protocol: Protocol::default(),
             database: Database::DEFAULT,
@@ -138,6 +150,10 @@ impl Session {
             replies: ReplyMode::On,
             is_muted: false,
             is_redirecting: false,
+            routes: None,
+            known_losses: None,
+            has_unreported_loss: false,
+            may_report_loss: false,
             ends_batch: false,
             pushes_authorized: 0,
             is_over: false,
@@ -148,8 +164,9 @@ impl Session {
     pub(in crate::resp) fn begin_batch(&mut self) {
         self.caller = None;
         self.is_monitored = self.port.monitoring.monitors.any();
-        self.is_redirecting =
-            self.client.port_kind() == PortKind::Cluster && self.port.discovery.is_stopping();
+        if self.client.port_kind() == PortKind::Cluster {
+            self.follow_routes();
+        }
         if std::mem::take(&mut self.ends_batch) {
             self.receives_pushes = self.tracking.is_some() || self.client.is_subscribed();
         }
@@ -181,7 +198,7 @@ impl Session {
         if self.is_monitored {
             self.show_to_monitors(command);
         }
-        if self.receives_pushes || self.is_redirecting || self.is_muted {
+        if self.receives_pushes || self.is_muted || self.may_redirect(&parsed, command) {
             return self.take_unusual(parsed, command);
         }
         self.take_parsed(parsed, command)
@@ -567,6 +584,14 @@ impl Session {
                 _ => Item::Answer(Fault::Syntax.into()),
             },
         }
+    }
+
+    /// Whether the next read may use the node's own copy. Reads after WATCH may not.
+    #[inline]
+    pub(super) fn reads_locally(&self) -> bool {
+        self.identity.access().read_mode().unwrap_or(self.reads) == Reads::Local
+            && !self.is_watching()
+            && self.last_command != CommandId::EXEC
     }
 
     pub(in crate::resp) fn is_watching(&self) -> bool {

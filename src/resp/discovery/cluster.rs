@@ -1,53 +1,84 @@
-//! Replies to CLUSTER. They describe one shard with all hash slots. If the slots were spread over several primaries,
-//! clients would send SCAN to each of them, and get every key several times.
+//! Replies to CLUSTER. By default, they describe one shard with all hash slots, because the owners of a key do not follow from
+//! its hash slot.
+
+use std::ops::RangeInclusive;
 
 use super::nodes::{ListedNode, Listing};
-use crate::resp::{
-    commands::key_slot::SLOTS,
-    monitoring::info::REPLICATION_OFFSET,
-    wire::{fault::Fault, reply::Reply},
+use crate::{
+    key::HASH_SLOTS,
+    resp::{
+        monitoring::info::REPLICATION_OFFSET,
+        wire::{fault::Fault, reply::Reply},
+    },
 };
-
-const LAST_SLOT: u16 = SLOTS - 1;
 
 /// Makes a client ask the next node that it knows.
 const DOWN: Fault = Fault::Other("CLUSTERDOWN This node knows no node that can serve requests");
 
 /// The cluster as one client gets it.
 pub(super) struct Layout {
-    pub(super) listing: Listing,
+    pub(super) own: ListedNode,
+    /// Empty if no node can serve.
+    pub(super) shards: Vec<Shard>,
     /// Whether the client ports accept TLS.
     pub(super) has_tls: bool,
 }
 
+/// A shard in the sense of Redis Cluster.
+pub(super) struct Shard {
+    /// The primary, and then its replicas.
+    pub(super) nodes: Vec<ListedNode>,
+    pub(super) ranges: Vec<RangeInclusive<u16>>,
+}
+
 impl Layout {
+    pub(super) fn of_one_shard(Listing { own, usable }: Listing, has_tls: bool) -> Self {
+        let shard = (!usable.is_empty()).then(|| Shard {
+            nodes: usable,
+            ranges: Vec::from_iter([0..=HASH_SLOTS - 1]),
+        });
+        Self {
+            own,
+            shards: Vec::from_iter(shard),
+            has_tls,
+        }
+    }
+
     /// The reply to CLUSTER MYID.
     pub(super) fn own_id(&self) -> Reply {
-        Reply::text(self.listing.own.redis_id())
+        Reply::text(self.own.redis_id())
     }
 
     /// The reply to CLUSTER SLOTS.
     pub(super) fn slots(&self) -> Reply {
-        if self.listing.usable.is_empty() {
+        if self.shards.is_empty() {
             return DOWN.into();
         }
-        let nodes = self.listing.usable.iter().map(|node| {
+        let node = |node: &ListedNode| {
             Reply::Array(vec![
                 Reply::text(&node.address.host),
                 Reply::Integer(node.address.port.into()),
                 Reply::text(node.redis_id()),
             ])
-        });
-        let range = all_slots().into_iter().chain(nodes);
-        Reply::Array(vec![Reply::Array(range.collect())])
+        };
+        let ranges = self
+            .shards
+            .iter()
+            .flat_map(|shard| shard.ranges.iter().map(move |range| (range, shard)));
+        let mut ranges = Vec::from_iter(ranges);
+        ranges.sort_unstable_by_key(|(range, _)| *range.start());
+        let describe = |(range, shard): (_, &Shard)| {
+            Reply::Array(bounds(range).chain(shard.nodes.iter().map(node)).collect())
+        };
+        Reply::Array(ranges.into_iter().map(describe).collect())
     }
 
     /// The reply to CLUSTER SHARDS.
     pub(super) fn shards(&self) -> Reply {
-        if self.listing.usable.is_empty() {
+        if self.shards.is_empty() {
             return DOWN.into();
         }
-        let nodes = self.listing.usable.iter().enumerate().map(|(rank, node)| {
+        let node = |(rank, node): (usize, &ListedNode)| {
             let port = Reply::Integer(node.address.port.into());
             let role = if rank == 0 { "master" } else { "replica" };
             let mut fields = vec![("id", Reply::text(node.redis_id())), ("port", port.clone())];
@@ -60,46 +91,71 @@ impl Layout {
                 ("health", Reply::text("online")),
             ]);
             Reply::fields(fields)
+        };
+        let shards = self.shards.iter().map(|shard| {
+            Reply::fields([
+                (
+                    "slots",
+                    Reply::Array(shard.ranges.iter().flat_map(bounds).collect()),
+                ),
+                (
+                    "nodes",
+                    Reply::Array(shard.nodes.iter().enumerate().map(node).collect()),
+                ),
+            ])
         });
-        Reply::Array(vec![Reply::fields([
-            ("slots", Reply::Array(all_slots())),
-            ("nodes", Reply::Array(nodes.collect())),
-        ])])
+        Reply::Array(shards.collect())
     }
 
     /// The reply to CLUSTER NODES. Clients need a line with the flag `myself`, so this node is listed as a failed
     /// replica while it cannot serve.
     pub(super) fn nodes(&self) -> Reply {
-        let Listing { own, usable } = &self.listing;
-        let Some(primary) = usable.first() else {
+        let Some(first) = self.shards.first() else {
             return DOWN.into();
         };
-        let line = |node: &ListedNode, failed: &str| {
+        let line = |shard: &Shard, node: &ListedNode, failed: &str| {
             let (id, host, port) = (node.redis_id(), &node.address.host, node.address.port);
-            let myself = if node.id == own.id { "myself," } else { "" };
+            let myself = if node.id == self.own.id {
+                "myself,"
+            } else {
+                ""
+            };
+            let primary = &shard.nodes[0];
             let state = if node.id == primary.id {
-                format!("master - 0 0 1 connected 0-{LAST_SLOT}")
+                let range = |it: &RangeInclusive<u16>| format!(" {}-{}", it.start(), it.end());
+                format!(
+                    "master - 0 0 1 connected{}",
+                    String::from_iter(shard.ranges.iter().map(range))
+                )
             } else {
                 format!("slave{failed} {} 0 0 1 connected", primary.redis_id())
             };
             format!("{id} {host}:{port}@0 {myself}{state}\n")
         };
-        let mut text: String = usable.iter().map(|node| line(node, "")).collect();
-        if !usable.contains(own) {
-            text.push_str(&line(own, ",fail"));
+        let lines = self
+            .shards
+            .iter()
+            .flat_map(|shard| shard.nodes.iter().map(move |node| line(shard, node, "")));
+        let mut text = String::from_iter(lines);
+        if !self.usable().any(|it| *it == self.own) {
+            text.push_str(&line(first, &self.own, ",fail"));
         }
         Reply::Text(text.into())
     }
 
     /// The reply to CLUSTER INFO.
     pub(super) fn info(&self) -> Reply {
-        let Listing { own, usable } = &self.listing;
-        let (state, slots, shards) = if usable.is_empty() {
-            ("fail", 0, 0)
+        let (state, slots) = if self.shards.is_empty() {
+            ("fail", 0)
         } else {
-            ("ok", SLOTS, 1)
+            ("ok", HASH_SLOTS)
         };
-        let known = usable.len() + usize::from(!usable.contains(own));
+        let shards = self
+            .shards
+            .iter()
+            .filter(|it| !it.ranges.is_empty())
+            .count();
+        let known = 1 + self.usable().filter(|it| **it != self.own).count();
         let text = format!(
             "cluster_state:{state}\r\ncluster_slots_assigned:{slots}\r\ncluster_slots_ok:{slots}\r\n\
              cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\n\
@@ -107,11 +163,17 @@ impl Layout {
         );
         Reply::Text(text.into())
     }
+
+    fn usable(&self) -> impl Iterator<Item = &ListedNode> {
+        self.shards.iter().flat_map(|it| &it.nodes)
+    }
 }
 
-/// The first and the last hash slot.
-fn all_slots() -> Vec<Reply> {
-    vec![Reply::Integer(0), Reply::Integer(LAST_SLOT.into())]
+/// The first and the last hash slot of a range.
+fn bounds(range: &RangeInclusive<u16>) -> impl Iterator<Item = Reply> + use<> {
+    [*range.start(), *range.end()]
+        .into_iter()
+        .map(|it| Reply::Integer(it.into()))
 }
 
 #[cfg(test)]
@@ -126,7 +188,7 @@ mod tests {
         let ip = [10, 0, 0, 1].into();
         let listing = Nodes::example(1, usable).list(PortKind::Cluster, ip, ip);
         let (has_tls, mut out) = (false, BytesMut::new());
-        describe(&Layout { listing, has_tls }).write(Protocol::Resp2, &mut out);
+        describe(&Layout::of_one_shard(listing, has_tls)).write(Protocol::Resp2, &mut out);
         let text = String::from_utf8_lossy(&out).replace("\r\n", " ");
         let text = text.replace(&"0".repeat(24), "");
         text.replace(&"0".repeat(15), "id")

@@ -1,26 +1,37 @@
-//! Tells Sentinel and cluster clients which node to use. Any node serves any key, so only a node that stops redirects clients.
+//! Tells Sentinel and cluster clients which node to use. Any node serves any key, so by default only a node that stops
+//! redirects clients.
 //!
 //! - `nodes`: the nodes that can serve a client, and their order.
+//! - `routes`: the primary of each hash slot, with `cluster.key_hash: redis`.
 //! - `cluster`: replies to CLUSTER.
 //! - `sentinel`: the Sentinel port.
 
 mod cluster;
 mod nodes;
+mod routes;
 mod sentinel;
 
 use std::sync::{Arc, OnceLock};
 
-use self::cluster::Layout;
+use arc_swap::ArcSwapOption;
+
+use self::cluster::{Layout, Shard};
+pub(super) use self::routes::Routes;
 pub use self::{
     nodes::{Directory, Endpoint, Nodes, RedisNode},
+    routes::Placement,
     sentinel::Sentinel,
 };
 use super::{
     Port,
-    clients::{Client, PortKind},
-    commands::{command::DiscoveryCommand, key_slot::key_slot},
+    clients::{Client, KeyFilter, PortKind},
+    commands::command::DiscoveryCommand,
     monitoring::info::REPLICATION_OFFSET,
     wire::{fault::Fault, reply::Reply},
+};
+use crate::{
+    key::hash_slot,
+    sync::{Mutex, lock},
 };
 
 /// The reply to CLUSTER NODES on the client port. It begins like the error of a Redis server without cluster mode,
@@ -31,26 +42,74 @@ const NOT_THE_CLUSTER_PORT: Fault = Fault::Other(
 
 /// The source of the nodes that cluster clients may use. Empty in a node without ports, such as a simulated one.
 #[derive(Default)]
-pub(crate) struct Discovery(OnceLock<Arc<dyn Directory>>);
+pub(crate) struct Discovery {
+    directory: OnceLock<Arc<dyn Directory>>,
+    routes: Arc<ArcSwapOption<Routes>>,
+    /// Held while the routes are computed from their predecessor.
+    refreshing: Mutex<()>,
+}
 
 impl Discovery {
     /// Sets the source of the nodes. Later calls have no effect.
     pub(crate) fn start(&self, directory: Arc<dyn Directory>) {
-        self.0.get_or_init(|| directory);
+        self.directory.get_or_init(|| directory);
+        self.refresh_routes();
+    }
+
+    /// The latest routes. `None` if all hash slots have one primary.
+    pub(super) fn routes(&self) -> Option<Arc<Routes>> {
+        self.routes.load_full()
+    }
+
+    /// Updates the routes, and returns whether there are any.
+    pub(crate) fn update_routes(&self) -> bool {
+        self.refresh_routes().is_some()
+    }
+
+    /// Like [`Self::routes`], but first updates them.
+    pub(super) fn refresh_routes(&self) -> Option<Arc<Routes>> {
+        let (directory, _refreshing) = (self.directory.get()?, lock(&self.refreshing));
+        let ((placement, now), nodes, before) =
+            (directory.placement()?, directory.nodes(), self.routes());
+        // A stopping node redirects clients for a while after it has closed its links.
+        let is_last = !placement.is_admitting && nodes.peers.is_empty();
+        if !before.as_ref().is_some_and(|it| {
+            is_last && directory.is_stopping() || it.is_current(&placement, &nodes, now)
+        }) {
+            self.routes.store(Some(Arc::new(Routes::new(
+                placement,
+                nodes,
+                before.as_deref(),
+                now,
+            ))));
+        }
+        self.routes()
+    }
+
+    /// For a client of this port, which keys belong to this node. `None` if all do.
+    pub(super) fn own_keys(&self, kind: PortKind) -> Option<KeyFilter> {
+        let routes = (kind == PortKind::Cluster && self.routes.load().is_some())
+            .then(|| Arc::clone(&self.routes))?;
+        Some(Box::new(move |name| {
+            routes
+                .load()
+                .as_ref()
+                .is_none_or(|it| it.serves(hash_slot(name)))
+        }))
     }
 
     pub(super) fn is_stopping(&self) -> bool {
-        self.0.get().is_some_and(|it| it.is_stopping())
+        self.directory.get().is_some_and(|it| it.is_stopping())
     }
 
-    /// For a client of the cluster port, its primary, unless that is this node.
+    /// For a client of the cluster port, its primary, unless that is this node. With routes, each node is a primary.
     pub(super) fn other_primary(&self, client: &Client) -> Option<Endpoint> {
         let socket = client
             .socket
             .as_ref()
-            .filter(|it| it.kind == PortKind::Cluster)?;
+            .filter(|it| it.kind == PortKind::Cluster && self.routes.load().is_none())?;
         let listing =
-            self.0
+            self.directory
                 .get()?
                 .nodes()
                 .list(socket.kind, socket.remote.ip(), socket.local.ip());
@@ -62,14 +121,15 @@ impl Discovery {
             .map(|it| it.address)
     }
 
-    /// The reply that sends a client to its primary. Cluster clients then ask for the slots again.
-    pub(super) fn moved(&self, client: &Client, key: &[u8]) -> Option<Reply> {
-        let Endpoint { host, port } = self.other_primary(client)?;
-        Some(Reply::error(format!(
-            "MOVED {} {host}:{port}",
-            key_slot(key)
-        )))
+    /// The reply that sends a client to its [other primary](Self::other_primary).
+    pub(super) fn moved_to_other_primary(&self, client: &Client, hash_slot: u16) -> Option<Reply> {
+        Some(moved(hash_slot, &self.other_primary(client)?))
     }
+}
+
+/// Cluster clients repeat the command at this address, and ask for the slots again.
+fn moved(hash_slot: u16, Endpoint { host, port }: &Endpoint) -> Reply {
+    Reply::error(format!("MOVED {hash_slot} {host}:{port}"))
 }
 
 pub(super) fn answer(command: DiscoveryCommand, port: &Port, client: &Client) -> Reply {
@@ -99,12 +159,23 @@ pub(super) fn answer(command: DiscoveryCommand, port: &Port, client: &Client) ->
         DiscoveryCommand::Shards => Layout::shards,
         DiscoveryCommand::Slots => Layout::slots,
     };
-    let (Some(directory), Some(socket)) = (port.discovery.0.get(), socket) else {
+    let (Some(directory), Some(socket)) = (port.discovery.directory.get(), socket) else {
         return Fault::NoCluster.into();
     };
     let (remote, local) = (socket.remote.ip(), socket.local.ip());
-    describe(&Layout {
-        listing: directory.nodes().list(socket.kind, remote, local),
-        has_tls: !port.guard.ports.expiry().is_zero(),
+    let has_tls = !port.guard.ports.expiry().is_zero();
+    describe(&match port.discovery.refresh_routes() {
+        // Clients give each node one role, so a primary cannot be listed as a replica of other ranges.
+        Some(routes) => Layout {
+            own: routes.own(local),
+            shards: Vec::from_iter(routes.ranges(local).into_iter().map(|(primary, ranges)| {
+                Shard {
+                    nodes: vec![primary],
+                    ranges,
+                }
+            })),
+            has_tls,
+        },
+        None => Layout::of_one_shard(directory.nodes().list(socket.kind, remote, local), has_tls),
     })
 }

@@ -18,6 +18,11 @@ pub trait Directory: Send + Sync + 'static {
     fn is_stopping(&self) -> bool {
         false
     }
+
+    /// The owners of the slots, and the present time. `None` unless cluster clients send keys to their owners.
+    fn placement(&self) -> Option<(super::Placement, crate::clock::Monotonic)> {
+        None
+    }
 }
 
 /// An address that clients connect to.
@@ -41,7 +46,7 @@ pub struct RedisNode {
 }
 
 /// This node and its peers.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Nodes {
     pub own: RedisNode,
     /// Whether clients should use this node.

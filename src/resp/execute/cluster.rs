@@ -14,6 +14,7 @@ use crate::{
     keyspace::{Keyspace, ScanPage, ScanRequest, Scope},
     pattern::Pattern,
     resp::{
+        PortKind,
         commands::{command::Question, entry::type_name, scanning::ScanOptions},
         push::pubsub,
         wire::reply::{OK, Reply},
@@ -32,23 +33,51 @@ const READS_MAX: usize = 64;
 const KEYS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl Requests {
+    /// Executes a command of a client. Cluster clients send SCAN, KEYS and DBSIZE to every primary, so these cover only this
+    /// node's ranges if it has any.
+    pub(in crate::resp) async fn ask_for_client(
+        &self,
+        database: Database,
+        question: Question,
+    ) -> Reply {
+        let is_for_each_primary = matches!(
+            question,
+            Question::Scan(_) | Question::Keys(_) | Question::Count
+        ) && self.route.port_kind == PortKind::Cluster;
+        let routes = is_for_each_primary.then(|| self.route.port.discovery.refresh_routes());
+        let keyspace = &self.route.guard.keyspace;
+        match routes.flatten() {
+            Some(routes) => {
+                self.ask_in(&keyspace.within(routes.served_slots()), database, question)
+                    .await
+            }
+            None => self.ask_in(keyspace, database, question).await,
+        }
+    }
+
+    /// Executes a command on all slots.
     pub(in crate::resp) async fn ask_cluster(
         &self,
         database: Database,
         question: Question,
     ) -> Reply {
+        self.ask_in(&self.route.guard.keyspace, database, question)
+            .await
+    }
+
+    async fn ask_in(&self, keyspace: &Keyspace, database: Database, question: Question) -> Reply {
         let answer = match question {
-            Question::Scan(options) => self.scan(database, options).await,
+            Question::Scan(options) => self.scan(keyspace, database, options).await,
             Question::RandomKey => self.random_key(database).await,
-            Question::Keys(pattern) => self.keys(database, &pattern).await,
+            Question::Keys(pattern) => self.keys(keyspace, database, &pattern).await,
             Question::Count => {
-                let count = self.ask_keyspace(Op::Scan, async |keyspace: &Keyspace, deadline| {
+                let count = self.ask_keyspace(Op::Scan, async |deadline| {
                     Ok(keyspace.count(database, deadline).await?)
                 });
                 count.await.map(Reply::count)
             }
             Question::DataId => {
-                let id = self.ask_keyspace(Op::Scan, async |keyspace: &Keyspace, deadline| {
+                let id = self.ask_keyspace(Op::Scan, async |deadline| {
                     Ok(keyspace.data_id(deadline).await?)
                 });
                 id.await.map(|id| Reply::text(format!("{id:016x}")))
@@ -76,10 +105,15 @@ impl Requests {
         answer.unwrap_or_else(|refusal| refused(&refusal))
     }
 
-    async fn scan(&self, database: Database, options: ScanOptions) -> Result<Reply, ApiError> {
+    async fn scan(
+        &self,
+        keyspace: &Keyspace,
+        database: Database,
+        options: ScanOptions,
+    ) -> Result<Reply, ApiError> {
         let prefix = options.pattern.as_ref().map(Pattern::prefix);
         let prefix = prefix.unwrap_or_default();
-        let found = self.page(database, prefix, options.cursor, options.count);
+        let found = self.page(keyspace, database, prefix, options.cursor, options.count);
         let found = found.await?;
         let mut keys = found.keys;
         keys.retain(|key| options.matches(key));
@@ -117,7 +151,15 @@ impl Requests {
     /// Returns a random key from the first page of a scan of the database.
     async fn random_key(&self, database: Database) -> Result<Reply, ApiError> {
         let seed = self.route.guard.clock.now().monotonic.subsec_nanos();
-        let page = self.page(database, Bytes::new(), 0, usize::MAX).await?;
+        let page = self
+            .page(
+                &self.route.guard.keyspace,
+                database,
+                Bytes::new(),
+                0,
+                usize::MAX,
+            )
+            .await?;
         let count = page.keys.len().max(1);
         let place = seed as usize % count;
         Ok(page
@@ -127,11 +169,16 @@ impl Requests {
             .map_or(Reply::Null, Reply::Bytes))
     }
 
-    async fn keys(&self, database: Database, pattern: &Pattern) -> Result<Reply, ApiError> {
+    async fn keys(
+        &self,
+        keyspace: &Keyspace,
+        database: Database,
+        pattern: &Pattern,
+    ) -> Result<Reply, ApiError> {
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let mut next = Some(0);
         while let Some(cursor) = next {
-            let page = self.page(database, pattern.prefix(), cursor, usize::MAX);
+            let page = self.page(keyspace, database, pattern.prefix(), cursor, usize::MAX);
             let page = page.await?;
             let matching = page.keys.into_iter().filter(|key| pattern.matches(key));
             for key in matching {
@@ -151,6 +198,7 @@ impl Requests {
 
     async fn page(
         &self,
+        keyspace: &Keyspace,
         database: Database,
         prefix: Bytes,
         cursor: u64,
@@ -158,7 +206,7 @@ impl Requests {
     ) -> Result<ScanPage, ApiError> {
         let most = self.route.guard.limits.max_batch_items;
         let keys_max = count.max(PAGE_KEYS_MIN).min(most);
-        let page = self.ask_keyspace(Op::Scan, async |keyspace: &Keyspace, deadline| {
+        let page = self.ask_keyspace(Op::Scan, async |deadline| {
             let request = ScanRequest {
                 database,
                 prefix,
@@ -172,8 +220,8 @@ impl Requests {
     }
 
     async fn flush(&self, scope: Scope) -> Result<Reply, ApiError> {
-        let flushed = self.ask_keyspace(Op::Flush, async |keyspace: &Keyspace, deadline| {
-            Ok(keyspace.flush(scope, deadline).await?)
+        let flushed = self.ask_keyspace(Op::Flush, async |deadline| {
+            Ok(self.route.guard.keyspace.flush(scope, deadline).await?)
         });
         self.keeping_absent_watches(flushed).await.map(|()| OK)
     }
@@ -182,7 +230,7 @@ impl Requests {
     async fn ask_keyspace<T: Default>(
         &self,
         op: Op,
-        ask: impl AsyncFnOnce(&Keyspace, Monotonic) -> Result<T, ApiError>,
+        ask: impl AsyncFnOnce(Monotonic) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
         let guard = &self.route.guard;
 
@@ -192,11 +240,9 @@ impl Requests {
             let work = |began| async move {
                 // Counts and scans would take the intents of acknowledged transactions for values.
                 guard.coordinator.await_resolutions().await;
-                *output = ask(
-                    &guard.keyspace,
-                    guard.deadline(began, Some(TIMEOUT.max(guard.limits.request_timeout)))?,
-                )
-                .await?;
+                *output =
+                    ask(guard.deadline(began, Some(TIMEOUT.max(guard.limits.request_timeout)))?)
+                        .await?;
                 Ok(CommandResult::default())
             };
             self.next_turn().execute(op, work).await?;

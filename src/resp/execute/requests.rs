@@ -27,7 +27,7 @@ use crate::{
     },
     key::{Database, Key},
     resp::{
-        Port,
+        Port, PortKind,
         commands::{
             call::KeyFunction,
             command::Plain,
@@ -130,11 +130,18 @@ pub(in crate::resp) struct Route {
     /// memory before they reserve it.
     pub(in crate::resp) small_multi_gets: AtomicUsize,
     pub(super) turnaround: Turnaround,
+    /// The port of the client.
+    pub(super) port_kind: PortKind,
 }
 
 impl Route {
     pub(in crate::resp) fn new(port: &Arc<Port>) -> Arc<Self> {
+        Self::for_port(port, PortKind::Standalone)
+    }
+
+    pub(in crate::resp) fn for_port(port: &Arc<Port>, port_kind: PortKind) -> Arc<Self> {
         Arc::new(Self {
+            port_kind,
             guard: Arc::clone(&port.guard),
             transit: port.guard.transit.for_connection(),
             port: Arc::clone(port),
@@ -193,6 +200,7 @@ impl Requests {
             transit: self.route.transit.clone(),
             port: Arc::clone(&self.route.port),
             tracked,
+            port_kind: self.route.port_kind,
             absent_watches: self.route.absent_watches.clone(),
             sent_replies: Arc::clone(&self.route.sent_replies),
             small_multi_gets: AtomicUsize::new(0),

@@ -157,7 +157,7 @@ impl Step {
             Self::Each(database, keys, caller) => requests.ask_many(database, keys, caller).await,
             Self::Ask(database, question) => requests
                 .route
-                .counted(requests.ask_cluster(database, question).await),
+                .counted(requests.ask_for_client(database, question).await),
             Self::Watch(watched) => requests.watch(&watched).await,
             Self::Transaction(transaction) => requests.transact(*transaction).await,
             Self::Script(script, caller) => requests.run_script(script, caller).await,

@@ -190,6 +190,11 @@ impl Transaction {
         watched.chain(self.items.iter().flat_map(Item::keys))
     }
 
+    /// Whether this is a single read-only command on several keys, such as SUNION.
+    pub(in crate::resp) fn is_one_read(&self) -> bool {
+        !self.is_exec && matches!(&self.items[..], [Item::Call(_, call)] if !call.is_write)
+    }
+
     fn may_write(&self) -> bool {
         self.items.iter().any(Item::may_write)
     }
@@ -331,7 +336,7 @@ impl Requests {
             }
             match items.next() {
                 Some(Item::Ask(database, question)) => {
-                    replies.push(self.next_turn().ask_cluster(database, question).await);
+                    replies.push(self.next_turn().ask_for_client(database, question).await);
                 }
                 _ => return Reply::Array(replies),
             }

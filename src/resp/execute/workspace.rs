@@ -485,6 +485,13 @@ impl Workspace {
         Some(&self.entries[self.find(key)?]).filter(|entry| entry.is_changed())
     }
 
+    /// The keys that have changed, in all databases.
+    pub(in crate::resp) fn all_changed_keys(&self) -> impl Iterator<Item = &Key> {
+        let keys = self.keys.iter().zip(&self.entries);
+        keys.filter(|(_, entry)| entry.is_changed())
+            .map(|(state, _)| &state.key)
+    }
+
     /// The keys of a database that have changed.
     pub(in crate::resp) fn changed_keys(
         &self,

@@ -17,7 +17,7 @@ use crate::harness::{Cluster, LaunchOptions, PATIENCE, met, until};
 const MASTER: &str = "SENTINEL get-master-addr-by-name mymaster";
 
 /// A RESP2 client. It returns replies as JSON, and errors as strings that begin with `-`.
-struct Client(BufReader<TcpStream>);
+pub(super) struct Client(BufReader<TcpStream>);
 
 impl Client {
     async fn at(address: impl Into<SocketAddr>) -> Self {
@@ -25,22 +25,22 @@ impl Client {
         Self(BufReader::new(stream.expect("the port is open")))
     }
 
-    async fn to(port: u16) -> Self {
+    pub(super) async fn to(port: u16) -> Self {
         Self::at((Ipv4Addr::LOCALHOST, port)).await
     }
 
-    async fn ask(&mut self, command: &str) -> Value {
+    pub(super) async fn ask(&mut self, command: &str) -> Value {
         let line = format!("{command}\r\n");
         self.0.write_all(line.as_bytes()).await.expect("it is sent");
         self.next().await
     }
 
-    async fn text(&mut self, command: &str) -> String {
+    pub(super) async fn text(&mut self, command: &str) -> String {
         let reply = self.ask(command).await;
         reply.as_str().expect("a string").to_owned()
     }
 
-    async fn next(&mut self) -> Value {
+    pub(super) async fn next(&mut self) -> Value {
         let reply = tokio::time::timeout(PATIENCE, self.read()).await;
         reply.expect("a reply arrives")
     }

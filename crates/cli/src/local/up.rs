@@ -67,6 +67,9 @@ pub struct UpArguments {
     /// Keep the data of each node in DIR/NAME, so that the cluster has it again after `local down` and `local up`.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Put each three nodes into a replica set: node1 to node3 into set1, and so on.
+    #[arg(long)]
+    replica_sets: bool,
     /// Additional flags of `serve` for all nodes, after `--`: `local up -- --log-level debug`.
     #[arg(last = true, value_name = "FLAG")]
     flags: Vec<String>,
@@ -128,6 +131,13 @@ pub(super) fn run(arguments: &UpArguments, build_warning: Option<&str>) -> Resul
     let cluster = range("cluster_port", arguments.cluster_base_port, 7001);
     let redis_ports = redis_ports::choose(&ports, sentinel, cluster)?;
     let mut nodes = nodes(&ports, &redis_ports, &flags, &variables);
+    for (index, node) in nodes
+        .iter_mut()
+        .enumerate()
+        .filter(|_| arguments.replica_sets)
+    {
+        (node.arguments).push(format!("--set=node.replica_set=set{}", index / 3 + 1));
+    }
     if let Some(parent) = &arguments.data_dir {
         let parent = std::path::absolute(parent);
         let parent = parent.map_err(|error| Failure::system("invalid --data-dir", &error))?;

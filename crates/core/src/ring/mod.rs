@@ -2,14 +2,14 @@
 //!
 //! A [`Ring`] is an immutable value that is computed from three inputs. The *shape* is the number of slots and the
 //! number of owners per slot. The *bootstrap* says when and by which node the first ring was formed. The third input is
-//! the members with their zones. Every node and client that knows these inputs computes the same owners.
+//! the members with their zones and replica sets. Every node and client that knows these inputs computes the same owners.
 //!
 //! The [`roster::Roster`] decides which members are in the ring. When the members change, a new ring replaces the old
 //! one. A request uses one ring throughout.
 //!
 //! Invariants:
-//! - A slot has `min(replication_factor, members)` different owners, sorted by descending score. The score is a hash of
-//!   the node id and the slot.
+//! - A slot has `min(replication_factor, members)` different owners, sorted by descending score. The score is a pair of
+//!   hashes: that of the member's replica set and the slot, and that of its node id and the slot.
 //! - The owners are spread over as many zones as possible. The first owner has the highest score of all members.
 //! - The owners do not depend on the order in which the members are given.
 //! - When a member joins or leaves, only the owner lists that it enters or leaves change. If there are more members
@@ -24,8 +24,9 @@ use shard_cache_membership::{
 use shard_cache_placement::SlotTable;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::key::{Key, Slot};
+use crate::key::Slot;
 
+pub mod attachment;
 pub mod operator_commands;
 pub mod roster;
 pub mod slot;
@@ -34,7 +35,7 @@ pub mod table;
 pub mod zone;
 
 pub use slot::SlotConfiguration;
-use zone::{ZoneId, ZonedMember};
+use zone::{ReplicaSetId, ZonedMember};
 
 /// Maximum number of members of a ring. If more members are given, the ring consists of those with the lowest node ids.
 pub const MEMBERS_MAX: usize = 4096;
@@ -91,8 +92,7 @@ impl Bootstrap {
         pair_to_bytes(self.formed_millis, self.former.0)
     }
 
-    /// Decodes the attachment of a gossip record. `None` if it has another length. Nodes that know of no ring announce
-    /// an empty attachment.
+    /// Decodes what [`Self::to_bytes`] returns. `None` for another length.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (formed, former) = bytes.split_first_chunk::<8>()?;
         let former = former.try_into().ok()?;
@@ -118,8 +118,8 @@ pub struct Ring {
     bootstrap: Bootstrap,
     /// Sorted by node id; one per node id.
     members: Box<[RingMember]>,
-    /// The zone of each member.
-    zones: Box<[Option<ZoneId>]>,
+    /// The members in the same order, with their zones and replica sets.
+    zoned: Box<[ZonedMember]>,
     /// Owners of each slot as indices into `members`.
     table: SlotTable,
     hash: u64,
@@ -147,12 +147,12 @@ impl Ring {
             shape,
             bootstrap,
             members,
-            zones: zoned.iter().map(|zoned| zoned.zone).collect(),
+            zoned: zoned.into(),
             table,
         }
     }
 
-    /// Hash of the shape, the bootstrap, and the members with their boot ids and zones. Equal on all nodes that have
+    /// Hash of the shape, the bootstrap, and the members with their boot ids, zones and replica sets. Equal on all nodes that have
     /// the same ring.
     pub const fn hash(&self) -> u64 {
         self.hash
@@ -190,8 +190,13 @@ impl Ring {
 
     /// The members with their zones, sorted by node id, as [`build`](Self::build) takes them.
     pub fn zoned_members(&self) -> impl ExactSizeIterator<Item = ZonedMember> {
-        let members = self.members.iter().zip(&self.zones);
-        members.map(|(&member, &zone)| ZonedMember { member, zone })
+        self.zoned.iter().copied()
+    }
+
+    /// The replica set of a member. `None` if it has none, or is not in the ring.
+    pub fn replica_set(&self, node_id: NodeId) -> Option<ReplicaSetId> {
+        let index = self.members.binary_search_by_key(&node_id, |it| it.node_id);
+        self.zoned[index.ok()?].replica_set
     }
 
     pub const fn shape(&self) -> Shape {
@@ -202,15 +207,16 @@ impl Ring {
         self.bootstrap
     }
 
-    pub fn slot(&self, key: &Key) -> Slot {
-        key.slot(self.shape.slots)
-    }
-
     /// Number of slots that the node owns. Visits all slots.
     pub fn owned_slots(&self, node_id: NodeId) -> u32 {
         let is_owned = |slot: Slot| self.owners(slot).position(node_id).is_some();
         let slots = self.table.slots();
         slots.map(|slot| u32::from(is_owned(slot))).sum()
+    }
+
+    /// The score of the member's replica set for the slot. Without a set, it is the member's own score.
+    pub fn set_score(&self, node_id: NodeId, slot: Slot) -> u64 {
+        shard_cache_placement::score(self.replica_set(node_id).map_or(node_id.0, |it| it.0), slot)
     }
 
     /// The node's score for the slot, whether or not it is in the ring.
@@ -252,7 +258,7 @@ impl<'a> Owners<'a> {
 }
 
 /// Hashes these values in little endian: the shape and the bootstrap; then the node id and boot id of each member, by
-/// ascending node id; then the node id and zone of each member that has a zone.
+/// ascending node id; then the node id and zone of each member that has a zone; then likewise the replica sets.
 fn ring_hash(shape: Shape, bootstrap: Bootstrap, zoned: &[ZonedMember]) -> u64 {
     let mut hasher = Xxh3::with_seed(RING_HASH_SEED);
     hasher.update(&shape.slots.to_le_bytes());
@@ -264,6 +270,11 @@ fn ring_hash(shape: Shape, bootstrap: Bootstrap, zoned: &[ZonedMember]) -> u64 {
     for zoned in zoned {
         if let Some(zone) = zoned.zone {
             hasher.update(&pair_to_bytes(zoned.member.node_id.0, zone.0));
+        }
+    }
+    for zoned in zoned {
+        if let Some(set) = zoned.replica_set {
+            hasher.update(&pair_to_bytes(zoned.member.node_id.0, set.0));
         }
     }
     hasher.digest()

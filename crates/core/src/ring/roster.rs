@@ -14,8 +14,8 @@
 //!   formed.
 //! - A node gives up its ring in three cases only: another member has a ring with an older bootstrap, an operator has
 //!   removed the node, or all members of the ring have lost their memory ([`Roster::is_void`]).
-//! - The zone of a member is the one that it announced under its present boot id, a random number that the member
-//!   chooses when it starts.
+//! - The zone and the replica set of a member are those that it announced under its present boot id, a random number that
+//!   the member chooses when it starts. While a present member does not support replica sets, the ring has none.
 //!
 //! Two nodes have equal rings if their views are equal and they have exchanged their rosters' states
 //! ([`Roster::adopt`]). Before the exchange, they may disagree about which of the members that are down stay in the
@@ -33,7 +33,8 @@ use thiserror::Error;
 use crate::{
     ring::{
         Bootstrap, Ring, RingMember, Shape,
-        zone::{ZoneId, ZonedMember},
+        attachment::Attachment,
+        zone::{ReplicaSetId, ZoneId, ZonedMember},
     },
     time::Monotonic,
 };
@@ -44,6 +45,7 @@ mod seeking;
 mod stale;
 mod state;
 
+pub use super::attachment::RECOVERING;
 use following::Following;
 pub use recovery::{DatedRoster, Decision, Obsolete, Recovery};
 use seeking::{RingSearch, Seeking};
@@ -53,10 +55,6 @@ pub use state::{RosterState, STATE_BYTES_MAX, StateError};
 /// How long a node without a ring waits for a member's ring before it asks the next member. It asks with a push-pull
 /// (an exchange of the complete member lists).
 pub const ADOPT_INTERVAL: Duration = Duration::from_millis(500);
-
-/// What a node announces in place of a bootstrap while it loads its data directory, or waits for the other members of its
-/// ring. Older releases treat it as a node without a ring.
-pub const RECOVERING: &[u8] = &[1];
 
 #[derive(Clone, Copy, Debug)]
 pub struct RosterConfig {
@@ -308,11 +306,13 @@ pub fn members_in_phase(view: &View, phase: Phase) -> impl Iterator<Item = Zoned
     view.present().filter(is_in_it).filter_map(zoned)
 }
 
-/// The member with its zone; `None` until it has announced a record under its present boot id.
+/// The member with its zone and its replica set; `None` until it has announced a record under its present boot id.
 fn zoned(member: &Member) -> Option<ZonedMember> {
+    let record = current_record(member)?;
     Some(ZonedMember {
         member: RingMember::of(member),
-        zone: ZoneId::of_name(&current_record(member)?.zone),
+        zone: ZoneId::of_name(&record.zone),
+        replica_set: ReplicaSetId::of_name(Attachment::decode(&record.attachment).replica_set),
     })
 }
 
@@ -324,7 +324,10 @@ fn holders(view: &View, own: NodeId) -> impl Iterator<Item = (Bootstrap, NodeId)
         .filter(move |member| member.node_id != own)
         .filter_map(|member| {
             let record = current_record(member).filter(|record| record.phase != Phase::Joining)?;
-            Some((Bootstrap::from_bytes(&record.attachment)?, member.node_id))
+            Some((
+                Attachment::decode(&record.attachment).bootstrap?,
+                member.node_id,
+            ))
         })
 }
 

@@ -19,7 +19,7 @@ use super::{
     slot::{Carry, Configuration, SlotConfiguration, Vote},
 };
 use crate::{
-    key::{Key, Slot},
+    key::{Key, KeyHash, Partitioner, Slot},
     slot_set::SlotSet,
 };
 
@@ -33,6 +33,7 @@ const CHUNK_SLOTS: usize = 64;
 #[derive(Clone, Default, Debug)]
 pub struct SlotSnapshot {
     slots: u16,
+    key_hash: KeyHash,
     chunks: Box<[Arc<Chunk>]>,
     /// Number of slots that this node [serves alone](Chunk::serves_alone).
     served_alone: u16,
@@ -176,10 +177,15 @@ impl Chunk {
 }
 
 impl SlotSnapshot {
-    pub(super) fn new(slots: u16, access: impl Fn(Slot) -> Option<SlotAccess>) -> Self {
+    pub(super) fn new(
+        partitioner: impl Into<Partitioner>,
+        access: impl Fn(Slot) -> Option<SlotAccess>,
+    ) -> Self {
+        let Partitioner { slots, key_hash } = partitioner.into();
         let chunks = usize::from(slots).div_ceil(CHUNK_SLOTS);
         let empty = Self {
             slots,
+            key_hash,
             chunks: (0..chunks).map(|_| Arc::default()).collect(),
             served_alone: 0,
         };
@@ -201,6 +207,7 @@ impl SlotSnapshot {
         }
         Self {
             slots: self.slots,
+            key_hash: self.key_hash,
             chunks,
             served_alone,
         }
@@ -210,8 +217,12 @@ impl SlotSnapshot {
         (0..self.slots).map(Slot)
     }
 
+    #[inline]
     pub fn slot(&self, key: &Key) -> Slot {
-        key.slot(self.slots.max(1))
+        key.slot(Partitioner {
+            slots: self.slots.max(1),
+            key_hash: self.key_hash,
+        })
     }
 
     /// The slot's configuration; `None` if this node has none yet.

@@ -33,7 +33,10 @@ use super::{
     },
     slot_snapshot::{Newcomers, Role, SlotAccess, SlotSnapshot},
 };
-use crate::{key::Slot, slot_set::SlotSet};
+use crate::{
+    key::{Partitioner, Slot},
+    slot_set::SlotSet,
+};
 
 mod availability;
 mod backlog;
@@ -62,6 +65,7 @@ pub struct SlotCounts {
 }
 
 pub struct SlotTable {
+    partitioner: Partitioner,
     own: RingMember,
     quorums: Quorums,
     ring: Option<Arc<Ring>>,
@@ -129,8 +133,11 @@ struct Cell {
 }
 
 impl SlotTable {
-    pub fn new(slots: u16, own: RingMember, quorums: Quorums) -> Self {
+    pub fn new(partitioner: impl Into<Partitioner>, own: RingMember, quorums: Quorums) -> Self {
+        let partitioner = partitioner.into();
+        let slots = partitioner.slots;
         Self {
+            partitioner,
             own,
             quorums,
             ring: None,
@@ -157,12 +164,11 @@ impl SlotTable {
 
     /// Resets all slots after the node has discarded its data and taken a new boot id.
     pub fn start_over(&mut self, own: RingMember) {
-        let slots = self.slots();
         *self = Self {
             forgotten: std::mem::take(&mut self.forgotten),
             present: self.present.take(),
             changes: self.changes + 1,
-            ..Self::new(slots, own, self.quorums)
+            ..Self::new(self.partitioner, own, self.quorums)
         };
     }
 
@@ -518,7 +524,7 @@ impl SlotTable {
 
     /// The snapshot that operations use.
     pub fn snapshot(&self) -> SlotSnapshot {
-        SlotSnapshot::new(self.slots(), |slot| self.access(slot, &SlotSet::new()))
+        SlotSnapshot::new(self.partitioner, |slot| self.access(slot, &SlotSet::new()))
     }
 
     /// Builds a new snapshot from `published` and all changes since its publication. Returns `None` if nothing has

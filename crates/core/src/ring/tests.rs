@@ -4,8 +4,10 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use serde_json::Value;
 
-use super::*;
+use super::{zone::ZoneId, *};
+use crate::key::{Key, KeyHash, Partitioner};
 
+mod replica_sets;
 mod zones;
 
 const BOOTSTRAP: Bootstrap = Bootstrap {
@@ -249,7 +251,28 @@ fn published_vectors_of_node_ids_slots_and_scores_hold() {
         let key = Key::new(Bytes::from(text(&vector["key"]).to_owned()));
         assert_eq!(key.hash(), word(&vector["hash"]));
         for slot in list(&vector["slots"]) {
-            assert_eq!(key.slot(number(&slot["of"])), Slot(number(&slot["slot"])));
+            assert_eq!(
+                key.slot(number::<u16>(&slot["of"])),
+                Slot(number(&slot["slot"]))
+            );
+        }
+    }
+    for vector in list(&vectors["replica_set_ids"]) {
+        let set = ReplicaSetId::of_name(text(&vector["replica_set"]));
+        assert_eq!(set, Some(ReplicaSetId(word(&vector["replica_set_id"]))));
+    }
+    for vector in list(&vectors["redis_keys"]) {
+        let key = text(&vector["key"]).as_bytes();
+        assert_eq!(
+            crate::key::hash_slot(key),
+            number::<u16>(&vector["hash_slot"])
+        );
+        for slot in list(&vector["slots"]) {
+            let partitioner = Partitioner {
+                slots: number(&slot["of"]),
+                key_hash: KeyHash::Redis,
+            };
+            assert_eq!(partitioner.slot(key), Slot(number(&slot["slot"])));
         }
     }
     for vector in list(&vectors["scores"]) {
@@ -278,6 +301,7 @@ fn published_vectors_of_rings_hold() {
                 boot_id: BootId(word(&member["boot_id"])),
             },
             zone: ZoneId::of_name(member["zone"].as_str().unwrap_or_default()),
+            replica_set: ReplicaSetId::of_name(member["replica_set"].as_str().unwrap_or_default()),
         });
         let ring = Ring::build(shape, bootstrap, members.collect());
         assert_eq!(ring.hash(), word(&vector["ring_hash"]));

@@ -13,7 +13,7 @@ use super::{
     shard::{KeyState, Shard, Warmth},
     totals::{Amount, Lack},
 };
-use crate::{key::key_hash, store::MissCause, sync::lock, version::Version};
+use crate::{store::MissCause, sync::lock, version::Version};
 
 /// During a restore, the store may exceed its limits by this fraction of them, because the threads are at different
 /// points of the log.
@@ -115,7 +115,7 @@ impl<'s, 'i> Restorer<'s, 'i> {
     }
 
     fn position(&self, key: &[u8]) -> Position {
-        Position::of(key_hash(key), self.store.limits.slots)
+        Position::of_bytes(key, self.store.limits.partitioner())
     }
 
     fn is_own(&self, position: Position) -> bool {

@@ -2,7 +2,6 @@
 
 use super::{
     command::{About, DiscoveryCommand, ParsedCommand},
-    key_slot::key_slot,
     row::{Group, ParseResult, other},
 };
 use crate::wire::{
@@ -33,7 +32,7 @@ fn cluster(command: &Arguments) -> ParseResult {
     let parsed = match part.name.as_str() {
         "keyslot" => {
             part.check(3)?;
-            let slot = Reply::Integer(key_slot(command.get(2)).into());
+            let slot = Reply::Integer(shard_cache_core::key::hash_slot(command.get(2)).into());
             return Ok(ParsedCommand::Node(About::Fixed(slot)));
         }
         "info" => DiscoveryCommand::Info,

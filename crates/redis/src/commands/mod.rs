@@ -4,7 +4,7 @@
 //!   `hashes` or `pubsub`.
 //! - `call`, `entry`: commands as functions that compute a reply and new values from the current values of their keys.
 //! - `command`: the parsed form of all other commands. `plain`: a faster parser for the most frequent ones.
-//! - `expiry`, `scanning`, `members`: what several families have in common. `key_slot`: the hash slots of Redis.
+//! - `expiry`, `scanning`, `members`: what several families have in common.
 //! - `events`: the keyspace events of commands. `documentation`: COMMAND DOCS and HELP. `unsupported`: advice for other commands.
 
 mod bits;
@@ -23,7 +23,6 @@ mod expiry_commands;
 mod geo;
 mod hashes;
 mod hyperloglog;
-pub mod key_slot;
 mod keys;
 mod listing;
 mod lists;

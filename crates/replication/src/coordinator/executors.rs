@@ -77,7 +77,7 @@ impl Coordinator {
     }
 }
 
-fn is_slow(round_trip: Option<Duration>, best: Option<Duration>) -> bool {
+pub(super) fn is_slow(round_trip: Option<Duration>, best: Option<Duration>) -> bool {
     round_trip
         .zip(best)
         .is_some_and(|(own, best)| own > 2 * best + SLOW_MARGIN)

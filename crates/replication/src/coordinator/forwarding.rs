@@ -60,7 +60,7 @@ impl Coordinator {
         let is_sequenced =
             self.is_sequenced(key.hash(), self.clock.monotonic()) && self.supports_proposals();
         let next_executor = |failed: &[NodeId]| match is_sequenced {
-            true => self.sequencer(failed),
+            true => self.sequencer([key].into_iter(), failed),
             false => self.executor_of(key, failed),
         };
         if request.updates.iter().any(is_bound_here) || next_executor(&[]).is_none() {

@@ -43,6 +43,10 @@ pub struct InFlightRequests {
 }
 
 impl InFlightRequests {
+    pub(super) fn hints(&self) -> &PendingHints {
+        &self.hints
+    }
+
     /// Creates an empty table. Hints for owners that missed a write go to `hints`.
     #[must_use]
     pub fn new(

@@ -46,6 +46,7 @@ mod in_flight;
 mod intents;
 mod large_values;
 mod leases;
+mod local_reads;
 mod notes;
 mod out_of_memory;
 pub mod pending;
@@ -226,6 +227,7 @@ pub struct Coordinator {
     draining: AtomicBool,
     queues: UpdateQueues,
     fences: Fences,
+    readable: arc_swap::ArcSwapOption<local_reads::Readable>,
     decision_records: DecisionRecords,
     /// The keys whose updates this node forwards to their executor.
     contended: RecentKeys,
@@ -351,6 +353,7 @@ impl Coordinator {
             system_offset: AtomicI64::new(0),
             queues: UpdateQueues::default(),
             fences: Fences::default(),
+            readable: Default::default(),
             decision_records: DecisionRecords::of_decisions(),
             contended: RecentKeys::new(contention::CONTENDED_FOR),
             sequencing: Sequencing::default(),
@@ -415,6 +418,9 @@ impl Coordinator {
                     Box::pin(self.update(&key, *what, ttl, options, &recorder)).await
                 }
             };
+            if op.is_write() {
+                self.note_result(&key, &result);
+            }
             let explain = recorder.end(op, &result, options);
             Outcome { result, explain }
         }

@@ -7,6 +7,7 @@ use shard_cache_membership::identity::NodeId;
 use crate::{
     coordinator::{
         Placement,
+        executors::is_slow,
         quorum::{OWNERS_MAX, OwnerSet, QuorumRequirement, ReadTally},
     },
     transport::{LinkState, PeerHealth},
@@ -36,7 +37,8 @@ const PATIENCE_MIN: Duration = Duration::from_millis(30);
 impl Preference {
     /// Ranks the owners: the node `own` first, then owners with a working link (shortest round-trip time first), then
     /// owners whose link has stalled, then unreachable ones. Peers that get a message anyway have an advantage.
-    /// Newcomers, which may lack the slot's data, follow the other owners with the same state of their link.
+    /// Newcomers, which may lack the slot's data, follow the other owners with the same state of their link. An owner in this node's
+    /// zone comes before the other peers unless it is slow, so that values do not cross zones.
     ///
     /// A link has stalled if an operation is unanswered after `server.peer.stall_timeout`. `peer_health` returns the
     /// state of a peer.
@@ -47,6 +49,8 @@ impl Preference {
     ) -> Self {
         let mut ranked = [(LinkState::Down, true, Duration::MAX, u8::MAX); OWNERS_MAX];
         let (mut late_after, mut owners, mut reachable) = ([None; OWNERS_MAX], 0, 0);
+        // The round-trip times of the nearest peer, and of the nearest one in this zone with its position.
+        let (mut nearest, mut in_zone) = (Duration::MAX, None::<(Duration, u8)>);
         for (position, owner) in (0u8..)
             .zip(placement.configuration.owners())
             .take(OWNERS_MAX)
@@ -59,6 +63,12 @@ impl Preference {
                 late_after[usize::from(position)] = peer_health.late_after;
                 // A peer without measurements has a round-trip time of zero, but must still rank behind this node.
                 let round_trip = peer_health.round_trip.max(Duration::from_micros(1));
+                if peer_health.reach == LinkState::Up && !placement.newcomers.contains(position) {
+                    nearest = nearest.min(round_trip);
+                    if peer_health.is_in_own_zone && in_zone.is_none_or(|it| round_trip < it.0) {
+                        in_zone = Some((round_trip, position));
+                    }
+                }
                 let penalty = if peer_health.has_batch {
                     1
                 } else {
@@ -70,6 +80,9 @@ impl Preference {
             let is_newcomer = placement.newcomers.contains(position);
             ranked[usize::from(position)] = (rank.0, is_newcomer, rank.1, position);
             owners += 1;
+        }
+        if let Some((_, position)) = in_zone.filter(|it| !is_slow(Some(it.0), Some(nearest))) {
+            ranked[usize::from(position)].2 = Duration::from_nanos(1);
         }
         ranked[..owners].sort_unstable();
         let mut positions = [0; OWNERS_MAX];

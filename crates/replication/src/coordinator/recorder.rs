@@ -119,10 +119,8 @@ impl<'a> Recorder<'a> {
             };
             let mut span = scope.child(name, SpanKind::Internal);
             span.note([key_hash(key)]);
-            if let Some(ring) = &*coordinator.map.ring.load() {
-                let slot = i64::from(ring.slot(key).0);
-                span.note([KeyValue::new("shard_cache.slot", slot)]);
-            }
+            let slot = i64::from(key.slot(coordinator.map.partitioner).0);
+            span.note([KeyValue::new("shard_cache.slot", slot)]);
             span
         });
         let recording = Recording {

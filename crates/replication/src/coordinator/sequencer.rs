@@ -20,7 +20,7 @@ use crate::{
         update_request::UNKNOWN,
     },
     intent::{ReplyRecord, TransactionId},
-    key::{Database, Key},
+    key::{Database, Key, KeyHash, hash_tag},
     operation::{Failure, ForwardedTransactions, Kind, Operation, OperationReply},
     store::{Form, Value},
     sync::{Mutex, lock},
@@ -41,7 +41,7 @@ const REPLY_RECORD_LIFE: Duration = Duration::from_secs(600);
 type Executor = Box<dyn Fn(ReceivedForward) -> bool + Send + Sync>;
 
 pub(super) struct Sequencing {
-    /// The sequencer is the executor of this key.
+    /// The sequencer of keys without a common hash tag is the executor of this key.
     key: Key,
     sequenced: RecentKeys,
     reply_records: DecisionRecords,
@@ -113,10 +113,22 @@ impl Coordinator {
         let _set_before = self.sequencing.executor.set(Box::new(executor));
     }
 
-    /// The sequencer, unless that is this node. It is none of `failed`.
+    /// The sequencer of a transaction on these keys, unless that is this node. It is none of `failed`. With `KeyHash::Redis`,
+    /// keys that have one hash tag have their executor as their sequencer.
     #[must_use]
-    pub fn sequencer(&self, failed: &[NodeId]) -> Option<NodeId> {
-        self.executor_of(&self.sequencing.key, failed)
+    pub fn sequencer<'a>(
+        &self,
+        mut keys: impl Iterator<Item = &'a Key>,
+        failed: &[NodeId],
+    ) -> Option<NodeId> {
+        let tag_of = |key: &'a Key| hash_tag(Database::of_stored(key.bytes()).1);
+        let first = keys
+            .next()
+            .filter(|_| self.map.partitioner.key_hash == KeyHash::Redis);
+        let tagged = first.filter(|first| {
+            tag_of(first).is_some_and(|tag| keys.all(|it| tag_of(it) == Some(tag)))
+        });
+        self.executor_of(tagged.unwrap_or(&self.sequencing.key), failed)
             .filter(|_| self.supports_proposals())
     }
 

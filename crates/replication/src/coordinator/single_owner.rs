@@ -1,7 +1,7 @@
 //! The fast path for keys that only this node owns. Requests on this path need no *exchange* (an entry in the table of
 //! pending operations and replies), because there are no replies to wait for. A request takes the *general path*, with
 //! an exchange, if it needs a retry, is sampled for tracing, or is *explained* (the client has asked for a report of
-//! how it was executed).
+//! how it was executed). [Local reads](super::local_reads) use this path too.
 
 use std::{cell::Cell, sync::RwLockReadGuard, time::Duration};
 
@@ -10,10 +10,11 @@ use crate::{
     coordinator::{
         Attempt, Coordinator, PROMPT_RECORD,
         exchange::to_write,
+        local_reads::LocalReads,
         pending::Token,
         quorum::{OnNewer, QuorumRequirement, QuorumRule, ReadTally, WriteTally},
         recorder::Recorder,
-        request::{Command, CommandResult, RequestOptions},
+        request::{Command, CommandResult, Hit, RequestOptions},
     },
     key::{Key, Slot},
     operation::{
@@ -31,6 +32,9 @@ use crate::{
 /// Largest number of attempts to update a key without an exchange. After that, the update takes the general path. An
 /// attempt fails if another thread changes the key at the same time.
 const ATTEMPTS_MAX: usize = 4;
+/// For this long after an update or a transaction, a key is not read locally together with others. In this time, the rest of a
+/// transaction arrives, or its coordinator reports hints.
+const RECENT_UPDATE_MILLIS: u64 = 3000;
 
 /// Executes consecutive requests for keys that only this node owns. While this value exists, it blocks all changes of
 /// owners, so no request has to be retried because of such a change. Do not hold it across an `await`.
@@ -39,6 +43,8 @@ pub struct SingleOwner<'a> {
     options: RequestOptions,
     now: Now,
     owns_all: bool,
+    /// Set if keys with other owners may be read too.
+    local_reads: Option<LocalReads>,
     /// What the metrics have not counted yet.
     hits: Cell<u64>,
     misses: Cell<u64>,
@@ -54,6 +60,9 @@ impl Drop for SingleOwner<'_> {
             ..
         } = self.coordinator;
         let (hits, misses) = (self.hits.get(), self.misses.get());
+        if self.local_reads.is_some() && hits + misses > 0 {
+            metrics.local_reads.inc_by(hits + misses);
+        }
         for (lookup, count) in [(Lookup::Hit, hits), (Lookup::Miss, misses)] {
             if count > 0 {
                 metrics.lookups.get(lookup).inc_by(count);
@@ -141,13 +150,16 @@ impl SingleOwner<'_> {
         keys: &[Key],
         mut visit: impl FnMut(Option<&[u8]>) -> Option<()>,
     ) -> Option<()> {
-        if !keys.iter().all(|key| self.owns(key)) {
+        if !keys.iter().all(|key| self.may_read(key)) {
             return None;
         }
         let (coordinator, mut hits) = (self.coordinator, 0);
         let now_millis = coordinator.hybrid.now(self.now.wall_millis).millis();
         coordinator.store.read_borrowed(keys, now_millis, |found| {
-            if found.version.is_some_and(|it| self.is_ahead(it)) {
+            if found
+                .version
+                .is_some_and(|it| self.is_ahead(it) || keys.len() > 1 && self.may_be_partial(it))
+            {
                 return None;
             }
             hits += u64::from(found.value.is_some());
@@ -158,6 +170,37 @@ impl SingleOwner<'_> {
             .set(self.misses.get() + keys.len() as u64 - hits);
         keys.iter().for_each(|key| self.note_key(key));
         Some(())
+    }
+
+    /// Reads the own copy of a key with any kind of value. Returns `None` if the key needs the general path.
+    pub fn read_copy(&self, key: &Key) -> Option<Option<Hit>> {
+        let (observed, hit) = self.read(key, false)?;
+        if observed.version.is_some_and(|it| self.is_ahead(it)) {
+            return None;
+        }
+        let count = if hit.is_some() {
+            &self.hits
+        } else {
+            &self.misses
+        };
+        count.set(count.get() + 1);
+        Some(hit)
+    }
+
+    /// Whether a local read of several keys that finds this version could see a part of a transaction.
+    #[inline]
+    pub(super) fn may_be_partial(&self, version: Version) -> bool {
+        self.local_reads.is_some()
+            && version.is_ballot()
+            && version.stamp.millis() + RECENT_UPDATE_MILLIS > self.now.wall_millis
+    }
+
+    #[inline]
+    pub(super) fn may_read(&self, key: &Key) -> bool {
+        self.local_reads
+            .as_ref()
+            .is_some_and(|it| it.permits(self.coordinator, key))
+            || self.owns(key)
     }
 
     /// Whether a version is too far ahead of this node's clock. The general path reports that.
@@ -257,6 +300,30 @@ impl Coordinator {
             options,
             now,
             owns_all: slots.serves_all_alone() && self.fences.len() == 0,
+            local_reads: None,
+            hits: Cell::new(0),
+            misses: Cell::new(0),
+            writes: Cell::new(0),
+            _changes_blocked: changes_blocked,
+        })
+    }
+
+    /// Like [`Self::single_owner`], but the result also reads the own copies of keys that have other owners. These may lack
+    /// writes that other nodes have acknowledged. Returns `None` if `first` needs a quorum read.
+    pub fn local_reader(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
+        if !self.map.backlog.is_kept() {
+            self.begin_local_reads();
+        }
+        let (changes_blocked, now) = (self.map.snapshot.block_changes(), self.clock.now());
+        let local_reads = self
+            .local_reads(now.monotonic)
+            .filter(|it| it.permits(self, first))?;
+        (now.monotonic < options.deadline).then(|| SingleOwner {
+            coordinator: self,
+            options,
+            now,
+            owns_all: false,
+            local_reads: Some(local_reads),
             hits: Cell::new(0),
             misses: Cell::new(0),
             writes: Cell::new(0),

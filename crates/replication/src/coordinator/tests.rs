@@ -661,7 +661,7 @@ async fn an_operation_whose_deadline_has_passed_is_not_applied() {
     let world = TestCluster::new();
     let now = world.clock.now();
     let placement = world.nodes[1].map.ring.load_full().unwrap();
-    let slot = placement.slot(&key());
+    let slot = key().slot(SHAPE.slots);
     let write = |deadline| Operation {
         token: 1,
         slot,

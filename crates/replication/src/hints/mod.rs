@@ -23,7 +23,7 @@ pub use store::{
 
 use crate::{
     clock::Clock,
-    key::Key,
+    key::{Key, Partitioner},
     ring::Ring,
     slot_set::SlotSet,
     staging::StagingLimits,
@@ -45,7 +45,9 @@ pub struct PendingHints {
     /// first.
     marks: Mutex<BTreeMap<NodeId, SlotSet>>,
     origins: HintOrigins,
-    slots: u16,
+    /// See [`Self::lagging_targets`].
+    lagging: arc_swap::ArcSwap<Vec<u64>>,
+    partitioner: Partitioner,
     /// A larger tree gets no hint. Its target repairs the slot instead, and fetches only what it lacks of the tree.
     tree_bytes_max: usize,
     clock: Arc<dyn Clock>,
@@ -55,7 +57,7 @@ pub struct PendingHints {
 impl PendingHints {
     pub fn new(
         limits: HintLimits,
-        slots: u16,
+        partitioner: Partitioner,
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
     ) -> Self {
@@ -63,7 +65,8 @@ impl PendingHints {
             store: Mutex::new(HintStore::new(limits)),
             marks: Mutex::default(),
             origins: HintOrigins::default(),
-            slots,
+            lagging: Default::default(),
+            partitioner,
             tree_bytes_max: StagingLimits::default().inline_bytes_max,
             clock,
             metrics,
@@ -135,7 +138,7 @@ impl PendingHints {
             marks
                 .entry(*target)
                 .or_default()
-                .insert(key.slot(self.slots));
+                .insert(key.slot(self.partitioner));
         }
     }
 
@@ -165,6 +168,27 @@ impl PendingHints {
     /// Targets with pending hints, sorted by node id.
     pub fn targets(&self) -> Vec<NodeId> {
         lock(&self.store).targets()
+    }
+
+    /// The ids of the targets with a backlog: hints or marks that a step of the delivery has left.
+    pub fn lagging_targets(&self) -> Vec<u64> {
+        Vec::clone(&self.lagging.load())
+    }
+
+    /// Call this after a step of the delivery, with the targets that had hints or marks before it.
+    pub fn note_lagging(&self, mut before: Vec<NodeId>) {
+        if !before.is_empty() || !self.lagging.load().is_empty() {
+            let now = self.targets_or_marked();
+            before.retain(|it| now.contains(it));
+            self.lagging
+                .store(Arc::new(Vec::from_iter(before.iter().map(|it| it.0))));
+        }
+    }
+
+    /// Targets with pending hints or marked slots, sorted by node id.
+    pub fn targets_or_marked(&self) -> Vec<NodeId> {
+        let all = self.targets().into_iter().chain(self.marked());
+        Vec::from_iter(std::collections::BTreeSet::from_iter(all))
     }
 
     /// Returns hints for a target, with at most `bytes_max` bytes of keys and values. The first hint is returned even
@@ -213,7 +237,7 @@ impl PendingHints {
             let moved = store.drain_target(target, count_max);
             self.metrics.hints_moved.inc_by(moved.len() as u64);
             for hint in &moved {
-                for owner in ring.owners(ring.slot(&hint.key)).iter() {
+                for owner in ring.owners(hint.key.slot(self.partitioner)).iter() {
                     self.count(&store.add_since(owner.node_id, hint.clone(), now_millis));
                 }
             }
@@ -321,7 +345,7 @@ mod tests {
                 hints: Weak::clone(hints),
                 locked_readings: Arc::clone(&locked_readings),
             };
-            PendingHints::new(limits, 16, Arc::new(clock), Arc::new(Metrics::new()))
+            PendingHints::new(limits, 16.into(), Arc::new(clock), Arc::new(Metrics::new()))
         });
         assert!(hints.add(PEER, &key("a"), &record(Duration::ZERO)));
         hints.expire();

@@ -87,6 +87,10 @@ impl Keyspace {
     ) -> Result<u64, RequestError> {
         let clock = &self.context.clock;
         let mut incomplete: Vec<Slot> = self.context.map.snapshot.load().slots().collect();
+        incomplete.retain(|slot| self.covers(*slot));
+        if incomplete.is_empty() && self.within.is_some() {
+            return Ok(0);
+        }
         let (slots, mut count) = (incomplete.len() as u64, 0u64);
         for skip in skipped..OWNERS_MAX {
             let left = deadline.saturating_sub(clock.monotonic());

@@ -107,6 +107,13 @@ impl Keyspace {
                 }
             })?;
             if coverage.promised <= Some(version) {
+                if !coverage
+                    .answered
+                    .iter()
+                    .any(|it| it.node_id == self.context.own)
+                {
+                    self.context.map.backlog.begin_epoch();
+                }
                 self.schedule_repair(coverage.answered);
                 return Ok(());
             }

@@ -24,8 +24,9 @@ use crate::{
     clock::Monotonic,
     context::NodeContext,
     coordinator::{Coordinator, Unavailable},
-    key::{DATABASES, Database},
+    key::{DATABASES, Database, Slot},
     protocol::Feature,
+    slot_set::SlotSet,
 };
 
 /// Executes operations on many keys. Clones share all state.
@@ -33,6 +34,8 @@ use crate::{
 pub struct Keyspace {
     context: NodeContext,
     coordinator: Arc<Coordinator>,
+    /// The slots that scans and counts cover. `None` for all.
+    within: Option<Arc<SlotSet>>,
 }
 
 /// The databases that a flush removes.
@@ -79,7 +82,21 @@ impl Keyspace {
         Self {
             context,
             coordinator,
+            within: None,
         }
+    }
+
+    /// A copy whose scans and counts cover only these slots.
+    #[must_use]
+    pub fn within(&self, slots: Arc<SlotSet>) -> Self {
+        Self {
+            within: Some(slots),
+            ..self.clone()
+        }
+    }
+
+    fn covers(&self, slot: Slot) -> bool {
+        self.within.as_ref().is_none_or(|it| it.contains(slot))
     }
 
     fn check_members(&self) -> Result<(), Unavailable> {

@@ -152,7 +152,7 @@ impl Keyspace {
             let snapshot = self.context.map.snapshot.load();
             let all = snapshot
                 .slots()
-                .filter(|slot| reaches(*slot, wanted.cursor));
+                .filter(|slot| reaches(*slot, wanted.cursor) && self.covers(*slot));
             let mut tally = self.tally(Quorum::Read, all.take(slots))?;
             let Some(last) = tally.slots.last() else {
                 return Ok(KeyPage::default());

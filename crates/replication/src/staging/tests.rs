@@ -15,6 +15,7 @@ fn staging(backlog_bytes_max: usize) -> Staging {
         ghosts: 100,
         promises: 100,
         slots: 1,
+        key_hash: Default::default(),
     });
     let limits = StagingLimits {
         backlog_bytes_max,

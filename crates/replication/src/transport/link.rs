@@ -32,11 +32,13 @@ use crate::{
     store::Value,
     sync::{
         Mutex,
-        atomic::{AtomicU8, Ordering},
+        atomic::{AtomicBool, AtomicU8, Ordering},
         lock,
     },
     telemetry::PeerRequests,
-    transport::{LinkState, NotSent, PeerHealth, deferral::Urgency, label::Label, wire::Malformed},
+    transport::{
+        Contact, LinkState, NotSent, PeerHealth, deferral::Urgency, label::Label, wire::Malformed,
+    },
 };
 
 /// Maximum size of a batch, in bytes. A larger operation is sent as a batch of its own.
@@ -62,7 +64,7 @@ const LATE_STEP_NANOS: u64 = 2_000;
 /// Minimum interval between the round trips that are used to compare clocks.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(100);
 /// If a peer has answered nothing for this long, the link sends a clock probe.
-const QUIET_MAX: Duration = Duration::from_secs(2);
+pub(super) const QUIET_MAX: Duration = Duration::from_secs(2);
 
 /// The pause before a write is repeated is the time since its first attempt, divided by this number.
 const REPEAT_DIVISOR: u32 = 8;
@@ -88,6 +90,7 @@ pub(super) struct Link {
     state: Mutex<State>,
     /// A copy of [`State::reach`] that requests read without the lock.
     reach: AtomicU8,
+    pub(super) is_in_own_zone: AtomicBool,
 }
 
 #[derive(Default)]
@@ -127,6 +130,7 @@ struct State {
     last_reply: Option<Monotonic>,
     /// When `Link::record_replies` last returned a round-trip time for comparing clocks.
     last_sample: Option<Monotonic>,
+    contact: Contact,
     probe: Probe,
 }
 
@@ -230,6 +234,7 @@ impl Link {
             requests,
             state: Mutex::new(State::default()),
             reach: AtomicU8::new(LinkState::Down as u8),
+            is_in_own_zone: AtomicBool::new(false),
         }
     }
 
@@ -501,7 +506,8 @@ impl Link {
                 state.recent_min.measure(quickest, now);
                 let shortest = state.round_trip_min.map_or(quickest, |it| it.min(quickest));
                 state.round_trip_min = Some(shortest);
-                state.last_reply = Some(now);
+                (state.last_reply, state.contact.asked_at) =
+                    (Some(now), Some(now.saturating_sub(quickest)));
                 state.is_sample_due(now).then_some(quickest)
             }
             None if broken.is_none() => state.probed(now),
@@ -514,13 +520,13 @@ impl Link {
         broken.map_or(Ok(sample), Err)
     }
 
-    /// Requests a clock probe if the peer has answered nothing for [`QUIET_MAX`] and no operation is queued or in
+    /// Requests a clock probe if the peer has answered nothing for `quiet_max` and no operation is queued or in
     /// flight. Returns whether the link had no pending operation or probe.
-    pub(super) fn probe_if_quiet(&self, now: Monotonic) -> bool {
+    pub(super) fn probe_if_quiet(&self, now: Monotonic, quiet_max: Duration) -> bool {
         let mut state = lock(&self.state);
         let is_quiet = state
             .last_reply
-            .is_none_or(|last| now.saturating_sub(last) >= QUIET_MAX);
+            .is_none_or(|last| now.saturating_sub(last) >= quiet_max);
         let is_idle = state.queue.is_empty()
             && state.in_flight.is_empty()
             && matches!(state.probe, Probe::None);
@@ -570,8 +576,14 @@ impl Link {
         (state.recent_min.get(), state.published)
     }
 
-    pub(super) fn note_published(&self, round_trip: Option<Duration>) {
-        lock(&self.state).published = round_trip;
+    /// Notes the peer's round-trip time, and whether it has a backlog of hints for this node.
+    pub(super) fn note_published(&self, round_trip: Option<Duration>, has_hints: bool) {
+        let mut state = lock(&self.state);
+        (state.published, state.contact.has_hints) = (round_trip, has_hints);
+    }
+
+    pub(super) fn contact(&self) -> Contact {
+        lock(&self.state).contact
     }
 
     pub(super) fn reach(&self) -> LinkState {
@@ -595,6 +607,7 @@ impl Link {
             round_trip: state.round_trip.max(unanswered),
             late_after: state.hedge_delay.after(),
             has_batch: state.is_flushing || state.is_holding,
+            is_in_own_zone: self.is_in_own_zone.load(Ordering::Relaxed),
         }
     }
 }
@@ -704,7 +717,7 @@ impl State {
         };
         (self.probe, self.stalled) = (Probe::None, false);
         self.recent_min.measure(now.saturating_sub(at), now);
-        self.last_reply = Some(now);
+        (self.last_reply, self.contact.asked_at) = (Some(now), Some(at));
         Some(now.saturating_sub(at))
     }
 

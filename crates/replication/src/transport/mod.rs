@@ -76,6 +76,14 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// changed. Closes the links to peers that are not in `targets`. Operations on a closed link fail.
     fn retarget(&self, targets: &BTreeMap<NodeId, PeerTarget>);
 
+    /// Names the members in this node's zone. Call it after [`Self::retarget`].
+    fn set_own_zone(&self, _members: &std::collections::BTreeSet<NodeId>) {}
+
+    /// What the latest answer of a peer has shown. Probes the peer if it has answered nothing for `quiet_max`.
+    fn contact(&self, _peer: NodeId, _now: Monotonic, _quiet_max: Duration) -> Contact {
+        Contact::default()
+    }
+
     /// Reconnects every link. Call it after the TLS settings or the cluster secret have changed. Each link switches to
     /// its new connection when the operations in flight have been answered.
     fn renew(&self) {}
@@ -273,6 +281,16 @@ pub struct PeerHealth {
     pub late_after: Option<Duration>,
     /// Whether a batch for the peer is about to be sent, so that a further operation needs no message of its own.
     pub has_batch: bool,
+    pub is_in_own_zone: bool,
+}
+
+/// What the latest answer on the present connection to a peer has shown.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Contact {
+    /// When this node sent the request. The time of the answer would be too late if this node was paused in between.
+    pub asked_at: Option<Monotonic>,
+    /// Whether the peer has a backlog of hints for this node.
+    pub has_hints: bool,
 }
 
 /// Why an operation was not queued. It had no effect.

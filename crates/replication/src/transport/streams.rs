@@ -46,8 +46,8 @@ use crate::{
         BreakerState, Direction, LogLimiter, Metrics, PeerRequests, ReplicaOp, ReplicaOutcome,
     },
     transport::{
-        CallError, Completions, HintBatch, LinkState, NotSent, Page, PageRequest, PeerHealth,
-        PeerTransport, PushPull, SlotComparison,
+        CallError, Completions, Contact, HintBatch, LinkState, NotSent, Page, PageRequest,
+        PeerHealth, PeerTransport, PushPull, SlotComparison,
         deferral::{Deferral, Urgency},
         dial::{Connection, Dialer, LinkConnection},
         label::Label,
@@ -250,6 +250,19 @@ impl PeerTransport for StreamTransport {
         }
     }
 
+    fn set_own_zone(&self, members: &std::collections::BTreeSet<NodeId>) {
+        for peer in &self.peers {
+            (peer.link.is_in_own_zone).store(members.contains(&peer.node_id), Ordering::Relaxed);
+        }
+    }
+
+    fn contact(&self, peer: NodeId, now: Monotonic, quiet_max: Duration) -> Contact {
+        self.peers.get(&peer).map_or_else(Contact::default, |peer| {
+            peer.link.probe_if_quiet(now, quiet_max);
+            peer.link.contact()
+        })
+    }
+
     fn renew(&self) {
         for peer in &self.peers {
             peer.renewal.notify_one();
@@ -336,6 +349,7 @@ impl PeerTransport for StreamTransport {
             round_trip: Duration::ZERO,
             late_after: None,
             has_batch: false,
+            is_in_own_zone: false,
         };
         if peer == self.shared.config.own {
             return of(LinkState::Up);
@@ -754,6 +768,7 @@ impl Shared {
             .get(Direction::Received)
             .inc();
         let published = known_micros(batch.round_trip_micros.into());
+        let has_hints = batch.hint_targets.contains(&self.config.own.0);
         let mut malformed = None;
         let answers = batch.replies.into_iter().map_while(|reply| {
             let answer = wire::decode_reply(reply);
@@ -768,7 +783,7 @@ impl Shared {
             return Err(malformed);
         }
         if round_trip.is_some() {
-            peer.link.note_published(published);
+            peer.link.note_published(published, has_hints);
         }
         // On the wire, 0 means that the peer's wall clock is unknown.
         if let Some(round_trip) = round_trip.filter(|_| batch.wall_millis > 0) {

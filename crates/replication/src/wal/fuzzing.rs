@@ -26,6 +26,7 @@ fn segment_of(items: &[u8]) -> Vec<u8> {
             node_name: "node1".to_owned(),
             boot_id: BootId(7),
             slots: SLOTS,
+            key_hash: Default::default(),
             replication_factor: 3,
             write_quorum: 2,
         },
@@ -56,6 +57,7 @@ fn read(segment: &[u8]) -> bool {
         ghosts: 100,
         promises: 100,
         slots: SLOTS,
+        key_hash: Default::default(),
     });
     let is_loaded = load::read(&disk, Some((&store, 0, 1))).is_ok();
     if is_loaded {

@@ -64,7 +64,7 @@ use self::{
 use crate::{
     clock::{BoxFuture, Clock, Monotonic},
     config::SyncPolicy,
-    key::Slot,
+    key::{Partitioner, Slot},
     ring::{operator_commands::OperatorCommands, table::SavedSlot},
     slot_set::SlotSet,
     store::{ItemSink, Store},
@@ -81,7 +81,7 @@ pub struct Wal(Option<Arc<Shared>>);
 
 struct Shared {
     writer: Arc<Writer>,
-    slots: u16,
+    partitioner: Partitioner,
     /// Whether the node has not decided yet if it uses the data of its directory.
     is_recovering: AtomicBool,
     policy: SyncPolicy,
@@ -106,7 +106,7 @@ impl Wal {
         metrics: Arc<Metrics>,
     ) -> Self {
         Self(Some(Arc::new(Shared {
-            slots: identity.slots,
+            partitioner: identity.partitioner(),
             is_recovering: AtomicBool::new(true),
             policy,
             awaits_syncs: AtomicBool::new(policy == SyncPolicy::Batch),

@@ -9,9 +9,10 @@ use shard_cache_membership::identity::BootId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::fields::{Fields, put_bytes};
+use crate::key::{KeyHash, Partitioner};
 
-/// The format that this release writes. It reads all formats up to this one.
-pub const FORMAT_VERSION: u16 = 4;
+/// The newest format. This release reads all formats up to this one.
+pub const FORMAT_VERSION: u16 = 5;
 const MAGIC: &[u8] = b"SCLOG\0";
 /// No header is longer, in bytes.
 pub(super) const HEADER_BYTES_MAX: u64 = 4096;
@@ -34,8 +35,26 @@ pub struct Identity {
     pub node_name: String,
     pub boot_id: BootId,
     pub slots: u16,
+    pub key_hash: KeyHash,
     pub replication_factor: u8,
     pub write_quorum: u8,
+}
+
+impl Identity {
+    pub(super) const fn partitioner(&self) -> Partitioner {
+        Partitioner {
+            slots: self.slots,
+            key_hash: self.key_hash,
+        }
+    }
+
+    /// The format that the node writes. Format 5 only adds the key hash, so earlier releases can read a log with the default.
+    pub(super) const fn format_version(&self) -> u16 {
+        match self.key_hash {
+            KeyHash::Xxh3 => 4,
+            KeyHash::Redis => 5,
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,7 +85,12 @@ impl Header {
     pub(super) fn encode(&self, start: u64) -> Vec<u8> {
         let (identity, mut body) = (&self.identity, Vec::new());
         body.put_u64_le(self.created_millis);
-        body.put_u8(u8::from(self.starts_empty) | u8::from(self.is_recovering) << 1);
+        let is_redis = identity.key_hash == KeyHash::Redis;
+        body.put_u8(
+            u8::from(self.starts_empty)
+                | u8::from(self.is_recovering) << 1
+                | u8::from(is_redis) << 2,
+        );
         body.put_u64_le(identity.boot_id.0);
         body.put_u16_le(identity.slots);
         body.extend([identity.replication_factor, identity.write_quorum]);
@@ -116,6 +140,10 @@ impl Header {
             identity: Identity {
                 boot_id: BootId(body.u64()?),
                 slots: body.u16()?,
+                key_hash: match flags & 4 {
+                    0 => KeyHash::Xxh3,
+                    _ => KeyHash::Redis,
+                },
                 replication_factor: body.u8()?,
                 write_quorum: body.u8()?,
                 cluster_id: body.text()?,

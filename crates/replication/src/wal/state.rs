@@ -141,25 +141,28 @@ fn configuration(body: &mut Fields<'_>) -> Option<Configuration> {
 
 pub(super) fn put_ring(out: &mut Vec<u8>, ring: &SavedRing) {
     out.put_u64_le(ring.roster.admitted_millis);
-    put_bytes(out, &ring.roster.state.encode());
+    put_bytes(out, &ring.roster.state.encode_without_sets());
     put_list(out, &Vec::from_iter(&ring.peers), |out, (node, peer)| {
         out.put_u64_le(node.0);
         put_bytes(out, peer.name.as_bytes());
         put_bytes(out, peer.address.to_string().as_bytes());
     });
+    // Releases without replica sets ignore the end of the item.
+    out.extend(ring.roster.state.encode_sets());
 }
 
 pub(super) fn ring(body: &[u8]) -> Option<SavedRing> {
     let mut body = Fields(body);
-    let roster = DatedRoster {
-        admitted_millis: body.u64()?,
-        state: RosterState::decode(body.bytes()?).ok()?,
-    };
+    let (admitted_millis, state) = (body.u64()?, body.bytes()?);
     let peers = body.list(|body| {
         let (node, name, address) = (NodeId(body.u64()?), body.text()?, body.text()?);
         let address = address.parse().ok()?;
         Some((node, SavedPeer { name, address }))
     })?;
+    let roster = DatedRoster {
+        admitted_millis,
+        state: RosterState::decode(&[state, body.0].concat()).ok()?,
+    };
     let peers = peers.into_iter().collect();
     Some(SavedRing { roster, peers })
 }

@@ -34,6 +34,7 @@ const LIMITS: Limits = Limits {
     eviction: Eviction::All,
     policy: Policy::S3Fifo,
     slots: SLOTS,
+    key_hash: crate::key::KeyHash::Xxh3,
 };
 const AMPLE: u64 = 1 << 26;
 
@@ -54,6 +55,7 @@ impl Node {
             node_name: "node1".to_owned(),
             boot_id: BootId(7),
             slots: SLOTS,
+            key_hash: Default::default(),
             replication_factor: 3,
             write_quorum: 2,
         };

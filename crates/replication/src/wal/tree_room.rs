@@ -49,7 +49,7 @@ impl Shared {
     /// that had begun when it became due.
     pub(super) fn awaits_snapshot(&self, slot: Slot) -> bool {
         let (trees, now) = (&self.writer.trees, self.writer.clock.monotonic());
-        let bytes = trees.pending_bytes(|key| key.slot(self.slots) == slot);
+        let bytes = trees.pending_bytes(|key| key.slot(self.partitioner) == slot);
         let patience = Duration::from_secs(1) * u32::try_from(bytes).unwrap_or(u32::MAX);
         let mut until = lock(&trees.checkpoint_waits_until);
         let deadline: Monotonic = until.unwrap_or(now + patience / SLOW_BYTES_PER_SECOND);

@@ -258,7 +258,7 @@ impl Shared {
         if is_slot {
             writer
                 .trees
-                .forget(|key| key.slot(self.slots) == Slot(part));
+                .forget(|key| key.slot(self.partitioner) == Slot(part));
             slot(Slot(part));
         } else {
             let flushed = store.flushed().into_iter();
@@ -331,6 +331,6 @@ impl Shared {
             TOMBSTONE_OVERHEAD_BYTES,
             items::TOMBSTONE_OVERHEAD_BYTES,
         ) + store.ghosts() as u64 * items::GHOST_BYTES
-            + u64::from(self.slots) * SLOT_BYTES
+            + u64::from(self.partitioner.slots) * SLOT_BYTES
     }
 }

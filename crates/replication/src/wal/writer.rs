@@ -23,7 +23,7 @@ use super::{
     items::{self, Base},
     retire::Retirement,
     schedule::SizeLimit,
-    segment::{FORMAT_VERSION, FRAME_HEADER_BYTES, Header, Identity},
+    segment::{FRAME_HEADER_BYTES, Header, Identity},
     trees::Trees,
 };
 use crate::{
@@ -245,7 +245,7 @@ impl Writer {
 
     pub(super) fn header(&self, identity: &Identity, starts_empty: bool) -> Header {
         Header {
-            format_version: FORMAT_VERSION,
+            format_version: identity.format_version(),
             identity: identity.clone(),
             machine_boot: self.machine_boot.clone(),
             created_millis: self.clock.wall_millis(),

@@ -35,6 +35,7 @@ const SMALL: Limits = Limits {
     eviction: Eviction::All,
     policy: shard_cache_core::store::Policy::S3Fifo,
     slots: SLOTS,
+    key_hash: crate::key::KeyHash::Xxh3,
 };
 
 /// Limits of a store with one shard per slot, and memory for two entries in all.

@@ -36,6 +36,7 @@ pub fn status_document(status: &StatusResponse) -> Value {
         "rings_agree": status.rings_agree,
         "views_agree": status.views_agree,
         "views": views,
+        "placement_warnings": status.placement_warnings,
         "replication_factor": status.replication_factor,
         "read_quorum": status.read_quorum,
         "write_quorum": status.write_quorum,
@@ -99,6 +100,7 @@ pub fn member_document(member: &Member) -> Value {
         "grpc_address": member.grpc_address,
         "http_address": member.http_address,
         "zone": member.zone,
+        "replica_set": member.replica_set,
         "protocol_max": (member.protocol_max > 0).then_some(member.protocol_max),
     })
 }

@@ -98,7 +98,18 @@ impl Access {
             writes,
             is_admin: false,
             prefixes,
+            read_mode: None,
         }))
+    }
+
+    /// The user's own value of `server.resp.reads`.
+    #[must_use]
+    #[inline]
+    pub fn read_mode(&self) -> Option<crate::config::Reads> {
+        match self {
+            Self::User(user) => user.read_mode,
+            Self::Open | Self::Unauthenticated(_) => None,
+        }
     }
 
     /// The name of the client's user. `None` if the client has not authenticated.

@@ -19,7 +19,7 @@ use super::{
     bytes::{hex_decode, hex_encode, random},
     read_file,
 };
-use crate::config::is_blank_document;
+use crate::config::{Reads, is_blank_document};
 
 /// Prefix of every token, by which secret scanners recognise it.
 const TOKEN_PREFIX: &str = "sct1_";
@@ -39,6 +39,8 @@ pub struct User {
     pub(super) is_admin: bool,
     /// Prefixes of the keys that the user may access. `None` allows all keys.
     pub(super) prefixes: Option<Vec<String>>,
+    /// Overrides `server.resp.reads`.
+    pub(super) read_mode: Option<Reads>,
 }
 
 impl User {
@@ -131,6 +133,7 @@ struct Entry {
     #[serde(default)]
     rights: Vec<Right>,
     prefixes: Option<Vec<String>>,
+    reads: Option<Reads>,
 }
 
 impl Users {
@@ -171,6 +174,7 @@ impl Users {
                 writes: has(Right::Write),
                 is_admin: has(Right::Admin),
                 prefixes: entry.prefixes,
+                read_mode: entry.reads,
                 name,
             };
             if let Some(other) = users.insert(token, Arc::new(user)) {

@@ -173,6 +173,13 @@ metrics! {
     proposals_refused: Counter,
     /// Sets and Deletes that this node executed as atomic updates, because their key was contended or fenced.
     writes_queued: Counter,
+    /// Keys that this node has read from its own copies, for Redis clients with local reads.
+    local_reads: Counter,
+    /// Slots that this node may read locally. 0 before the first local read.
+    local_read_slots: Gauge,
+    /// Keys that need quorum reads, because this node has acknowledged a write that its own copy may lack. At 16384, all keys
+    /// need them until the next anti-entropy.
+    local_read_backlog_keys: Gauge,
     /// Intents that this node resolved for another transaction, whose coordinator had left them behind.
     intents_resolved: Counter,
     /// Keys that this node deleted because the decision record of their unfinished transaction was lost.

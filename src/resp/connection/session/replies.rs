@@ -2,10 +2,7 @@
 
 use super::Session;
 use crate::resp::{
-    commands::{
-        command::{ParsedCommand, ReplyMode, SessionCommand},
-        command_info,
-    },
+    commands::command::{ParsedCommand, ReplyMode, SessionCommand},
     execute::step::Step,
     wire::{
         parser::Arguments,
@@ -60,21 +57,5 @@ impl Session {
         // Both depend on the reply to EXEC.
         (self.before, self.attempted) = (None, None);
         muted(step)
-    }
-
-    /// The reply MOVED, if the command has a key and the client should use another node.
-    fn redirection(&mut self, command: &Arguments) -> Option<Reply> {
-        let guard = &self.port.guard;
-        if !self.is_redirecting || self.identity.unauthenticated(&guard.accounts).is_some() {
-            return None;
-        }
-        let moved = self
-            .port
-            .discovery
-            .moved(&self.client, command_info::keys(command).ok()?.first()?)?;
-        self.queue
-            .iter_mut()
-            .for_each(|queue| queue.is_aborted = true);
-        Some(moved)
     }
 }

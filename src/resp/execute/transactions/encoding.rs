@@ -57,6 +57,7 @@ fn decode_reply(encoded: Bytes) -> Reply {
 pub(super) fn encode_forward<'a>(
     members: impl Iterator<Item = &'a Member>,
     found: impl Iterator<Item = u64>,
+    wants_changed_keys: bool,
 ) -> Bytes {
     let mut scripts = Vec::new();
     let transactions = members.map(|Member { transaction, .. }| {
@@ -80,6 +81,7 @@ pub(super) fn encode_forward<'a>(
         transactions,
         scripts,
         found_keys: found.collect(),
+        wants_changed_keys,
     }
     .encode_to_vec()
     .into()
@@ -115,12 +117,17 @@ fn encode_item(item: &Item, protocol: Protocol, scripts: &mut Vec<Bytes>) -> Opt
     })
 }
 
-/// Returns the transactions, of which there is at least one, and the hashes of further keys.
-pub(super) fn decode_forward(port: &Arc<Port>, encoded: Bytes) -> Option<(Vec<Member>, Vec<u64>)> {
+/// Returns the transactions, of which there is at least one, the hashes of further keys, and whether the origin wants the
+/// changed keys.
+pub(super) fn decode_forward(
+    port: &Arc<Port>,
+    encoded: Bytes,
+) -> Option<(Vec<Member>, Vec<u64>, bool)> {
     let peer::Forward {
         transactions,
         scripts,
         found_keys,
+        wants_changed_keys,
     } = peer::Forward::decode(encoded).ok()?;
     let scripts = scripts
         .iter()
@@ -172,6 +179,7 @@ pub(super) fn decode_forward(port: &Arc<Port>, encoded: Bytes) -> Option<(Vec<Me
             .collect::<Option<Vec<_>>>()
             .filter(|it| !it.is_empty())?,
         found_keys,
+        wants_changed_keys,
     ))
 }
 
@@ -198,7 +206,11 @@ fn decode_plain(plain: &forward::Plain) -> Option<(Command, Form)> {
     })
 }
 
-pub(super) fn encode_results(members: &[Member], results: Vec<Results>) -> Bytes {
+pub(super) fn encode_results(
+    members: &[Member],
+    results: Vec<Results>,
+    changed_keys: Option<Vec<Bytes>>,
+) -> Bytes {
     let results = members.iter().zip(results).map(
         |(
             Member { transaction, .. },
@@ -246,6 +258,7 @@ pub(super) fn encode_results(members: &[Member], results: Vec<Results>) -> Bytes
     peer::ForwardReplies {
         results: results.collect(),
         shared_keys: Vec::new(),
+        changed_keys: changed_keys.map(|keys| forward_replies::ChangedKeys { keys }),
     }
     .encode_to_vec()
     .into()
@@ -256,8 +269,8 @@ pub(super) fn with_shared_keys(results: &Bytes, shared_keys: Vec<u64>) -> Bytes 
     [
         &results[..],
         &peer::ForwardReplies {
-            results: Vec::new(),
             shared_keys,
+            ..Default::default()
         }
         .encode_to_vec(),
     ]
@@ -265,11 +278,19 @@ pub(super) fn with_shared_keys(results: &Bytes, shared_keys: Vec<u64>) -> Bytes 
     .into()
 }
 
-/// Returns the results, and the hashes of the keys that other nodes use too.
-pub(super) fn decode_results(encoded: Bytes) -> Option<(Vec<Results>, Vec<u64>)> {
+pub(super) struct ForwardResults {
+    pub(super) results: Vec<Results>,
+    /// The hashes of the keys that other nodes use too.
+    pub(super) shared: Vec<u64>,
+    /// `None` if the sequencer has not listed the changed keys.
+    pub(super) changed: Option<Vec<Key>>,
+}
+
+pub(super) fn decode_results(encoded: Bytes) -> Option<ForwardResults> {
     let peer::ForwardReplies {
         results,
         shared_keys,
+        changed_keys,
     } = peer::ForwardReplies::decode(encoded).ok()?;
     let results = results.into_iter().map(|it| {
         let mut replies = it.replies.into_iter().map(decode_reply);
@@ -301,5 +322,9 @@ pub(super) fn decode_results(encoded: Bytes) -> Option<(Vec<Results>, Vec<u64>)>
                 .collect(),
         }
     });
-    Some((results.collect(), shared_keys))
+    Some(ForwardResults {
+        results: results.collect(),
+        shared: shared_keys,
+        changed: changed_keys.map(|it| it.keys.into_iter().map(Key::new).collect()),
+    })
 }

@@ -1,7 +1,12 @@
 //! Forwards the jobs of this node's clients to the sequencer. Jobs that arrive while forwards are in flight share the next one.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
+use futures_util::future::join_all;
 use shard_cache_membership::identity::NodeId;
 
 use super::{
@@ -91,7 +96,16 @@ impl Job {
             && self.part.members.iter().all(|it| it.transaction.declared_keys().nth(SCHEDULED_KEYS_MAX).is_none())
             && self.items().nth(ITEMS_MAX).is_none()
             && self.bytes().is_some_and(|it| it <= BYTES_MAX);
-        is_forwarded.then(|| coordinator.sequencer(&self.failed))?
+        is_forwarded.then(|| self.sequencer_without(&self.failed))?
+    }
+
+    fn sequencer_without(&self, failed: &[NodeId]) -> Option<NodeId> {
+        let keys = self.items().flat_map(Item::keys);
+        self.requests
+            .route
+            .guard
+            .coordinator
+            .sequencer(keys, failed)
     }
 
     pub(super) fn forward(self) {
@@ -113,13 +127,19 @@ impl Job {
                     return;
                 }
                 jobs.retain(|it| !it.is_abandoned());
-                let first = jobs
-                    .iter()
-                    .find(|it| it.requests.trace.is_some())
-                    .or(jobs.first());
-                if let Some(requests) = first.map(|it| it.requests.next_turn()) {
-                    requests.send(jobs).await;
+                let mut by_sequencer = BTreeMap::<_, Vec<Job>>::new();
+                for job in jobs {
+                    by_sequencer
+                        .entry(job.sequencer_without(&[]))
+                        .or_default()
+                        .push(job);
                 }
+                join_all(by_sequencer.into_values().map(async |jobs| {
+                    let traced = jobs.iter().find(|it| it.requests.trace.is_some());
+                    let requests = traced.unwrap_or(&jobs[0]).requests.next_turn();
+                    requests.send(jobs).await;
+                }))
+                .await;
             }
         };
         guard
@@ -130,6 +150,7 @@ impl Job {
 }
 
 impl Requests {
+    /// Forwards at least one job. All have the same sequencer.
     async fn send(&self, mut jobs: Vec<Job>) {
         let coordinator = &self.route.guard.coordinator;
         let earlier = jobs
@@ -139,7 +160,7 @@ impl Requests {
             .unwrap_or_default();
         jobs.iter_mut()
             .for_each(|it| it.forwards = it.forwards.map(|count| count + 1));
-        let Some(sequencer) = coordinator.sequencer(&Vec::from_iter(
+        let Some(sequencer) = jobs[0].sequencer_without(&Vec::from_iter(
             jobs.iter().flat_map(|it| it.failed.iter().copied()),
         )) else {
             return jobs.into_iter().for_each(Job::submit);
@@ -150,6 +171,7 @@ impl Requests {
             jobs.iter()
                 .filter(|it| it.is_rescheduled)
                 .flat_map(|it| it.hashes.iter().copied()),
+            coordinator.keeps_backlog(),
         );
         let op = match jobs.iter().flat_map(Job::items).any(Item::may_write) {
             true => Op::Update,
@@ -173,8 +195,12 @@ impl Requests {
         let _is_in_outcome = self.execute(op, work).await;
 
         if let ForwardOutcome::Executed(encoded) = &outcome
-            && let Some((results, shared)) =
-                encoding::decode_results(encoded.clone()).filter(|it| it.0.len() == jobs.len())
+            && let Some(encoding::ForwardResults {
+                results,
+                shared,
+                changed,
+            }) = encoding::decode_results(encoded.clone())
+                .filter(|it| it.results.len() == jobs.len())
         {
             let guard = &self.route.guard;
             guard
@@ -185,6 +211,9 @@ impl Requests {
             shared
                 .into_iter()
                 .for_each(|hash| coordinator.note_sequenced(hash, now));
+            if op == Op::Update {
+                coordinator.note_forwarded(changed);
+            }
             return jobs
                 .into_iter()
                 .zip(results)

@@ -63,6 +63,7 @@ impl Requests {
                 unknown_scripts,
             }],
             forward: None,
+            wants_changed_keys: false,
         });
         let mut results = None;
         if needs_no_leases {

@@ -76,7 +76,7 @@ impl Port {
         let guard = Arc::clone(&self.guard);
         let decoded = (guard.coordinator.updates_waiting() < WAITING_MAX)
             .then(|| encoding::decode_forward(self, forward.payload.clone()));
-        let Some((members, found)) = decoded.flatten() else {
+        let Some((members, found, wants_changed_keys)) = decoded.flatten() else {
             return false;
         };
         let span = forward
@@ -96,6 +96,7 @@ impl Port {
         let part = Arc::new(Part {
             members,
             forward: Some(forward.id),
+            wants_changed_keys,
         });
 
         let mut hashes = part.hashes();

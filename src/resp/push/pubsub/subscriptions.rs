@@ -25,6 +25,11 @@ const SUBSCRIPTIONS_MAX: usize = 100_000;
 
 impl Subscriber for Client {
     fn deliver(&self, delivery: &mut Delivery<'_>) {
+        if let Some(is_own_key) = self.socket.as_ref().and_then(|it| it.is_own_key.as_ref())
+            && event_key(delivery.channel, delivery.message).is_some_and(|name| !is_own_key(name))
+        {
+            return;
+        }
         let (protocol, topic) = (self.protocol(), delivery.topic);
         let encoded = delivery.encodings[protocol as usize].get_or_insert_with(|| {
             let parts = [&topic.name, delivery.channel, delivery.message];
@@ -37,6 +42,17 @@ impl Subscriber for Client {
         });
         self.push(encoded.clone());
     }
+}
+
+/// The name of the key, if a message is a keyspace notification.
+fn event_key<'a>(channel: &'a [u8], message: &'a [u8]) -> Option<&'a [u8]> {
+    if channel.starts_with(b"__keyevent@") {
+        return Some(message);
+    }
+    let mut parts = channel
+        .strip_prefix(b"__keyspace@")?
+        .splitn(2, |byte| *byte == b':');
+    parts.nth(1)
 }
 
 /// Executes SUBSCRIBE or one of its relatives. The subscriptions begin when the future is first polled.

@@ -18,9 +18,11 @@ use shard_cache_membership::{
 
 use super::{RECOVERING, RosterConfig, RosterState, current_record, state::StateMember, zoned};
 use crate::{
+    protocol::Feature,
     ring::{
         Bootstrap, MEMBERS_MAX, Ring, RingMember, Shape,
-        zone::{ZoneId, ZonedMember},
+        attachment::Attachment,
+        zone::{ReplicaSetId, ZoneId, ZonedMember},
     },
     time::Monotonic,
 };
@@ -46,6 +48,7 @@ pub(super) struct Following {
 struct Entry {
     boot_id: BootId,
     zone: Option<ZoneId>,
+    replica_set: Option<ReplicaSetId>,
     /// When the member became absent, in nanoseconds of this node's monotonic clock. Negative if another node has
     /// reported an absence that began before this clock started.
     absent_since: Option<i64>,
@@ -116,6 +119,7 @@ impl Following {
         for member in forgotten {
             self.remove_forgotten(*member);
         }
+        self.note_places(view);
         self.note_absences(own, view, now);
         self.succession_due = None;
         for member in &view.members {
@@ -195,6 +199,7 @@ impl Following {
                 .absent_since
                 .map(|since| unsigned(nanos(now).saturating_sub(since))),
             zone: entry.zone,
+            replica_set: entry.replica_set,
             is_dismissed: entry.is_dismissed,
         };
         self.entries.iter().map(state_of).collect()
@@ -205,11 +210,7 @@ impl Following {
     /// The member must announce the same bootstrap as this node. Otherwise its data belongs to another cluster, and the
     /// node with the newer bootstrap is about to discard its data.
     fn admit(&mut self, member: &Member) {
-        let admissible = current_record(member).is_some_and(|record| {
-            record.phase == Phase::Active
-                && Bootstrap::from_bytes(&record.attachment) == Some(self.bootstrap)
-        });
-        let Some(zoned) = zoned(member).filter(|_| admissible) else {
+        let Some(zoned) = active_in(self.bootstrap, member) else {
             return;
         };
         let known = self.entries.get(&member.node_id);
@@ -220,6 +221,22 @@ impl Following {
             return;
         }
         self.entries.insert(member.node_id, Entry::present(zoned));
+    }
+
+    /// Follows changes of zones and replica sets under the same boot id. A node with a data directory keeps its boot id when
+    /// it restarts with other settings. Older releases ignore such changes, so they must not be present.
+    fn note_places(&mut self, view: &View) {
+        let is_supported = Feature::ReplicaSets.is_supported_by_all(view);
+        for (&node_id, entry) in &mut self.entries {
+            let member = view
+                .member(node_id)
+                .filter(|it| it.boot_id == entry.boot_id);
+            if !is_supported {
+                entry.replica_set = None;
+            } else if let Some(zoned) = member.and_then(|it| active_in(self.bootstrap, it)) {
+                (entry.zone, entry.replica_set) = (zoned.zone, zoned.replica_set);
+            }
+        }
     }
 
     /// Removes the entry of the dropped member that has been absent longest. Returns false if there is none.
@@ -326,6 +343,7 @@ impl Entry {
         Self {
             boot_id: zoned.member.boot_id,
             zone: zoned.zone,
+            replica_set: zoned.replica_set,
             absent_since: None,
             leaves_since: None,
             is_dismissed: false,
@@ -340,6 +358,7 @@ impl Entry {
         Self {
             boot_id: theirs.member.boot_id,
             zone: theirs.zone,
+            replica_set: theirs.replica_set,
             absent_since: since,
             leaves_since: None,
             is_dismissed: theirs.is_dismissed,
@@ -369,8 +388,16 @@ impl Entry {
                 boot_id: self.boot_id,
             },
             zone: self.zone,
+            replica_set: self.replica_set,
         }
     }
+}
+
+/// The member, if it announces that it is active in the ring with this bootstrap.
+fn active_in(bootstrap: Bootstrap, member: &Member) -> Option<ZonedMember> {
+    let record = current_record(member).filter(|it| it.phase == Phase::Active)?;
+    let is_in_ring = Attachment::decode(&record.attachment).bootstrap == Some(bootstrap);
+    zoned(member).filter(|_| is_in_ring)
 }
 
 fn is_in(phase: Phase, member: &Member) -> bool {

@@ -8,7 +8,7 @@ use shard_cache_membership::{identity::NodeId, record::Phase, view::View};
 
 use super::{ADOPT_INTERVAL, RECOVERING, RosterConfig, current_record, holders, zoned};
 use crate::{
-    ring::{Bootstrap, RingMember, zone::ZonedMember},
+    ring::{RingMember, attachment::Attachment, zone::ZonedMember},
     time::Monotonic,
 };
 
@@ -119,8 +119,8 @@ fn candidates(view: &View, own: RingMember) -> Option<Vec<ZonedMember>> {
     let mut found = Vec::new();
     for member in view.present() {
         let record = current_record(member)?;
-        let knows_a_ring =
-            Bootstrap::from_bytes(&record.attachment).is_some() || record.attachment == RECOVERING;
+        let knows_a_ring = Attachment::decode(&record.attachment).bootstrap.is_some()
+            || record.attachment == RECOVERING;
         if record.phase == Phase::Joining && knows_a_ring && member.node_id != own.node_id {
             return None;
         }

@@ -1,14 +1,20 @@
 //! The roster state that two nodes exchange when they synchronise their member lists (push-pull). It contains the
 //! members with their zones, and the *bootstrap*, which says when and by which node the first ring was formed.
 //!
+//! If a member has a replica set, the ids of all members' sets follow, with 8 bytes each and 0 for none. Releases before
+//! protocol 19 reject this form.
+//!
 //! Decoding checks length, number of members, order and trailing bytes, because the bytes come from the network.
 
 use serde::{Deserialize, Serialize};
 
-use crate::ring::{Bootstrap, MEMBERS_MAX, RingMember, Shape, zone::ZoneId};
+use crate::ring::{
+    Bootstrap, MEMBERS_MAX, RingMember, Shape,
+    zone::{ReplicaSetId, ZoneId},
+};
 
 /// Maximum length of an encoded state in bytes. Allows for the longest encoding of every integer.
-pub const STATE_BYTES_MAX: usize = 64 + 40 * MEMBERS_MAX;
+pub const STATE_BYTES_MAX: usize = 64 + 48 * MEMBERS_MAX;
 
 const CODEC: bincode::config::Configuration<
     bincode::config::LittleEndian,
@@ -35,6 +41,8 @@ pub(super) struct StateMember {
     /// clocks differ.
     pub(super) absent_for_nanos: Option<u64>,
     pub(super) zone: Option<ZoneId>,
+    #[serde(skip)]
+    pub(super) replica_set: Option<ReplicaSetId>,
     /// Whether the member was removed from the ring because it was absent for `cluster.ring_down_grace`.
     pub(super) is_dismissed: bool,
 }
@@ -90,8 +98,24 @@ impl RosterState {
 
     /// Encodes the state in at most [`STATE_BYTES_MAX`] bytes.
     pub fn encode(&self) -> Vec<u8> {
+        [self.encode_without_sets(), self.encode_sets()].concat()
+    }
+
+    /// The first part of the encoding, which all releases can decode.
+    pub fn encode_without_sets(&self) -> Vec<u8> {
         bincode::serde::encode_to_vec(self, CODEC)
             .expect("integers and vectors of known length always encode")
+    }
+
+    /// The rest of the encoding. Empty if no member has a replica set.
+    pub fn encode_sets(&self) -> Vec<u8> {
+        let sets = || self.members.iter().map(|it| it.replica_set);
+        if sets().all(|set| set.is_none()) {
+            return Vec::new();
+        }
+        sets()
+            .flat_map(|set| set.map_or(0, |it| it.0).to_le_bytes())
+            .collect()
     }
 
     /// Decodes what [`encode`](Self::encode) returns.
@@ -104,14 +128,16 @@ impl RosterState {
                 length: bytes.len(),
             });
         }
-        let (state, read): (Self, usize) = bincode::serde::decode_from_slice(bytes, CODEC)
+        let (mut state, read): (Self, usize) = bincode::serde::decode_from_slice(bytes, CODEC)
             .map_err(|error| StateError::Malformed {
                 reason: error.to_string(),
             })?;
-        if read < bytes.len() {
-            return Err(StateError::TrailingBytes {
-                count: bytes.len() - read,
-            });
+        let sets = &bytes[read..];
+        if ![0, size_of::<u64>() * state.members.len()].contains(&sets.len()) {
+            return Err(StateError::TrailingBytes { count: sets.len() });
+        }
+        for (entry, id) in state.members.iter_mut().zip(sets.as_chunks().0) {
+            entry.replica_set = Some(ReplicaSetId(u64::from_le_bytes(*id))).filter(|it| it.0 != 0);
         }
         let Shape {
             slots,

@@ -1,4 +1,5 @@
 mod recovery;
+mod replica_sets;
 mod stale;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -25,6 +26,8 @@ struct ViewMember {
     liveness: Liveness,
     record: Option<Announced>,
     zone: &'static str,
+    replica_set: &'static str,
+    protocol_max: u8,
 }
 
 /// The gossip record that a member announces.
@@ -48,6 +51,8 @@ fn joining(node: u64) -> ViewMember {
         liveness: Liveness::Alive,
         record,
         zone: "",
+        replica_set: "",
+        protocol_max: crate::protocol::NEWEST,
     }
 }
 
@@ -86,10 +91,12 @@ impl ViewMember {
                 boot_id: BootId(announced.boot),
                 zone: self.zone.to_owned(),
                 phase: announced.phase,
-                attachment: announced
-                    .bootstrap
-                    .map(|it| it.to_bytes().to_vec())
-                    .unwrap_or_default(),
+                attachment: Attachment {
+                    bootstrap: announced.bootstrap,
+                    replica_set: self.replica_set,
+                    is_stopping: false,
+                }
+                .encode(),
                 ..NodeRecord::of_name("")
             })
         });
@@ -98,7 +105,7 @@ impl ViewMember {
             boot_id: BootId(self.boot),
             gossip_addr: addr,
             peer_addr: addr,
-            protocol_max: 1,
+            protocol_max: self.protocol_max,
             liveness: self.liveness,
             record,
         }
@@ -831,6 +838,7 @@ fn the_encoding_of_the_state_is_compatible_with_earlier_releases() {
             },
             absent_for_nanos: Some(6),
             zone: Some(ZoneId(7)),
+            replica_set: None,
             is_dismissed: false,
         }],
     };
@@ -846,6 +854,7 @@ fn the_largest_state_fits() {
         },
         absent_for_nanos: Some(u64::MAX),
         zone: Some(ZoneId(u64::MAX)),
+        replica_set: None,
         is_dismissed: true,
     };
     let state = RosterState {
@@ -896,6 +905,8 @@ fn any_seen(node: u64) -> impl Strategy<Value = Option<ViewMember>> {
         0.95,
         seen.prop_map(move |(boot, liveness, record, agrees)| ViewMember {
             node,
+            replica_set: "",
+            protocol_max: crate::protocol::NEWEST,
             boot: record
                 .filter(|_| agrees)
                 .map_or(boot, |announced| announced.boot),

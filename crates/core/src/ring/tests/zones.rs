@@ -17,6 +17,7 @@ fn any_zoned(most: usize, zones: u64) -> impl Strategy<Value = Vec<ZonedMember>>
                 boot_id: BootId(boot),
             },
             zone: zone.filter(|_| has_zones).map(ZoneId),
+            replica_set: None,
         };
         members.into_iter().map(zoned).collect()
     })
@@ -111,7 +112,7 @@ proptest! {
         factor in 1u8..6,
     ) {
         let member = RingMember { node_id: NodeId(newcomer), boot_id: BootId(1) };
-        let newcomer = ZonedMember { member, zone: zone.map(ZoneId) };
+        let newcomer = ZonedMember { member, zone: zone.map(ZoneId), replica_set: None };
         prop_assume!(members.iter().all(|known| known.member.node_id != member.node_id));
         let before = zoned_ring(SLOTS, factor, &members);
         let after = zoned_ring(SLOTS, factor, &[members, vec![newcomer]].concat());
@@ -134,7 +135,7 @@ proptest! {
     fn zones_with_one_member_each_change_only_the_hash(members in any_members(12), factor in 1u8..6) {
         let zoned: Vec<_> = (0..)
             .zip(&members)
-            .map(|(zone, member)| ZonedMember { member: *member, zone: Some(ZoneId(zone)) })
+            .map(|(zone, member)| ZonedMember { member: *member, zone: Some(ZoneId(zone)), replica_set: None })
             .collect();
         let (plain, zoned) = (ring(SLOTS, factor, &members), zoned_ring(SLOTS, factor, &zoned));
         prop_assert_eq!(plain.hash() == zoned.hash(), members.is_empty());
@@ -168,6 +169,7 @@ fn with_as_many_zones_as_owners_each_zone_has_one_copy_of_every_slot() {
         .map(|(member, zone)| ZonedMember {
             member,
             zone: Some(zone),
+            replica_set: None,
         })
         .collect();
     let ring = zoned_ring(16384, 3, &members);

@@ -10,7 +10,7 @@ use super::{
     pages::{Location, Pages, Queue},
 };
 use crate::{
-    key::{Slot, key_hash},
+    key::{Partitioner, Slot},
     store::{
         Body, ENTRY_OVERHEAD_BYTES, PREFETCHED_KEYS, Record, TOMBSTONE_OVERHEAD_BYTES,
         prefetch::Prefetch,
@@ -35,12 +35,12 @@ impl Stored {
         }
     }
 
-    fn at(location: Location, pages: &Pages, slots: u16) -> Self {
+    fn at(location: Location, pages: &Pages, partitioner: Partitioner) -> Self {
         let head = pages.head(location);
         let position = if head.has(GHOST) {
             Position(Position::first(Slot(head.key_bytes)).0 | head.expiry)
         } else {
-            Position::of(key_hash(pages.contents(location, &head).0), slots)
+            Position::of_bytes(pages.contents(location, &head).0, partitioner)
         };
         Self::new(position, location, head)
     }
@@ -125,7 +125,7 @@ impl Shard {
     }
 
     pub(super) fn stored_at(&self, location: Location) -> Stored {
-        Stored::at(location, &self.pages, self.limits.slots)
+        Stored::at(location, &self.pages, self.limits.partitioner())
     }
 
     /// The records in a range of positions, in order. The range must begin at 0 or in a slot of this shard.
@@ -226,14 +226,14 @@ impl Shard {
         contents: (&[u8], &[u8]),
         separate: Option<Separate>,
     ) {
-        let slots = self.limits.slots;
+        let partitioner = self.limits.partitioner();
         let location = self.pages.push(queue, head, contents, separate);
         if let Some(old) = old {
             self.index.replace(position, old.location, location);
             self.account(&old, false);
             self.pages.remove(old.location, old.head);
         } else {
-            let is_later = |other| Stored::at(other, &self.pages, slots).position > position;
+            let is_later = |other| Stored::at(other, &self.pages, partitioner).position > position;
             self.index.add(position, location, is_later);
         }
         let head = self.pages.head(location);

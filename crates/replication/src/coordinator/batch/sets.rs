@@ -190,7 +190,11 @@ impl Coordinator {
                 FirstAttempt::Ended(result) => Some(result),
                 FirstAttempt::Continued(_) | FirstAttempt::Retry { .. } => None,
             });
-            return ended.collect();
+            let results = Vec::from_iter(ended);
+            sets.iter()
+                .zip(&results)
+                .for_each(|(set, result)| self.note_result(&set.key, result));
+            return results;
         }
         let mut attempts = attempts.into_iter();
         let attempts =
@@ -330,6 +334,7 @@ impl Coordinator {
             }
         };
         self.count(Op::Set, &result, options);
+        self.note_result(&set.key, &result);
         result
     }
 

@@ -78,10 +78,15 @@ impl Coordinator {
             taken,
         );
         let now_millis = self.now_millis();
-        outcomes
-            .into_iter()
-            .map(|it| Ok(Self::done_at(it?, now_millis)))
-            .collect()
+        let results = Vec::from_iter(
+            outcomes
+                .into_iter()
+                .map(|it| Ok(Self::done_at(it?, now_millis))),
+        );
+        keys.iter()
+            .zip(&results)
+            .for_each(|(key, result)| self.note_result(key, result));
+        results
     }
 
     /// Like [`Self::update_batch`], but the updates do not count as requests.

@@ -35,13 +35,33 @@ impl Transaction<'_> {
             true => Op::Update,
             false => Op::Get,
         };
+        let changed = keys
+            .iter()
+            .filter(|it| coordinator.map.backlog.is_kept() && it.change.is_some());
+        let changed = Vec::from_iter(changed.map(|it| it.key.clone()));
         let result = self.commit_keys(keys).await;
         match &result {
-            Ok(()) => coordinator.count_ended(op, Ok(false), began),
+            Ok(()) => {
+                self.note_written(changed);
+                coordinator.count_ended(op, Ok(false), began);
+            }
             Err(Setback::Failed(error)) => coordinator.count_ended(op, Err(error), began),
             Err(Setback::Leased | Setback::Conflict) => {}
         }
         result
+    }
+
+    /// Passes the changed keys of a commit to the backlog.
+    fn note_written(&self, changed: Vec<Key>) {
+        if !changed.is_empty() {
+            let versions = std::collections::HashMap::<_, _>::from_iter(
+                self.rewritten.iter().map(|it| (&it.key, it.after)),
+            );
+            changed.iter().for_each(|key| {
+                self.coordinator
+                    .note_written(key, versions.get(key).copied())
+            });
+        }
     }
 
     async fn commit_keys(&mut self, keys: Vec<TransactionKey>) -> Result<(), Setback> {

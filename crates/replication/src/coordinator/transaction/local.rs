@@ -23,7 +23,7 @@ impl SingleOwner<'_> {
     /// With `is_lookup`, the read counts as a hit or a miss.
     pub fn read(&self, key: &Key, is_lookup: bool) -> Option<KeyRead> {
         let (coordinator, wall_millis) = (self.coordinator, self.wall_millis());
-        if !self.owns(key) {
+        if !self.may_read(key) {
             return None;
         }
         let (version, hit, mark) = match coordinator
@@ -89,7 +89,14 @@ impl SingleOwner<'_> {
         let used = keys.iter().filter(|it| it.dependency != Dependency::None);
         let local = used.map(|it| {
             let change = it.change.as_ref();
-            (self.owns(&it.key) && it.observed.promise.is_none()).then(|| LocalKey {
+            let is_whole = || {
+                !it.observed
+                    .version
+                    .is_some_and(|it| self.may_be_partial(it))
+            };
+            let is_local =
+                self.owns(&it.key) || change.is_none() && self.may_read(&it.key) && is_whole();
+            (is_local && it.observed.promise.is_none()).then(|| LocalKey {
                 key: &it.key,
                 newest: Some(it.observed.version),
                 change: change.map(|change| change.content.as_ref()),

@@ -323,7 +323,7 @@ fn dropped_hints_leave_marks() {
     };
     let metrics = Arc::new(Metrics::new());
     let shared_clock = Arc::clone(&clock) as Arc<dyn Clock>;
-    let hints = PendingHints::new(limits, 16, shared_clock, metrics);
+    let hints = PendingHints::new(limits, 16.into(), shared_clock, metrics);
     // Each hint takes slightly more than a quarter of the limit, so three fit.
     let names = ["a", "b", "c", "d", "e"];
     for name in names {

@@ -256,7 +256,7 @@ async fn intents_that_arrive_after_their_slots_have_settled_stay_only_at_owners(
     assert_eq!(own.context.store.intents(), keys.len());
     round(&mut handoff).await;
 
-    let is_owned = |key| ring.owners(ring.slot(key)).position(OWN).is_some();
+    let is_owned = |key: &crate::key::Key| ring.owners(key.slot(SLOTS)).position(OWN).is_some();
     let owned = keys.iter().filter(|it| is_owned(it)).count();
     assert!((1..keys.len()).contains(&owned), "{owned}");
     assert_eq!(own.context.store.intents(), owned);

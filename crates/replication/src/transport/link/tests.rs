@@ -401,7 +401,7 @@ fn a_silent_peer_counts_as_stalled_until_it_answers() {
 fn a_peer_that_accepts_connections_but_answers_nothing_stays_stalled() {
     let (link, mut session) = up();
     for now in [0, 1000] {
-        link.probe_if_quiet(at(now));
+        link.probe_if_quiet(at(now), QUIET_MAX);
         assert_eq!(drained(&link, session, at(now)), [0; 0]);
         link.tick(at(now + 251));
         assert_eq!(link.reach(), LinkState::Stalled);
@@ -411,7 +411,7 @@ fn a_peer_that_accepts_connections_but_answers_nothing_stays_stalled() {
         link.tick(at(now + 300));
         assert_eq!(link.reach(), LinkState::Stalled);
     }
-    link.probe_if_quiet(at(2000));
+    link.probe_if_quiet(at(2000), QUIET_MAX);
     assert_eq!(drained(&link, session, at(2000)), [0; 0]);
     link.record_replies([], at(2001), |_| {}).unwrap();
     assert_eq!(link.reach(), LinkState::Up);
@@ -452,7 +452,7 @@ fn a_batch_is_bounded_in_bytes_and_in_number() {
 fn only_the_clocks_of_quiet_peers_are_probed() {
     let (link, session) = up();
     let probes = |now| {
-        link.probe_if_quiet(at(now));
+        link.probe_if_quiet(at(now), QUIET_MAX);
         matches!(
             link.drain(session, Waker::noop(), at(now)),
             Drained::Batch(batch) if batch.is_empty()
@@ -483,19 +483,19 @@ fn only_the_clocks_of_quiet_peers_are_probed() {
 #[test]
 fn a_new_connection_probes_the_clock_immediately() {
     let (link, session) = up();
-    link.probe_if_quiet(at(0));
+    link.probe_if_quiet(at(0), QUIET_MAX);
     assert!(matches!(
         link.drain(session, Waker::noop(), at(0)),
         Drained::Batch(_)
     ));
     link.close(session);
-    link.probe_if_quiet(at(1));
+    link.probe_if_quiet(at(1), QUIET_MAX);
     let session = link.open();
     link.accept(session);
     let wakes = Arc::new(Wakes::default());
     let waker = Waker::from(Arc::clone(&wakes));
     assert!(waits(&link, session, &waker));
-    link.probe_if_quiet(at(2));
+    link.probe_if_quiet(at(2), QUIET_MAX);
     assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
     assert!(matches!(
         link.drain(session, &waker, at(3)),

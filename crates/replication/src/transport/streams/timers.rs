@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::StreamTransport;
-use crate::telemetry::Direction;
+use crate::{telemetry::Direction, transport::link::QUIET_MAX};
 
 /// Interval between checks of the links.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(25);
@@ -60,7 +60,7 @@ impl StreamTransport {
                 for token in peer.link.tick(now) {
                     node.completions.stall(token);
                 }
-                if !peer.link.probe_if_quiet(now) {
+                if !peer.link.probe_if_quiet(now, QUIET_MAX) {
                     interval = MONITOR_INTERVAL;
                 }
                 delays.push(peer.link.queueing_delay(now, RECENT));

@@ -155,6 +155,32 @@ async fn format_version_1_is_read_whole() {
 }
 
 #[test]
+fn only_the_key_hash_of_redis_needs_format_version_5() {
+    let (mut header, _) = Header::decode(VERSION_1, 1).unwrap();
+    assert_eq!(header.identity.format_version(), 4);
+    header.identity.key_hash = crate::key::KeyHash::Redis;
+    header.format_version = header.identity.format_version();
+    assert_eq!(header.format_version, 5);
+    assert_eq!(Header::decode(&header.encode(1), 1).unwrap().0, header);
+}
+
+#[test]
+fn replica_sets_follow_the_part_of_a_ring_that_earlier_releases_read() {
+    let (without, mut with) = (saved_ring(), saved_ring());
+    let sets = 7_u64
+        .to_le_bytes()
+        .repeat(with.roster.state.lives().count());
+    with.roster.state = RosterState::decode(&[ROSTER, &sets].concat()).unwrap();
+    let [short, long] = [&without, &with].map(|ring| {
+        let mut item = Vec::new();
+        crate::wal::state::put_ring(&mut item, ring);
+        item
+    });
+    assert_eq!(long, [short, sets].concat());
+    assert_eq!(crate::wal::state::ring(&long), Some(with));
+}
+
+#[test]
 fn a_newer_format_is_reported_as_such() {
     let (header, _) = Header::decode(VERSION_1, 1).unwrap();
     let newer = Header {

@@ -1,0 +1,139 @@
+//! Answers read-only commands from this node's own copies, for clients with `server.resp.reads: local`. If a function of this
+//! module returns `None`, the command needs a quorum read.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+
+use super::{
+    Connection, Event, PendingCommand,
+    inline::{first_key, write_reply},
+};
+use crate::{
+    clock::Monotonic,
+    coordinator::{Command, CommandResult},
+    frontend::{InlineRequests, transit::SMALL_BYTES},
+    resp::{
+        commands::command::Keys,
+        execute::{many, requests::Route, step::Step, transactions::Transaction},
+        wire::reply::{Protocol, Reply},
+    },
+    telemetry::Api,
+};
+
+/// Whether a step is a read-only command. Scripts, transactions and the commands of tracking clients are not.
+#[inline]
+pub(super) fn is_read(step: &Step) -> bool {
+    match step {
+        Step::Plain(_, Command::Get | Command::Exists, _)
+        | Step::Each(_, Keys::Get(_) | Keys::Exist(_), _) => true,
+        Step::Call(_, call, _) => !call.is_write && !call.is_backup(),
+        Step::Transaction(transaction) => transaction.is_one_read(),
+        _ => false,
+    }
+}
+
+impl Connection {
+    /// Executes the next commands, as long as they are reads that wait for no command in flight.
+    pub(super) fn read_locally(&mut self) -> Option<Event> {
+        let first = &first_key(&self.next_read()?.step)?;
+        let route = Arc::clone(&self.route);
+        let mut reads = route
+            .guard
+            .begin_local_reads(Api::Resp, self.arrived, first)?;
+        let mut buffer = BytesMut::new();
+        while !self.out.is_full() {
+            self.next_read()?;
+            let next = self.pending.front()?;
+            let (step, protocol, is_next) = (&next.step, next.protocol, self.window.is_empty());
+            let out = if is_next {
+                self.out.buffer()
+            } else {
+                &mut buffer
+            };
+            let reply = match write_reply(&mut reads, &route, (step, protocol), out) {
+                Some(()) if is_next => None,
+                Some(()) => Some(route.counted(Reply::Encoded(buffer.split().freeze()))),
+                None => Some(read(&mut reads, &route, step, is_next)?),
+            };
+            self.pending.pop_front();
+            match reply.map(|it| self.window.push(protocol, it)) {
+                None => self.failures = 0,
+                Some(None) => {}
+                Some(Some(reply)) => {
+                    if let Some(event) = self.push_reply(protocol, reply) {
+                        return Some(event);
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    #[inline]
+    fn next_read(&self) -> Option<&PendingCommand> {
+        let next = self
+            .pending
+            .front()
+            .filter(|it| it.reads_locally && it.span.is_none() && is_read(&it.step))?;
+        let may_overtake = || {
+            self.window.admits(next.step.access_set()) && !self.window.holds_up(self.order_of(next))
+        };
+        (self.window.is_empty() || may_overtake()).then_some(next)
+    }
+}
+
+/// Executes one read for a client without a connection.
+pub(super) fn read_one(
+    route: &Route,
+    step: &Step,
+    protocol: Protocol,
+    now: Monotonic,
+) -> Option<Reply> {
+    let mut reads = route
+        .guard
+        .begin_local_reads(Api::Resp, now, &*first_key(step)?)?;
+    let mut buffer = BytesMut::new();
+    match write_reply(&mut reads, route, (step, protocol), &mut buffer) {
+        Some(()) => Some(Reply::Encoded(buffer.freeze())),
+        None => read(&mut reads, route, step, true),
+    }
+}
+
+/// Executes a read whose reply cannot be written directly from the store. `is_next` is whether all earlier replies are known.
+/// Otherwise a large reply takes the general path, which limits the memory of replies that wait.
+#[inline(never)]
+fn read(
+    reads: &mut InlineRequests<'_>,
+    route: &Route,
+    step: &Step,
+    is_next: bool,
+) -> Option<Reply> {
+    let fits = |reply: &Reply| {
+        is_next || reply.held_bytes() <= SMALL_BYTES && !matches!(reply, Reply::Streamed(_))
+    };
+    reads.get(1, |owner| match step {
+        Step::Plain(key, _, form) => {
+            let hit = owner.read_copy(key)?;
+            let reply = form.reply(CommandResult {
+                found: hit.is_some(),
+                hit,
+                ..CommandResult::default()
+            });
+            fits(&reply).then(|| route.reserve(reply, key))
+        }
+        Step::Call(key, call, caller) => {
+            let reply = call.apply_to_one(&mut route.entry(owner.read_copy(key)?, *caller));
+            fits(&reply).then(|| route.counted(reply))
+        }
+        Step::Each(database, keys @ Keys::Exist(_), caller) => {
+            let transaction = Transaction::of_items(route.items_of(*database, keys).ok()?, *caller);
+            match route.transact_inline(owner, &transaction)? {
+                Reply::Array(replies) => Some(many::reply_of(keys, replies)),
+                reply => Some(reply),
+            }
+        }
+        Step::Transaction(transaction) => route.transact_inline(owner, transaction).filter(fits),
+        _ => None,
+    })
+}
