@@ -24,6 +24,8 @@ import yaml
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 FOLDER = ROOT / "deploy" / "kubernetes"
 RULES = ROOT / "deploy" / "prometheus" / "rules.yml"
+# The components that each overlay is checked with.
+COMBINED = ("clients", "replica-sets", "secret")
 ALERTS = FOLDER / "components" / "monitoring" / "alerts.yaml"
 # The API group of the Prometheus operator. Its schemas are not part of Kubernetes.
 FOREIGN = "monitoring.coreos.com/"
@@ -136,7 +138,7 @@ def check() -> int:
     render(ALERTS.parent)
     for overlay in sorted((FOLDER / "overlays").iterdir()):
         rendered = {overlay.name: render(overlay)}
-        rendered |= {f"{overlay.name} with {name}": with_component(overlay, name) for name in ("clients", "secret")}
+        rendered |= {f"{overlay.name} with {name}": with_component(overlay, name) for name in COMBINED}
         for name, objects in rendered.items():
             problems = problems_of(objects)
             if overlay.name != "local" and not has_anti_affinity(find(objects, "StatefulSet")):

@@ -253,7 +253,7 @@ impl Node {
             hints: Arc::clone(&hints),
             agreements: agreements.clone(),
             zone: ZoneId::of_name(&config.node.zone),
-            replica_set: config.node.replica_set.clone(),
+            replica_set: config.replica_set().unwrap_or_default(),
             new_boot: Box::new(move || new_boot(&mut boots)),
             pull_rng,
             bytes_per_second_max: config.handoff.bytes_per_second_max as u64,

@@ -28,6 +28,7 @@ pub(super) fn check(config: &Config) -> Vec<Violation> {
     let mut violations = Violations(Vec::new());
     config.check("", &mut violations.0);
     slots(config, &mut violations);
+    replica_set(config, &mut violations);
     quorums(config, &mut violations);
     sizes(config, &mut violations);
     durations(config, &mut violations);
@@ -80,6 +81,16 @@ fn slots(config: &Config, violations: &mut Violations) {
     let Partitioner { slots, key_hash } = config.cluster.partitioner();
     violations.require(key_hash != KeyHash::Redis || slots <= HASH_SLOTS, "cluster.slots", || {
         format!("{slots} is more than the {HASH_SLOTS} hash slots of cluster.key_hash redis; use 1024")
+    });
+}
+
+fn replica_set(config: &Config, violations: &mut Violations) {
+    violations.require(config.replica_set().is_some(), "node.replica_set", || {
+        let name = config.node.name.as_ref();
+        format!(
+            "ordinal needs a node.name that ends with a number, such as cache-4, but node.name is {}",
+            name.map_or_else(|| "not set".to_owned(), |it| format!("`{it}`"))
+        )
     });
 }
 
@@ -438,12 +449,31 @@ mod tests {
             ("node.name", |c| c.node.name = Some("a b".to_owned())),
             ("node.zone", |c| c.node.zone = "z".repeat(65)),
             ("node.replica_set", |c| c.node.replica_set = "s".repeat(41)),
+            ("node.replica_set", |c| {
+                (c.node.replica_set, c.node.name) = ("ordinal".to_owned(), Some("a1b".to_owned()));
+            }),
             ("cluster.slots", |c| {
                 (c.cluster.key_hash, c.cluster.slots) = (crate::KeyHash::Redis, Some(16_385));
             }),
         ];
         for (path, change) in cases {
             assert_eq!(violated_fields(change), [path]);
+        }
+    }
+
+    #[test]
+    fn consecutive_ordinals_form_a_replica_set() {
+        let mut config = Config::default();
+        "ordinal".clone_into(&mut config.node.replica_set);
+        assert_eq!(config.replica_set(), None);
+        for (name, set) in [
+            ("db2-0", "set-0"),
+            ("db2-2", "set-0"),
+            ("n03", "set-1"),
+            ("12", "set-4"),
+        ] {
+            config.node.name = Some(name.to_owned());
+            assert_eq!(config.replica_set().as_deref(), Some(set), "{name}");
         }
     }
 

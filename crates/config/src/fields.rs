@@ -406,7 +406,8 @@ sections! {
         #[check(rules::zone)]
         pub zone: String = String::new(),
         /// Name of the set of nodes that store the same slots as this one, up to 40 bytes. Give a set as many nodes as
-        /// cluster.replication_factor, one in each zone. Empty: the node shares slots with all other nodes.
+        /// cluster.replication_factor, one in each zone. ordinal: the number at the end of node.name selects the set,
+        /// so that cache-0 to cache-2 form set-0. Empty: the node shares slots with all other nodes.
         #[check(rules::replica_set)]
         pub replica_set: String = String::new(),
         /// Time limit for a graceful shutdown after SIGTERM, at least 5s. At the limit the process ends with exit code
@@ -649,6 +650,18 @@ impl Config {
     pub(super) fn to_value(&self) -> serde_json::Value {
         serde_json::to_value(self)
             .expect("the configuration has only string keys and finite numbers")
+    }
+
+    /// The name of this node's replica set, which is empty without a set. `None` if `node.replica_set` is `ordinal`, and
+    /// `node.name` does not end with a number.
+    pub fn replica_set(&self) -> Option<String> {
+        if self.node.replica_set != "ordinal" {
+            return Some(self.node.replica_set.clone());
+        }
+        let name = self.node.name.as_deref()?;
+        let ordinal = name.rsplit(|it: char| !it.is_ascii_digit()).next()?;
+        let size = self.cluster.replication_factor.max(1);
+        Some(format!("set-{}", ordinal.parse::<usize>().ok()? / size))
     }
 
     /// The configured name of the node, or `hostname:gossip_port`. `gossip_port` is the bound port, which differs from

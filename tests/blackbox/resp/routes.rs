@@ -74,7 +74,10 @@ async fn four_nodes(directories: &TempDir) -> (Cluster, [u16; 4]) {
             .setting("node.drain_timeout", "10m")
             .setting("node.drain_notice", "5m")
             // With a data directory, a node stays in the ring when it stops.
-            .setting("persistence.dir", directories.path().join(index.to_string()).display())
+            .setting(
+                "persistence.dir",
+                directories.path().join(index.to_string()).display(),
+            )
     });
     let cluster = Cluster::launch(launches).await;
     let mut client = Client::to(cluster[0].addresses().grpc.port()).await;
