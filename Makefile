@@ -123,7 +123,7 @@ chaos: docker ## Run all chaos cases on containers, and write chaos/out/report.h
 	chaos/run.sh $(CASES)
 
 chaos-pods: docker # Run only the chaos cases for deploy/kubernetes
-	chaos/run.sh --only pods --only pods-full --output chaos/out-pods
+	chaos/run.sh --only pods --only pods-full --only replica-sets --output chaos/out-pods
 
 chaos-mutants: ## Build a node with planted bugs, and check that the chaos cases detect each bug
 	chaos/mutants.sh
@@ -259,7 +259,7 @@ bench-cluster: build ## Compare clusters with a replicated Valkey, also with net
 
 SCALE ?= --write
 bench-scale: build ## Measure clusters of 3 to 48 nodes, and write bench/SCALING.md (SCALE="--only costs")
-	$(PYTHON) bench/scale --released "$$(bench/before 21aaf0c5)" $(SCALE)
+	$(PYTHON) bench/scale $(SCALE)
 
 NODES ?= 1000
 sim-scale: ## Simulate membership with a thousand nodes (NODES=250), and update the table in sim/scale.md
@@ -381,6 +381,7 @@ redis: $(NODE_BUILD) ## Compare the responses of a node and a cluster with those
 		echo "tests/redis/oracle.py --nodes 3 $$flags"; $(PYTHON) tests/redis/oracle.py --nodes 3 $$flags $(OR_SKIPPED) || exit 1; \
 	done
 	@echo tests/redis/failover.py; CARGO="$(CARGO)" $(PYTHON) tests/redis/failover.py --untimed $(OR_SKIPPED)
+	@echo tests/redis/routing.py; $(PYTHON) tests/redis/routing.py $(OR_SKIPPED)
 	$(PYTHON) tests/redis/backlog.py
 	$(PYTHON) tests/redis/moving.py --untimed $(OR_SKIPPED)
 	$(PYTHON) tests/redis/jobs.py $(OR_SKIPPED)

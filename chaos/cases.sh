@@ -16,11 +16,12 @@
 
 ALL=(kill kill-at-once flap kills kill-all pause-short pause-long pause-all disconnect split even-split deaf mute one-link udp-only
     tcp-only loss rate mtu delay reorder duplicate corrupt starve memory descriptors restart rolling-restart scale pods pods-full
-    seed-gone move stranger junk churn idle overload hot-key hints-overflow collector-gone bank)
+    replica-sets seed-gone move stranger junk churn idle overload hot-key hints-overflow collector-gone bank)
 
 # Cases that a soak test excludes: they need special settings, take too long, or leave the cluster in a state that other
 # cases do not support. For example, after the case move, `disconnect` would give a running node a new address.
-readonly NOT_FOR_SOAK=(disconnect kills kill-all scale pods pods-full memory descriptors hints-overflow collector-gone bank)
+readonly NOT_FOR_SOAK=(disconnect kills kill-all scale pods pods-full replica-sets memory descriptors hints-overflow collector-gone
+    bank)
 
 # Default time limits for recovery after the end of a fault.
 readonly RECOVERY_LIMITS=(--members-within 6s --ring-within 10s)
@@ -334,6 +335,20 @@ one minute. Then a rolling update replaces all pods."
     settings=('SHARD_CACHE__HANDOFF__BYTES_PER_SECOND_MAX: 1MiB')
     faults=("$(burst 'fill' 1 mixed --keys 8000 --value-size 10000 --ttl 1h)" "$(fault 'rollout restart' pods restart)")
     options=(--retry-elsewhere --fault-timeout 30m)
+}
+
+case_replica_sets() {
+    title="Kubernetes: adopting replica sets, growth, and the loss of one node of each set"
+    catalogue="30, 72"
+    what="Six pods adopt replica sets by a rolling update. The StatefulSet then scales to twelve pods. One pod of each of the
+four sets gets SIGKILL at the same moment. After 20 seconds, empty pods replace them. Finally, two whole sets leave."
+    expect="No key is lost. Each pod that stops gracefully exits with code 0."
+    pods=1 nodes=6
+    local sets=(--component replica-sets) twelve six
+    twelve=$(fault_command pods scale 12 "${sets[@]}") six=$(fault_command pods scale 6)
+    faults=("$(fault 'adopt sets' pods restart "${sets[@]}")"
+        "twelve pods, four killed: $twelve && $(fault_command pods kill 0 4 8 9) && sleep 20 && $twelve && $six")
+    options=(--updates --transfers --fault-timeout 15m)
 }
 
 case_seed_gone() {

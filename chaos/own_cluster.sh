@@ -3,6 +3,7 @@
 # this file after lib.sh, with `project` set. After start_cluster, a script must call remove_cluster.
 
 : "${here?}" "${project?}"
+readonly NODES_MAX=12
 ports=()
 
 # Exits with an error if Compose or the image is missing.
@@ -18,21 +19,18 @@ need_cluster() {
 choose_ports() {
     local number port
     ports=()
-    while [ ${#ports[@]} -lt 20 ]; do
+    while [ ${#ports[@]} -lt $((4 * NODES_MAX)) ]; do
         port=$((20000 + RANDOM % 10000))
         case " ${ports[*]} " in *" $port "*) continue ;; esac
         if ! (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; then
             ports+=("$port")
         fi
     done
-    export SHARD_CACHE_NODE1_GRPC_PORT=${ports[0]} SHARD_CACHE_NODE1_HTTP_PORT=${ports[1]}
-    export SHARD_CACHE_NODE2_GRPC_PORT=${ports[2]} SHARD_CACHE_NODE2_HTTP_PORT=${ports[3]}
-    export SHARD_CACHE_NODE3_GRPC_PORT=${ports[4]} SHARD_CACHE_NODE3_HTTP_PORT=${ports[5]}
-    export SHARD_CACHE_NODE4_GRPC_PORT=${ports[6]} SHARD_CACHE_NODE4_HTTP_PORT=${ports[7]}
-    export SHARD_CACHE_NODE5_GRPC_PORT=${ports[8]} SHARD_CACHE_NODE5_HTTP_PORT=${ports[9]}
-    for number in 1 2 3 4 5; do
-        export "SHARD_CACHE_NODE${number}_SENTINEL_PORT=${ports[9 + number]}"
-        export "SHARD_CACHE_NODE${number}_CLUSTER_PORT=${ports[14 + number]}"
+    for number in $(seq "$NODES_MAX"); do
+        export "SHARD_CACHE_NODE${number}_GRPC_PORT=${ports[2 * number - 2]}"
+        export "SHARD_CACHE_NODE${number}_HTTP_PORT=${ports[2 * number - 1]}"
+        export "SHARD_CACHE_NODE${number}_SENTINEL_PORT=${ports[2 * (NODES_MAX + number) - 2]}"
+        export "SHARD_CACHE_NODE${number}_CLUSTER_PORT=${ports[2 * (NODES_MAX + number) - 1]}"
     done
 }
 
