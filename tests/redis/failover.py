@@ -10,7 +10,8 @@ client is not available. The last line is "N passed, M failed".
 
 Each connection is a process with the arguments `cluster|sentinel PREFIX HOST:PORT...`. It sets the key PREFIX:N to N
 and reads it back, for N = 0, 1, 2 and so on. For each request it prints `UNIX_TIME set|get|failed N TEXT`, where TEXT
-is the reply or the error. It does not repeat a failed request.
+is the reply or the error. It does not repeat a failed request. With `scanning` instead of `cluster`, it also scans the
+cluster after every 100 keys, and prints `UNIX_TIME scan N COUNT`, where COUNT is the number of distinct keys `fixed:*`.
 """
 
 import argparse
@@ -109,6 +110,20 @@ def kill(process: "subprocess.Popen[bytes] | subprocess.Popen[str]") -> None:
     process.wait()
 
 
+def start_loads(stack: contextlib.ExitStack, client: programs.Program, kind: str, entries: list[servers.Address],
+                count: int) -> list[Load]:
+    folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shard-cache-redis-")))
+    addresses = [f"{host}:{port}" for host, port in entries]
+    loads = []
+    for prefix in (f"load{number}" for number in range(count)):
+        with (folder / prefix).open("w") as written:
+            process = subprocess.Popen([*client.command, kind, prefix, *addresses], stdout=written,
+                                       env=os.environ | client.variables)
+        stack.callback(kill, process)
+        loads.append(Load(process, prefix, folder / prefix))
+    return loads
+
+
 def warm_up(loads: list[Load]) -> None:
     """Waits until each connection has had enough requests, none of which may fail."""
     deadline = time.monotonic() + WARM_UP_SECONDS_MAX
@@ -149,18 +164,10 @@ def fail_over(binary: pathlib.Path, is_timed: bool, client: programs.Program, ki
     Sentinel client must use unless it is None. If `is_graceful`, the node gets SIGTERM, and cluster clients use the cluster
     ports."""
     with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shard-cache-redis-")))
         nodes = start_nodes(stack, binary)
         entries = [node.sentinel if kind == "sentinel" else node.cluster if is_graceful else node.client
                    for node in nodes[first or 0:] + nodes[:first or 0]]
-        addresses = [f"{host}:{port}" for host, port in entries]
-        loads = []
-        for prefix in (f"load{number}" for number in range(CONNECTIONS)):
-            with (folder / prefix).open("w") as written:
-                process = subprocess.Popen([*client.command, kind, prefix, *addresses], stdout=written,
-                                           env=os.environ | client.variables)
-            stack.callback(kill, process)
-            loads.append(Load(process, prefix, folder / prefix))
+        loads = start_loads(stack, client, kind, entries, CONNECTIONS)
         warm_up(loads)
         time.sleep(SETTLE_SECONDS)
         victim = max(nodes, key=Node.commands_processed)
@@ -188,6 +195,11 @@ def fail_over(binary: pathlib.Path, is_timed: bool, client: programs.Program, ki
             served = sum(event.kind != "failed" and event.time > exited for event in events)
             assert served >= WARM_UP_REQUESTS, f"only {served} requests of a connection succeeded after the failover"
         assert not is_timed or gap <= GAP_SECONDS_MAX, f"no service for {gap:.2f} s, the limit is {GAP_SECONDS_MAX} s"
+
+
+def redis_py() -> programs.Program:
+    python = run.virtual_environment(servers.TOOLS / "redis-messaging", HERE / "requirements-messaging.txt")
+    return programs.Program([str(python), str(HERE / "load.py")], {})
 
 
 def redis_rs() -> programs.Program:
@@ -223,14 +235,13 @@ def jedis() -> programs.Program:
 
 
 def checks(binary: pathlib.Path, is_timed: bool) -> Iterator[tuple[str, Callable[[], object]]]:
-    python = run.virtual_environment(servers.TOOLS / "redis-messaging", HERE / "requirements-messaging.txt")
-    redis_py = programs.Program([str(python), str(HERE / "load.py")], {})
+    python = redis_py()
     php, ruby = programs.php_and_ruby("load")
     rust = redis_rs()
     check = functools.partial(functools.partial, fail_over, binary, is_timed)
     for first in range(NODES):
-        yield f"redis-py, Sentinel, node {first + 1}", check(redis_py, "sentinel", first)
-    yield "redis-py, RedisCluster", check(redis_py, "cluster", 0)
+        yield f"redis-py, Sentinel, node {first + 1}", check(python, "sentinel", first)
+    yield "redis-py, RedisCluster", check(python, "cluster", 0)
     yield "redis-rs, Sentinel", check(rust, "sentinel", 0)
     yield "redis-rs, cluster", check(rust, "cluster", 0)
     yield "phpredis, RedisSentinel", check(php, "sentinel", 0)
@@ -252,15 +263,20 @@ def main() -> int:
     parser.add_argument("--only", metavar="PATTERN", default="", help="run only the checks whose names match")
     parser.add_argument("--untimed", action="store_true", help="print durations, but do not judge them")
     arguments = parser.parse_args()
+    return run_available(checks(arguments.binary.resolve(), not arguments.untimed), arguments.only)
+
+
+def run_available(wanted: Iterator[tuple[str, Callable[[], object]]], only: str) -> int:
+    """Runs the checks up to the first whose client is not available. Returns the exit code."""
     servers.stop_on_signals()
     chosen, is_complete = [], True
     try:
-        for check in checks(arguments.binary.resolve(), not arguments.untimed):
+        for check in wanted:
             chosen.append(check)
     except servers.AbsentError as error:
         print(f"skipped the checks after the first {len(chosen)}: {error}", file=sys.stderr)
         is_complete = False
-    return run_checks(chosen, arguments.only, lambda: None) or (0 if is_complete else servers.SKIPPED)
+    return run_checks(chosen, only, lambda: None) or (0 if is_complete else servers.SKIPPED)
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ from redis.cluster import ClusterNode, RedisCluster
 from redis.sentinel import Sentinel
 
 PAUSE_SECONDS = 0.005
+SCAN_INTERVAL = 100
 
 
 def request(kind: str, number: int, send: Callable[..., object], *arguments: object) -> bool:
@@ -25,13 +26,15 @@ def request(kind: str, number: int, send: Callable[..., object], *arguments: obj
 def main() -> None:
     kind, prefix, *texts = sys.argv[1:]
     addresses = [(host, int(port)) for host, port in (text.rsplit(":", 1) for text in texts)]
-    if kind == "cluster":
+    if kind != "sentinel":
         client = RedisCluster(startup_nodes=[ClusterNode(*address) for address in addresses], decode_responses=True)
     else:
         client = Sentinel(addresses).master_for("mymaster", decode_responses=True)
     for number in itertools.count():
         if request("set", number, client.set, f"{prefix}:{number}", number):
             request("get", number, client.get, f"{prefix}:{number}")
+        if kind == "scanning" and number % SCAN_INTERVAL == 0:
+            request("scan", number, lambda: len(set(client.scan_iter("fixed:*", 500))))
         time.sleep(PAUSE_SECONDS)
 
 

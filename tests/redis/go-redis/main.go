@@ -5,12 +5,15 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"strconv"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 )
 
 const pause = 5 * time.Millisecond
+const scanInterval = 100
 
 type command interface {
 	Result() (string, error)
@@ -26,10 +29,26 @@ func report(kind string, number int, done command) bool {
 	return err == nil
 }
 
+// Counts the distinct keys that match fixed:*.
+func scan(client *redis.ClusterClient) command {
+	var mutex sync.Mutex
+	found := map[string]bool{}
+	err := client.ForEachMaster(context.Background(), func(ctx context.Context, primary *redis.Client) error {
+		keys := primary.Scan(ctx, 0, "fixed:*", 500).Iterator()
+		for keys.Next(ctx) {
+			mutex.Lock()
+			found[keys.Val()] = true
+			mutex.Unlock()
+		}
+		return keys.Err()
+	})
+	return redis.NewStringResult(strconv.Itoa(len(found)), err)
+}
+
 func main() {
 	kind, prefix, addresses := os.Args[1], os.Args[2], os.Args[3:]
 	var client redis.UniversalClient
-	if kind == "cluster" {
+	if kind != "sentinel" {
 		client = redis.NewClusterClient(&redis.ClusterOptions{Addrs: addresses})
 	} else {
 		client = redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "mymaster", SentinelAddrs: addresses})
@@ -38,6 +57,9 @@ func main() {
 		key := fmt.Sprintf("%s:%d", prefix, number)
 		if report("set", number, client.Set(context.Background(), key, number, 0)) {
 			report("get", number, client.Get(context.Background(), key))
+		}
+		if kind == "scanning" && number%scanInterval == 0 {
+			report("scan", number, scan(client.(*redis.ClusterClient)))
 		}
 		time.Sleep(pause)
 	}

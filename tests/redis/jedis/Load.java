@@ -1,4 +1,5 @@
 import java.util.Arrays;
+import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.function.Function;
@@ -16,13 +17,14 @@ public final class Load {
     private static final long PAUSE_MILLIS = 5;
     /** Before it asks for the slots again, JedisCluster sleeps for up to 5/9 of this time. The default is 2000. */
     private static final int TIMEOUT_MILLIS = 1000;
+    private static final int SCAN_INTERVAL = 100;
 
     private interface Client {
         String send(Function<StringCommands, String> command);
     }
 
     private static Client connect(String kind, List<String> addresses) {
-        if (kind.equals("cluster")) {
+        if (!kind.equals("sentinel")) {
             var nodes = addresses.stream().map(HostAndPort::from).collect(Collectors.toSet());
             var cluster = new JedisCluster(nodes, TIMEOUT_MILLIS);
             return command -> command.apply(cluster);
@@ -33,6 +35,11 @@ public final class Load {
                 return command.apply(jedis);
             }
         };
+    }
+
+    /** Counts the distinct keys that match fixed:*. */
+    private static String scan(StringCommands cluster) {
+        return Integer.toString(((JedisCluster) cluster).scanIteration(500, "fixed:*").collect(new HashSet<>()).size());
     }
 
     /** Sends a request and prints its result. Returns false if it fails. */
@@ -55,6 +62,9 @@ public final class Load {
             String value = Integer.toString(number);
             if (request("set", number, () -> client.send(it -> it.set(key, value)))) {
                 request("get", number, () -> client.send(it -> it.get(key)));
+            }
+            if (arguments[0].equals("scanning") && number % SCAN_INTERVAL == 0) {
+                request("scan", number, () -> client.send(Load::scan));
             }
             Thread.sleep(PAUSE_MILLIS);
         }
