@@ -382,6 +382,7 @@ redis: $(NODE_BUILD) ## Compare the responses of a node and a cluster with those
 	done
 	@echo tests/redis/failover.py; CARGO="$(CARGO)" $(PYTHON) tests/redis/failover.py --untimed $(OR_SKIPPED)
 	@echo tests/redis/routing.py; $(PYTHON) tests/redis/routing.py $(OR_SKIPPED)
+	$(PYTHON) tests/redis/large_slot.py
 	$(PYTHON) tests/redis/backlog.py
 	$(PYTHON) tests/redis/moving.py --untimed $(OR_SKIPPED)
 	$(PYTHON) tests/redis/jobs.py $(OR_SKIPPED)

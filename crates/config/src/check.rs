@@ -403,7 +403,7 @@ mod tests {
     #[test]
     fn each_broken_rule_is_reported_for_its_field() {
         type Change = fn(&mut Config);
-        let cases: [(&str, Change); 21] = [
+        let cases: [(&str, Change); 22] = [
             ("server.resp.port", |c| c.server.resp.port = Some(8080)),
             ("server.resp.sentinel_port", |c| {
                 c.server.resp.sentinel_port = Some(7946)

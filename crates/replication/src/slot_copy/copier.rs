@@ -33,8 +33,8 @@ use crate::{
 /// Maximum number of slots in one copy.
 pub(crate) const COPY_SLOTS_MAX: usize = 256;
 /// Maximum number of record hashes in a page request. The hashes tell the source which records this node already has.
-/// If this node has more records in a single slot, it sends no hashes, and the source sends all records of that slot.
-const HELD_RECORDS_MAX: usize = 65_536;
+/// For a larger slot, a request has those of the next records. The source then sends one page beyond them needlessly.
+const HELD_RECORDS_MAX: usize = 32_768;
 /// A copy ends with the slot that brings its hashes to this number. Both nodes visit these records in one step, which
 /// delays the requests of their threads.
 const HELD_RECORDS_USUAL: usize = 8192;
@@ -52,6 +52,8 @@ pub(crate) struct SlotCopy {
     /// Hashes of the records that this node had when the copy began, so that the source does not send them. Records
     /// from earlier pages need not be added, because pages do not overlap.
     held: Inventory,
+    /// The cursor from which `held` must be computed again. `None` if it covers all remaining pages.
+    held_until: Option<u64>,
     /// Where the next page begins; `None` after the last one.
     cursor: Option<u64>,
     /// When the next page was first requested. Retries keep this time, so the rate limiter counts them as part of the
@@ -82,14 +84,16 @@ impl SlotCopy {
     /// their copy. `None` if `rest` is empty.
     pub(crate) fn next(source: RingMember, rest: &mut &[Slot], store: &Store) -> Option<Self> {
         let (mut slots, mut terms) = (SlotSet::new(), Vec::new());
+        let mut held_until = None;
         while let Some((slot, later)) = rest.split_first()
             && slots.len() < COPY_SLOTS_MAX
             && terms.len() < HELD_RECORDS_USUAL
+            && held_until.is_none()
         {
             let room = HELD_RECORDS_MAX - terms.len();
             match store.held(&SlotSet::from_iter([*slot]), room) {
                 Some(held) => terms.extend(held.terms()),
-                None if terms.is_empty() => {}
+                None if terms.is_empty() => held_until = Some(0),
                 None => break,
             }
             slots.insert(*slot);
@@ -99,6 +103,7 @@ impl SlotCopy {
             source,
             slots,
             held: Inventory::of_terms(terms),
+            held_until,
             cursor: Some(0),
             asked: None,
             remnants: Remnants::default(),
@@ -123,9 +128,16 @@ impl SlotCopy {
         // Backpressure: the next page waits until the disk has taken the previous one.
         context.wal.commit(()).await.into_inner();
         self.asked.get_or_insert_with(|| context.clock.monotonic());
+        let cursor = self.cursor.unwrap_or_default();
+        if self.held_until.is_some_and(|end| cursor >= end) {
+            (self.held, self.held_until) =
+                context
+                    .store
+                    .held_from(&self.slots, cursor, HELD_RECORDS_MAX);
+        }
         let request = PageRequest {
             slots: self.slots.clone(),
-            cursor: self.cursor.unwrap_or_default(),
+            cursor,
             bytes_max: PAGE_BYTES_MAX,
             held: self.held.clone(),
         };
@@ -212,9 +224,7 @@ impl SlotCopy {
         if self.is_complete() && !self.with_risen_mark.is_empty() {
             let risen = std::mem::take(&mut self.with_risen_mark);
             self.first_pass = Some(std::mem::replace(&mut self.slots, risen));
-            self.held = store
-                .held(&self.slots, HELD_RECORDS_MAX)
-                .unwrap_or_default();
+            (self.held, self.held_until) = store.held_from(&self.slots, 0, HELD_RECORDS_MAX);
             self.cursor = Some(0);
         }
     }
