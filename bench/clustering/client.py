@@ -11,7 +11,7 @@ import operator
 import re
 import select
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import wire
 
@@ -38,13 +38,17 @@ class Pipeline:
         names = [command.split()[0] for command in commands]
         # A command in a transaction has the additional reply QUEUED.
         queued = names.index("EXEC") - names.index("MULTI") - 1 if "EXEC" in names else 0
-        self.reply_lines = sum(2 if name in BULK_REPLIES else 1 for name in names) + queued
+        values = sum(command.count(" ") for command in commands if command.startswith("MGET "))
+        self.reply_lines = sum(2 if name in BULK_REPLIES else 1 for name in names) + queued + 2 * values
         self.is_zero_a_miss = COUNTING.issuperset(names)
 
     def format(self, numbers: Iterator[bytes]) -> bytes | None:
         """The next request, or None if there are not enough numbers left."""
         taken = tuple(itertools.islice(numbers, self.numbers))
         return self.template % self.arguments(taken) if len(taken) == self.numbers else None
+
+    def requests(self, numbers: Iterator[bytes]) -> Iterator[bytes]:
+        return iter(lambda: self.format(numbers) or b"", b"")
 
     def is_complete(self, replies: bytes) -> bool:
         """Whether all replies have arrived. Raises RowError at an error or a miss."""
@@ -74,21 +78,25 @@ class Sample:
         return self.cpu_seconds / self.count * 1e6
 
 
+def shifted(command: str, offset: int) -> str:
+    return PLACEHOLDER.sub(lambda it: f"{{{int(it[1]) + offset}}}", command)
+
+
 def repeated(commands: Sequence[str], times: int) -> list[str]:
     """Repeats the commands, each time with new placeholders."""
     step = Pipeline(commands).numbers
-    return [command.format(*(f"{{{turn * step + index}}}" for index in range(step)))
-            for turn in range(times) for command in commands]
+    return [shifted(command, turn * step) for turn in range(times) for command in commands]
 
 
-def exchange(connections: Sequence[wire.Connection], pipeline: Pipeline, numbers: Iterator[bytes], deadline: float) -> int:
-    """Sends pipelines until the deadline or the end of the numbers. Returns their count once all have their replies."""
-    sockets = {connection.socket.fileno(): connection.socket for connection in connections}
+def exchange(requests: Mapping[wire.Connection, Iterator[bytes]], pipeline: Pipeline, deadline: float) -> int:
+    """Sends each connection's pipelines until the deadline or their end. Returns their count once all have their replies."""
+    sockets = {connection.socket.fileno(): connection.socket for connection in requests}
+    unsent = {connection.socket.fileno(): pipelines for connection, pipelines in requests.items()}
     pending: dict[int, bytes] = {}
     completed = 0
 
     def send(descriptor: int) -> None:
-        if time.monotonic() < deadline and (request := pipeline.format(numbers)):
+        if time.monotonic() < deadline and (request := next(unsent[descriptor], None)):
             sockets[descriptor].sendall(request)
             pending[descriptor] = b""
 
@@ -121,7 +129,7 @@ def run(system: System, routes: Sequence[Route], pipeline: Pipeline, numbers: It
         for connection in connections:
             connection.call(b"PING")
         cpu_before, began = system.cpu_seconds(), time.monotonic()
-        count = exchange(connections, pipeline, numbers, began + seconds)
+        count = exchange(dict.fromkeys(connections, pipeline.requests(numbers)), pipeline, began + seconds)
         duration = time.monotonic() - began
         time.sleep(SETTLE_SECONDS)
         return Sample(count, duration, system.cpu_seconds() - cpu_before)

@@ -13,9 +13,11 @@ import urllib.request
 from collections.abc import Callable, Sequence
 
 import launcher
+import servers
 
 # The settings of `shard-cache local up`, for nodes that share a machine.
 FLAGS = ("--bind=127.0.0.1", "--set=server.threads=1", "--set=server.limits.cpu_threshold=1")
+ROUTED = ("--set=node.replica_set=ordinal", "--set=cluster.key_hash=redis")
 WAIT_SECONDS = 900
 IMAGE = "shard-cache-empty"
 # The period of CPU quotas. With Docker's default of 100 ms, the pauses of nodes would determine the throughput.
@@ -90,9 +92,10 @@ class Cluster:
     def add(self, count: int) -> list[Member]:
         """Starts further nodes, and waits until the cluster is settled."""
         for _ in range(count):
-            name = f"node-{len(self.members) + 1}"
+            name = f"node-{len(self.members)}"
             seed = [f"--seed={first.node.addresses['peer']}" for first in self.members[:1]]
-            arguments = ["serve", "--print-addresses", f"--node-name={name}", *FLAGS, *self.flags, *seed]
+            arguments = ["serve", "--print-addresses", f"--node-name={name}", *FLAGS, *self.flags, *seed,
+                         f"--set=server.resp.cluster_port={servers.free_port()}"]
             self.members.append(self.start(name, arguments))
         await_settled(self.members)
         return self.members[-count:]

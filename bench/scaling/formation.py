@@ -32,15 +32,8 @@ def form(binary: str, size: int, idle_seconds: float) -> Formation:
         return Formation(seconds, formed / size, idle / size)
 
 
-def measure(report: Report, binary: str, released: str | None, size: int, idle_seconds: float) -> None:
-    results = {"today": form(binary, size, idle_seconds)}
-    if released:
-        results["first release"] = form(released, size, idle_seconds)
-    rows = [(name, f"{it.seconds:.1f}", f"{it.cpu_seconds:.2f}", f"{it.idle_cores * 100:.2f}")
-            for name, it in results.items()]
+def measure(report: Report, binary: str, size: int, idle_seconds: float) -> None:
+    result = form(binary, size, idle_seconds)
     report.table(f"An empty cluster of {size} nodes",
-                 ("version", "seconds to form", "CPU seconds per node", "idle, % of a core per node"), rows)
-    if released:
-        today, first = results.values()
-        report.at_most(f"CPU to form {size} nodes: today / first release", today.cpu_seconds / first.cpu_seconds, 0.4)
-        report.at_most(f"idle CPU of {size} nodes: today / first release", today.idle_cores / first.idle_cores, 0.4)
+                 ("seconds to form", "CPU seconds per node", "idle, % of a core per node"),
+                 [(f"{result.seconds:.1f}", f"{result.cpu_seconds:.2f}", f"{result.idle_cores * 100:.2f}")])

@@ -4,20 +4,15 @@ import contextlib
 import dataclasses
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
-import redis_benchmark
+from scaling import redis_load
+from scaling.clusters import Member, cpu_seconds, wait_until
+from scaling.redis_load import KEYS, OUTSTANDING
 
-from scaling.clusters import WAIT_SECONDS, Member
-
-KEYS = 100_000
-# Outstanding requests of a connection.
-PIPELINE = 16
-WARM_UP_SECONDS = 1.5
-SYSCALLS_SECONDS = 1
+WARM_UP_SECONDS = 1
 # The default timeout of requests.
 REQUEST_MILLIS = 500
-COMMANDS = {"SET": redis_benchmark.SET, "GET": redis_benchmark.GET, "INCR": redis_benchmark.INCR}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -25,23 +20,36 @@ class Load:
     # "Redis" or "gRPC".
     protocol: str
     command: str
-    # Per node.
-    outstanding: int
 
     def __str__(self) -> str:
-        return f"{self.protocol} {self.command}, {self.outstanding} outstanding"
+        return f"{self.protocol} {self.command}"
 
 
 @dataclasses.dataclass(frozen=True)
 class Cost:
-    """The successful requests per second, and the totals of all nodes per successful request."""
+    """The requests per second, and the totals of all servers per request."""
 
     throughput: float
     cpu_micros: float
-    messages: float
-    # None if `perf` cannot count them.
-    syscalls: float | None
-    errors: float
+    messages: float = 0
+    errors: float = 0
+
+
+def generator(binary: str, members: Sequence[Member], *words: str) -> list[str]:
+    """The command of the gRPC load generator."""
+    return [binary, "bench", *words, "--endpoint", ",".join(it.node.addresses["grpc"] for it in members)]
+
+
+def request_timeout(quota: float) -> str:
+    """The default timeout divided by a node's CPU quota, which slows down the node by this factor."""
+    return f"{REQUEST_MILLIS / quota:.0f}ms"
+
+
+def timed(run: Callable[[float], int], cpu: Callable[[], float], seconds: float) -> Cost:
+    """`run` sends requests for some seconds and returns their number. `cpu` is the CPU time of all servers."""
+    cpu_before, began = cpu(), time.monotonic()
+    count = run(seconds)
+    return Cost(count / (time.monotonic() - began), (cpu() - cpu_before) * 1e6 / count)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -62,75 +70,75 @@ class Counters:
                    metrics.total("link_batches_total", 'direction="sent"'))
 
 
-def generator(binary: str, members: Sequence[Member], *words: str) -> list[str]:
-    """The command of the gRPC load generator."""
-    return [binary, "bench", *words, "--endpoint", ",".join(it.node.addresses["grpc"] for it in members)]
-
-
-def request_timeout(quota: float) -> str:
-    """The default timeout divided by a node's CPU quota, which slows down the node by this factor."""
-    return f"{REQUEST_MILLIS / quota:.0f}ms"
-
-
-def clients(binary: str, members: Sequence[Member], load: Load, quota: float) -> list[list[str]]:
-    if load.protocol == "gRPC":
-        return [generator(binary, members, load.command.lower(), f"--keys={KEYS}", "--load=false", "--duration=1h",
-                          f"--concurrency={load.outstanding * len(members)}", f"--timeout={request_timeout(quota)}")]
-    flags = ["-q", "-P", str(PIPELINE), "-c", str(load.outstanding // PIPELINE), "-n", str(2**31 - 1), "-r", str(KEYS)]
-    return [["redis-benchmark", "-p", str(it.node.client()[1]), *flags, *COMMANDS[load.command]] for it in members]
-
-
-@contextlib.contextmanager
-def running(commands: Sequence[Sequence[str]]) -> Iterator[None]:
-    """Runs clients. Prints the messages of those that end early, as `redis-benchmark` does after an error."""
-    processes: list[subprocess.Popen[str]] = []
-    try:
-        for command in commands:
-            processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True))
-        yield
-    finally:
-        ended = [it for it in processes if it.poll() is not None]
-        for process in processes:
-            process.kill()
-        for process in processes:
-            message = process.communicate()[1].strip()
-            if process in ended:
-                print(f"  a client ended early: {message}", flush=True)
-
-
-def syscalls_per_second(members: Sequence[Member]) -> float | None:
-    command = ["perf", "stat", "-x,", "-e", "raw_syscalls:sys_enter", f"--interval-print={SYSCALLS_SECONDS * 1000}",
-               "--interval-count=1", "-p", ",".join(str(it.pid) for it in members)]
-    try:
-        done = subprocess.run(command, check=True, capture_output=True, text=True, timeout=WAIT_SECONDS)
-        seconds, calls = done.stderr.splitlines()[-1].split(",")[:2]
-        return float(calls) / float(seconds)
-    except (OSError, subprocess.CalledProcessError, ValueError, IndexError):
-        return None
+def increase(before: Sequence[Counters], after: Sequence[Counters], field: str) -> float:
+    return sum(float(getattr(last, field) - getattr(first, field)) for first, last in zip(before, after, strict=True))
 
 
 def per_second(before: Sequence[Counters], after: Sequence[Counters], field: str) -> float:
     """The rate of a counter, summed over all nodes."""
-    pairs = zip(before, after, strict=True)
-    return sum(float(getattr(last, field) - getattr(first, field)) / (last.at - first.at) for first, last in pairs)
+    return sum(increase([first], [last], field) / (last.at - first.at) for first, last in zip(before, after, strict=True))
 
 
-def measure(binary: str, members: Sequence[Member], load: Load, seconds: float, quota: float = 1) -> Cost:
-    """`binary` has the gRPC load generator. `quota` is that of each node, in cores."""
-    def counters() -> list[Counters]:
-        return [Counters.of(member) for member in members]
+class Target:
+    """One cluster or several, filled with keys. If `is_routed`, clients send each key to its first owner."""
 
-    at_start = counters()
-    with running(clients(binary, members, load, quota)):
-        time.sleep(WARM_UP_SECONDS)
-        first = counters()
-        time.sleep(seconds)
-        second = counters()
-        # Counting system calls slows them down, so it has its own interval.
-        syscalls = syscalls_per_second(members)
-        third = counters()
-    throughput = per_second(first, second, "requests")
-    return Cost(throughput, per_second(first, second, "cpu_seconds") * 1e6 / throughput,
-                per_second(first, second, "messages") / throughput,
-                syscalls and syscalls / per_second(second, third, "requests"),
-                sum(it.errors for it in third) - sum(it.errors for it in at_start))
+    def __init__(self, binary: str, clusters: Sequence[Sequence[Member]], *, is_routed: bool) -> None:
+        self.binary, self.is_routed = binary, is_routed
+        self.members = [member for cluster in clusters for member in cluster]
+        if is_routed:
+            for cluster in clusters:
+                await_primaries(cluster)
+            self.routes = redis_load.to_primaries([cluster[0].node.client() for cluster in clusters])
+        else:
+            self.routes = redis_load.evenly([it.node.client() for it in self.members])
+        redis_load.fill(self.routes)
+
+    def fill_for_grpc(self) -> None:
+        subprocess.run(generator(self.binary, self.members, "get", f"--keys={KEYS}", "--duration=100ms", "--warm-up=0s",
+                                 "--timeout=10s"), check=True, capture_output=True)
+
+    def counters(self) -> list[Counters]:
+        return [Counters.of(member) for member in self.members]
+
+    def measure(self, load: Load, seconds: float, quota: float = 1) -> Cost:
+        """`quota` is that of each node, in cores."""
+        if load.protocol == "gRPC":
+            return self.measure_grpc(load.command.lower(), seconds, quota)
+        with redis_load.connected(self.routes, load.command) as run:
+            first = self.counters()
+            count = run(WARM_UP_SECONDS)
+            cost = timed(run, lambda: cpu_seconds(self.members), seconds)
+        # The Redis client fails at its first error.
+        messages = increase(first, self.counters(), "messages")
+        return dataclasses.replace(cost, messages=messages / (count + cost.throughput * seconds))
+
+    def measure_grpc(self, command: str, seconds: float, quota: float) -> Cost:
+        flags = [f"--keys={KEYS}", "--load=false", "--duration=1h", f"--concurrency={OUTSTANDING * len(self.members)}",
+                 f"--timeout={request_timeout(quota)}", *(["--to-owners"] if self.is_routed else [])]
+        with running(generator(self.binary, self.members, command, *flags)):
+            time.sleep(WARM_UP_SECONDS)
+            first = self.counters()
+            time.sleep(seconds)
+            last = self.counters()
+        throughput = per_second(first, last, "requests")
+        return Cost(throughput, per_second(first, last, "cpu_seconds") * 1e6 / throughput,
+                    per_second(first, last, "messages") / throughput, increase(first, last, "errors"))
+
+
+def await_primaries(cluster: Sequence[Member]) -> None:
+    def agree() -> bool:
+        first, *others = (redis_load.primaries(it.node.client()) for it in cluster)
+        return len(set(first)) == len(cluster) and all(it == first for it in others)
+
+    wait_until("all nodes name the same primaries", agree)
+
+
+@contextlib.contextmanager
+def running(command: Sequence[str]) -> Iterator[None]:
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            yield
+            if process.poll() is not None:
+                raise ChildProcessError(f"the load generator ended early: {process.communicate()[1]}")
+        finally:
+            process.kill()

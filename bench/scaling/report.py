@@ -9,7 +9,7 @@ class Report:
     """Prints each part when it is complete, and keeps the text."""
 
     text: str = ""
-    goals: list[tuple[str, str, str, str]] = dataclasses.field(default_factory=list)
+    goals: list[tuple[str, ...]] = dataclasses.field(default_factory=list)
     is_met: bool = True
 
     def table(self, title: str, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
@@ -19,15 +19,17 @@ class Report:
         print(part, end="", flush=True)
         self.text += part
 
-    def at_most(self, name: str, value: float, limit: float) -> None:
-        self.goal(name, value, f"at most {limit:g}", is_met=value <= limit)
+    def at_most(self, name: str, value: float, limit: float, default: float | None = None) -> None:
+        """`default` is the same figure with default settings, which has no goal."""
+        self.goal(name, value, f"at most {limit:g}", default, is_met=value <= limit)
 
-    def at_least(self, name: str, value: float, limit: float) -> None:
-        self.goal(name, value, f"at least {limit:g}", is_met=value >= limit)
+    def at_least(self, name: str, value: float, limit: float, default: float | None = None) -> None:
+        self.goal(name, value, f"at least {limit:g}", default, is_met=value >= limit)
 
-    def goal(self, name: str, value: float, goal: str, *, is_met: bool) -> None:
-        self.goals.append((name, str(value) if isinstance(value, int) else f"{value:.2f}", goal, "yes" if is_met else "no"))
+    def goal(self, name: str, value: float, goal: str, default: float | None, *, is_met: bool) -> None:
+        self.goals.append((name, str(value) if isinstance(value, int) else f"{value:.2f}", goal, "yes" if is_met else "no",
+                           "" if default is None else f"{default:.2f}"))
         self.is_met &= is_met
 
     def finish(self) -> None:
-        self.table("Goals", ("figure", "value", "goal", "met"), self.goals)
+        self.table("Goals", ("figure", "value", "goal", "met", "with default settings"), self.goals)

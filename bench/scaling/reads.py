@@ -1,0 +1,102 @@
+"""Local reads and quorum reads of three nodes, beside Valkey with as many copies."""
+
+import contextlib
+import dataclasses
+import itertools
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+
+import servers
+from clustering import systems
+from clustering.delay import LOOPBACK
+
+from scaling import loads, redis_load
+from scaling.clusters import ROUTED, Cluster, cpu_seconds, wait_until
+from scaling.curves import median, ratio
+from scaling.loads import Cost
+from scaling.report import Report
+
+COPIES = 3
+LOCAL, QUORUM = "local reads (weaker guarantee)", "quorum reads"
+REPETITIONS = 7
+SECONDS = 1
+WARM_UP_SECONDS = 0.2
+# Time for new nodes to compare their slots, which local reads wait for.
+CATCH_UP_SECONDS = 5
+
+
+@dataclasses.dataclass(frozen=True)
+class System:
+    routes: redis_load.Routes
+    cpu_seconds: Callable[[], float]
+
+
+def nodes(stack: contextlib.ExitStack, binary: str, reads: str, *, is_routed: bool) -> System:
+    flags = [f"--set=server.resp.reads={reads}", *(ROUTED if is_routed else ())]
+    members = Cluster(binary, stack, flags).add(COPIES)
+    return System(loads.Target(binary, [members], is_routed=is_routed).routes, lambda: cpu_seconds(members))
+
+
+def replicated_valkey(stack: contextlib.ExitStack) -> System:
+    valkey = stack.enter_context(systems.valkey([LOOPBACK] * COPIES))
+    routes = redis_load.evenly([valkey.routes[0].server])
+    redis_load.fill(routes)
+    return System(routes, valkey.cpu_seconds)
+
+
+def valkey_cluster(stack: contextlib.ExitStack) -> System:
+    """Three primaries, each with two replicas."""
+    program = servers.Redis("valkey")
+    started = [systems.Route(LOOPBACK, stack.enter_context(program.running(
+        "--cluster-enabled", "yes", "--cluster-port", str(servers.free_port()), "--repl-diskless-sync-delay", "0")))
+        for _ in range(COPIES * COPIES)]
+    subprocess.run([program.programs["redis-cli"], "--cluster", "create", *(f"127.0.0.1:{it.server[1]}" for it in started),
+                    "--cluster-replicas", str(COPIES - 1), "--cluster-yes"], check=True, capture_output=True)
+
+    def is_ready(route: systems.Route) -> bool:
+        is_linked = route.info("replication").get("master_link_status", "up") == "up"
+        return is_linked and b"cluster_state:ok" in route.call("CLUSTER", "INFO").data
+
+    wait_until("Valkey Cluster is ready", lambda: all(map(is_ready, started)))
+    routes = redis_load.to_primaries([started[0].server])
+    redis_load.fill(routes)
+    pids = [int(it.info("server")["process_id"]) for it in started]
+    return System(routes, systems.System("Valkey Cluster", started, pids).cpu_seconds)
+
+
+def alternate(compared: dict[str, System], shape: str) -> dict[str, list[Cost]]:
+    """Measures the systems in turn, each with the same number of connections."""
+    costs: dict[str, list[Cost]] = {name: [] for name in compared}
+    with contextlib.ExitStack() as stack:
+        runs = {name: stack.enter_context(redis_load.connected(it.routes, shape,
+                                                               redis_load.OUTSTANDING * COPIES // len(set(it.routes))))
+                for name, it in compared.items()}
+        for _, (name, run) in itertools.product(range(REPETITIONS), runs.items()):
+            run(WARM_UP_SECONDS)
+            costs[name].append(loads.timed(run, compared[name].cpu_seconds, SECONDS))
+    return costs
+
+
+def comparisons(binary: str) -> Iterator[tuple[str, str, dict[str, list[Cost]]]]:
+    """For each shape, the name of its baseline and the costs of all systems."""
+    for baseline, start, shapes in (("Valkey", replicated_valkey, ("GET", "MGET")),
+                                    ("Valkey Cluster", valkey_cluster, ("90 % GET",))):
+        with contextlib.ExitStack() as stack:
+            compared = {name: nodes(stack, binary, reads, is_routed=start is valkey_cluster)
+                        for name, reads in ((LOCAL, "local"), (QUORUM, "quorum"))} | {baseline: start(stack)}
+            time.sleep(CATCH_UP_SECONDS)
+            for shape in shapes:
+                yield shape, baseline, alternate(compared, shape)
+
+
+def measure(report: Report, binary: str) -> None:
+    rows = []
+    for shape, baseline, costs in comparisons(binary):
+        rows += [(shape, name, f"{median(it, 'throughput'):.0f}", f"{median(it, 'cpu_micros'):.2f}")
+                 for name, it in costs.items()]
+        field, figure, judge = ("cpu_micros", "CPU per", report.at_most) if baseline == "Valkey" else (
+            "throughput", "throughput at", report.at_least)
+        local, quorum = (ratio(costs[name], costs[baseline], field) for name in (LOCAL, QUORUM))
+        judge(f"{LOCAL}: {figure} {shape} / {baseline}", local, 1, quorum)
+    report.table("Reads on three nodes", ("load", "system", "requests/s", "CPU µs"), rows)
