@@ -134,12 +134,7 @@ impl Job {
                         .or_default()
                         .push(job);
                 }
-                join_all(by_sequencer.into_values().map(async |jobs| {
-                    let traced = jobs.iter().find(|it| it.requests.trace.is_some());
-                    let requests = traced.unwrap_or(&jobs[0]).requests.next_turn();
-                    requests.send(jobs).await;
-                }))
-                .await;
+                join_all(by_sequencer.into_values().map(send_together)).await;
             }
         };
         guard
@@ -239,4 +234,11 @@ impl Requests {
             job.submit();
         }
     }
+}
+
+/// Forwards jobs that have the same sequencer.
+async fn send_together(jobs: Vec<Job>) {
+    let traced = jobs.iter().find(|it| it.requests.trace.is_some());
+    let requests = traced.unwrap_or(&jobs[0]).requests.next_turn();
+    requests.send(jobs).await;
 }
