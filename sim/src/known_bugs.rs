@@ -108,6 +108,7 @@ const CASES: &[Case] = &[
 /// Bugs whose runs need all clients of their seed, each with the seed and the number of seconds.
 const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
     (PlantedBug::PlainForgotten, 4, 30),
+    (PlantedBug::ChangedKeysOmitted, 0, 30),
     (PlantedBug::FetchStored, 51, 30),
     (PlantedBug::NewerIgnored, 2, 30),
     (PlantedBug::HintBeyondExpiry, 0, 30),
@@ -188,7 +189,12 @@ pub fn options(plant: PlantedBug) -> Option<Options> {
         return Some(scenario.options(String::new()));
     }
     if let Some(&(_, seed, seconds)) = WHOLE_RUNS.iter().find(|it| it.0 == plant) {
-        return Some(Options::of_seed(seed, Duration::from_secs(seconds)));
+        let options = Options::of_seed(seed, Duration::from_secs(seconds));
+        return Some(if plant.needs_local_reads() {
+            options.with_replica_sets()
+        } else {
+            options
+        });
     }
     let case = CASES.iter().find(|it| it.plant == plant)?;
     let duration = Duration::from_secs(case.seconds);

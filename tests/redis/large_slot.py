@@ -42,7 +42,8 @@ SETTINGS = ["--min-members=3", "--set=cluster.key_hash=redis", "--set=server.lim
 
 def metric(node: launcher.Node, name: str) -> float:
     with urllib.request.urlopen(f"http://{node.addresses['http']}/metrics", timeout=WAIT_SECONDS) as response:
-        return sum(map(float, re.findall(rf"^shardcache_{name}(?:\{{.*\}})? (\S+)$", response.read().decode(), re.MULTILINE)))
+        text = response.read().decode()
+    return sum(map(float, re.findall(rf"^shardcache_{name}(?:\{{.*\}})? (\S+)$", text, re.MULTILINE)))
 
 
 def peak_memory(node: launcher.Node) -> int:

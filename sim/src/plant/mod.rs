@@ -127,6 +127,8 @@ pub enum PlantedBug {
     ChangesDropped,
     /// A node does not notice that a peer has begun a new session, and has thus forgotten the node's watches.
     SessionFrozen,
+    /// The sequencer lists no changed keys, so the node that has forwarded a transaction reads its outdated copies.
+    ChangedKeysOmitted,
     /// An owner applies a patch to the value that it has, although the patch names another base.
     WrongBase,
     /// An owner confirms a write whose value it has only begun to fetch.
@@ -224,6 +226,7 @@ impl PlantedBug {
             | Self::CutoffClaimed
             | Self::ChangesDropped
             | Self::SessionFrozen
+            | Self::ChangedKeysOmitted
             | Self::PowerLossIgnored
             | Self::ReplyBeforeSync => Invariant::ReadYourWrites,
             Self::SilentDegrade => Invariant::NoSilentDegrade,
@@ -269,6 +272,11 @@ impl PlantedBug {
 
     fn concerns_proposals(self) -> bool {
         (Self::OwnCopyFirst..=Self::ProposalPastPromise).contains(&self)
+    }
+
+    /// Whether only runs with replica sets and local reads can reveal the bug.
+    pub fn needs_local_reads(self) -> bool {
+        self == Self::ChangedKeysOmitted
     }
 
     /// Whether only runs with blackouts can reveal the bug.
