@@ -261,7 +261,9 @@ node:
   zone: ""
   # Name of the set of nodes that store the same slots as this one, up to 40
   # bytes. Give a set as many nodes as cluster.replication_factor, one in each
-  # zone. Empty: the node shares slots with all other nodes.
+  # zone. ordinal: the number at the end of node.name selects the set, so that
+  # cache-0 to cache-2 form set-0. Empty: the node shares slots with all other
+  # nodes.
   replica_set: ""
   # Time limit for a graceful shutdown after SIGTERM, at least 5s. At the limit
   # the process ends with exit code 3. A node whose slots still need it

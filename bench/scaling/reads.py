@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 import itertools
+import re
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -38,14 +39,18 @@ def nodes(stack: contextlib.ExitStack, binary: str, reads: str, *, is_routed: bo
     return System(loads.Target(binary, [members], is_routed=is_routed).routes, lambda: cpu_seconds(members))
 
 
-def replicated_valkey(stack: contextlib.ExitStack) -> System:
+def replicated_valkey(stack: contextlib.ExitStack) -> dict[str, System]:
+    """A primary with two replicas. Clients read at the primary, or at all three."""
     valkey = stack.enter_context(systems.valkey([LOOPBACK] * COPIES))
-    routes = redis_load.evenly([valkey.routes[0].server])
-    redis_load.fill(routes)
-    return System(routes, valkey.cpu_seconds)
+    primary = valkey.routes[0]
+    redis_load.fill(redis_load.evenly([primary.server]))
+    ports = re.findall(r"port=(\d+)", " ".join(primary.info("replication").values()))
+    everywhere = redis_load.evenly([primary.server, *((LOOPBACK.host, int(port)) for port in ports)])
+    return {"Valkey": System(redis_load.evenly([primary.server]), valkey.cpu_seconds),
+            "Valkey, also at its replicas": System(everywhere, valkey.cpu_seconds)}
 
 
-def valkey_cluster(stack: contextlib.ExitStack) -> System:
+def valkey_cluster(stack: contextlib.ExitStack) -> dict[str, System]:
     """Three primaries, each with two replicas."""
     program = servers.Redis("valkey")
     started = [systems.Route(LOOPBACK, stack.enter_context(program.running(
@@ -62,7 +67,7 @@ def valkey_cluster(stack: contextlib.ExitStack) -> System:
     routes = redis_load.to_primaries([started[0].server])
     redis_load.fill(routes)
     pids = [int(it.info("server")["process_id"]) for it in started]
-    return System(routes, systems.System("Valkey Cluster", started, pids).cpu_seconds)
+    return {"Valkey Cluster": System(routes, systems.System("Valkey Cluster", started, pids).cpu_seconds)}
 
 
 def alternate(compared: dict[str, System], shape: str) -> dict[str, list[Cost]]:
@@ -84,7 +89,7 @@ def comparisons(binary: str) -> Iterator[tuple[str, str, dict[str, list[Cost]]]]
                                     ("Valkey Cluster", valkey_cluster, ("90 % GET",))):
         with contextlib.ExitStack() as stack:
             compared = {name: nodes(stack, binary, reads, is_routed=start is valkey_cluster)
-                        for name, reads in ((LOCAL, "local"), (QUORUM, "quorum"))} | {baseline: start(stack)}
+                        for name, reads in ((LOCAL, "local"), (QUORUM, "quorum"))} | start(stack)
             time.sleep(CATCH_UP_SECONDS)
             for shape in shapes:
                 yield shape, baseline, alternate(compared, shape)

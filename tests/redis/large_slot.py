@@ -14,6 +14,7 @@ import itertools
 import pathlib
 import re
 import signal
+import subprocess
 import sys
 import time
 import urllib.request
@@ -50,6 +51,11 @@ def peak_memory(node: launcher.Node) -> int:
     return int(re.findall(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{node.process.pid}/status").read_text())[0]) << 10
 
 
+def is_safe_to_stop(node: launcher.Node) -> bool:
+    command = [node.command[0], "node", "safe-to-stop", "--endpoint", node.addresses["grpc"]]
+    return subprocess.run(command, check=False, capture_output=True).returncode == 0
+
+
 def write(connection: wire.Connection, numbers: Iterable[int]) -> None:
     commands = (wire.command([b"SET", b"{tag}:%d" % number, VALUE]) for number in numbers)
     while pipeline := list(itertools.islice(commands, PIPELINE)):
@@ -82,7 +88,7 @@ def check(binary: pathlib.Path, max_memory: str, *, is_evicting: bool) -> None:
         launcher.kill(third.process, third.log)
         third = stack.enter_context(launcher.restarted(third, is_awaited=False))
         write_until(connection, numbers, "copied", lambda: metric(third, "entries") >= stored * (0.8 if is_evicting else 1)
-                    and metric(third, "slots_wanting") + metric(third, "slots_unsettled") == 0)
+                    and is_safe_to_stop(second))
         pages = metric(third, "pull_pages_total") + metric(third, "slot_handoff_pages_total")
         assert pages > stored / PAGE_RECORDS_MAX, f"the copy had only {pages} pages"
 
