@@ -111,8 +111,6 @@ struct State {
     deferred_bytes: usize,
     /// Whether the queue is to be sent now. Otherwise its operations are deferred.
     is_flushing: bool,
-    /// Whether the queue has operations that wait for [`Link::release`].
-    is_holding: bool,
     /// Whether sending is paused until a new connection replaces the current one.
     is_paused: bool,
     /// When a batch was last sent on this connection.
@@ -120,8 +118,6 @@ struct State {
     in_flight: VecDeque<InFlight>,
     writer: Option<Waker>,
     round_trip: Duration,
-    /// The shortest round trip on this connection.
-    round_trip_min: Option<Duration>,
     recent_min: RecentMinimum,
     /// What the peer has last published as its round-trip time.
     published: Option<Duration>,
@@ -213,7 +209,7 @@ pub(super) struct Submitted {
     /// Tokens of the operations that were not queued.
     pub(super) refused: Vec<(u64, NotSent)>,
     /// Whether the operations wait, and nothing is scheduled to send them yet. The caller then has to schedule a call of
-    /// [`Link::flush`] for deferrable operations, and of [`Link::release`] for held ones.
+    /// [`Link::flush`].
     pub(super) needs_timer: bool,
 }
 
@@ -258,10 +254,7 @@ impl Link {
             Urgency::Deferrable { period } if state.may_wait() && state.is_busy(now, period) => {
                 (None, was_empty)
             }
-            Urgency::Held if state.may_wait() => {
-                (None, !std::mem::replace(&mut state.is_holding, true))
-            }
-            Urgency::Prompt | Urgency::Deferrable { .. } | Urgency::Held => (state.flush(), false),
+            Urgency::Prompt | Urgency::Deferrable { .. } => (state.flush(), false),
         };
         drop(state);
         writer.into_iter().for_each(Waker::wake);
@@ -287,22 +280,6 @@ impl Link {
         drop(state);
         writer.into_iter().for_each(Waker::wake);
         is_waiting
-    }
-
-    /// Sends the queue if it has held operations.
-    pub(super) fn release(&self) {
-        let mut state = lock(&self.state);
-        let writer = state.is_holding.then(|| state.flush()).flatten();
-        drop(state);
-        writer.into_iter().for_each(Waker::wake);
-    }
-
-    /// How much the smoothed round-trip time exceeds twice the shortest one. Zero if the link has sent nothing within
-    /// `recent`.
-    pub(super) fn queueing_delay(&self, now: Monotonic, recent: Duration) -> Duration {
-        let state = lock(&self.state);
-        let shortest = state.round_trip_min.filter(|_| state.is_busy(now, recent));
-        shortest.map_or(Duration::ZERO, |it| state.round_trip.saturating_sub(it * 2))
     }
 
     pub(super) fn queued_bytes(&self) -> usize {
@@ -504,8 +481,6 @@ impl Link {
         let sample = match quickest {
             Some(quickest) => {
                 state.recent_min.measure(quickest, now);
-                let shortest = state.round_trip_min.map_or(quickest, |it| it.min(quickest));
-                state.round_trip_min = Some(shortest);
                 (state.last_reply, state.contact.asked_at) =
                     (Some(now), Some(now.saturating_sub(quickest)));
                 state.is_sample_due(now).then_some(quickest)
@@ -606,7 +581,7 @@ impl Link {
             reach: state.reach(),
             round_trip: state.round_trip.max(unanswered),
             late_after: state.hedge_delay.after(),
-            has_batch: state.is_flushing || state.is_holding,
+            has_batch: state.is_flushing,
             is_in_own_zone: self.is_in_own_zone.load(Ordering::Relaxed),
         }
     }
@@ -692,7 +667,7 @@ impl State {
 
     /// Marks the queue to be sent now. Returns the writer's waker if it is waiting.
     fn flush(&mut self) -> Option<Waker> {
-        (self.deferred_bytes, self.is_holding) = (0, false);
+        self.deferred_bytes = 0;
         if self.queue.is_empty() {
             return None;
         }

@@ -48,7 +48,7 @@ use crate::{
     transport::{
         CallError, Completions, Contact, HintBatch, LinkState, NotSent, Page, PageRequest,
         PeerHealth, PeerTransport, PushPull, SlotComparison,
-        deferral::{Deferral, Urgency},
+        deferral::Deferral,
         dial::{Connection, Dialer, LinkConnection},
         label::Label,
         link::{Link, LinkSettings},
@@ -189,10 +189,8 @@ impl StreamTransport {
     ) -> Vec<(u64, NotSent)> {
         let urgency = self.deferral.urgency(is_awaited);
         let submitted = peer.link.submit(operations, now.monotonic, urgency);
-        match urgency {
-            Urgency::Held if submitted.needs_timer => self.deferral.want_release(),
-            Urgency::Deferrable { .. } if submitted.needs_timer => self.deferral.want_flush(),
-            Urgency::Prompt | Urgency::Held | Urgency::Deferrable { .. } => {}
+        if submitted.needs_timer {
+            self.deferral.want_flush();
         }
         for (_token, refusal) in &submitted.refused {
             if let NotSent::QueueFull { .. } = refusal {
@@ -355,11 +353,7 @@ impl PeerTransport for StreamTransport {
             return of(LinkState::Up);
         }
         let peer = self.peers.get(&peer);
-        let health = peer.map_or(of(LinkState::Down), |peer| peer.link.peer_health(now));
-        PeerHealth {
-            late_after: health.late_after.map(|it| it + self.deferral.hold()),
-            ..health
-        }
+        peer.map_or(of(LinkState::Down), |peer| peer.link.peer_health(now))
     }
 
     fn round_trip_of(&self, node: NodeId) -> Option<Duration> {

@@ -218,8 +218,7 @@ metrics! {
     /// Operations that this node, as the coordinator, could not send to an owner, because its send queue for this owner
     /// was full.
     link_queue_full: Counter,
-    /// How long this node holds operations for other nodes, so that more of them share a message. 0 unless most peers
-    /// answer slowly under load.
+    /// Always 0. Only earlier releases hold operations for other nodes.
     link_hold: Gauge<f64, AtomicU64> = "link_hold_seconds",
     /// Records that this node copied from the owners of its future slots, before it entered the ring.
     pulled_records: Counter,

@@ -222,41 +222,6 @@ fn on_a_busy_link_a_deferrable_operation_waits_for_others_or_for_a_flush() {
 }
 
 #[test]
-fn held_operations_wait_for_the_release_and_take_deferred_ones_along() {
-    let (link, session) = up();
-    let hold = |token| (link.submit([operation(token, 1)], at(0), Urgency::Held)).needs_timer;
-    assert!(hold(1));
-    assert!(!hold(2), "the release is scheduled");
-    assert!(link.peer_health(at(0)).has_batch);
-    assert!(drained(&link, session, at(0)).is_empty());
-    link.release();
-    assert_eq!(drained(&link, session, at(0)), [1, 2]);
-
-    submit(&link, operation(3, 1), at(0), Some(at(1))).unwrap();
-    link.release();
-    assert!(drained(&link, session, at(0)).is_empty());
-    assert!(!link.peer_health(at(0)).has_batch);
-    assert!(hold(4));
-    link.release();
-    assert_eq!(drained(&link, session, at(0)), [3, 4]);
-}
-
-#[test]
-fn a_link_that_is_always_slow_or_is_idle_has_no_queueing_delay() {
-    let (link, session) = up();
-    let exchange = |token, sent, answered| {
-        submit(&link, operation(token, 1), at(sent), None).unwrap();
-        assert_eq!(drained(&link, session, at(sent)), [token]);
-        reply(&link, &[token], at(answered)).unwrap();
-        link.queueing_delay(at(answered), at(1000))
-    };
-    assert_eq!(exchange(1, 0, 40), at(0));
-    // The smoothed round trip rises by an eighth of 400 ms, to 90 ms.
-    assert_eq!(exchange(2, 100, 540), at(10));
-    assert_eq!(link.queueing_delay(at(1100), at(1000)), at(0));
-}
-
-#[test]
 fn large_operations_are_not_deferred() {
     let (link, session) = up_within(LinkSettings {
         queue_bytes_max: usize::MAX,
