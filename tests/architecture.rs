@@ -74,14 +74,15 @@ security: clock config pacer
 wal:
 staging: wal
 replica: staging
-cluster_map:
+backlog:
+cluster_map: backlog
 transport: replica staging wal
 context: cluster_map replica transport wal
 fetch: context staging transport
 hints: context replica staging transport
 slot_copy: cluster_map context hints replica staging transport wal
 repair: context hints replica slot_copy transport
-coordinator: cluster_map context hints staging transport wal
+coordinator: backlog cluster_map context hints staging transport wal
 keyspace: context coordinator transport
 notifications: context transport
 expired_fields: context coordinator

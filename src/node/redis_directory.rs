@@ -24,7 +24,7 @@ use crate::{
     clock::Monotonic,
     config::Advertise,
     key::KeyHash,
-    resp::discovery::{Directory, Nodes, Placement, RedisNode},
+    resp::discovery::{Directory, Nodes, RedisNode, RingView},
     ring::{RingMember, attachment::Attachment},
     sync::{Mutex, lock},
     transport::LinkState,
@@ -175,16 +175,16 @@ impl Directory for RedisDirectory {
         self.status.departure.stopping.is_cancelled()
     }
 
-    fn placement(&self) -> Option<(Placement, Monotonic)> {
+    fn ring_view(&self) -> Option<(RingView, Monotonic)> {
         let (status, map) = (&self.status, &self.status.context.map);
         let has_routes = map.partitioner.key_hash == KeyHash::Redis
             && status.redis_node.cluster_address.is_some();
-        let placement = has_routes.then(|| Placement {
+        let ring_view = has_routes.then(|| RingView {
             partitioner: map.partitioner,
             ring: map.ring.load_full(),
             is_admitting: status.coordinator.check_admitting().is_ok(),
         });
-        Some((placement?, status.context.clock.monotonic()))
+        Some((ring_view?, status.context.clock.monotonic()))
     }
 
     fn nodes(&self) -> Nodes {

@@ -18,8 +18,7 @@ use arc_swap::ArcSwapOption;
 use self::cluster::{Layout, Shard};
 pub(super) use self::routes::Routes;
 pub use self::{
-    nodes::{Directory, Endpoint, Nodes, RedisNode},
-    routes::Placement,
+    nodes::{Directory, Endpoint, Nodes, RedisNode, RingView},
     sentinel::Sentinel,
 };
 use super::{
@@ -69,15 +68,15 @@ impl Discovery {
     /// Like [`Self::routes`], but first updates them.
     pub(super) fn refresh_routes(&self) -> Option<Arc<Routes>> {
         let (directory, _refreshing) = (self.directory.get()?, lock(&self.refreshing));
-        let ((placement, now), nodes, before) =
-            (directory.placement()?, directory.nodes(), self.routes());
+        let ((ring_view, now), nodes, before) =
+            (directory.ring_view()?, directory.nodes(), self.routes());
         // A stopping node redirects clients for a while after it has closed its links.
-        let is_last = !placement.is_admitting && nodes.peers.is_empty();
+        let is_last = !ring_view.is_admitting && nodes.peers.is_empty();
         if !before.as_ref().is_some_and(|it| {
-            is_last && directory.is_stopping() || it.is_current(&placement, &nodes, now)
+            is_last && directory.is_stopping() || it.is_current(&ring_view, &nodes, now)
         }) {
             self.routes.store(Some(Arc::new(Routes::new(
-                placement,
+                ring_view,
                 nodes,
                 before.as_deref(),
                 now,

@@ -3,11 +3,11 @@
 //! The order is a rendezvous hash of the client's IP address. All nodes therefore name the same primary to a client,
 //! and the loss of a node moves only the clients of that node.
 
-use std::{cmp::Reverse, net::IpAddr};
+use std::{cmp::Reverse, net::IpAddr, sync::Arc};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::resp::clients::PortKind;
+use crate::{clock::Monotonic, key::Partitioner, resp::clients::PortKind, ring::Ring};
 
 /// Knows which nodes can serve clients.
 pub trait Directory: Send + Sync + 'static {
@@ -20,9 +20,19 @@ pub trait Directory: Send + Sync + 'static {
     }
 
     /// The owners of the slots, and the present time. `None` unless cluster clients send keys to their owners.
-    fn placement(&self) -> Option<(super::Placement, crate::clock::Monotonic)> {
+    fn ring_view(&self) -> Option<(RingView, Monotonic)> {
         None
     }
+}
+
+/// What the routes are computed from.
+#[derive(Clone)]
+pub struct RingView {
+    pub partitioner: Partitioner,
+    /// `None` while this node has none.
+    pub ring: Option<Arc<Ring>>,
+    /// Whether this node still accepts requests.
+    pub is_admitting: bool,
 }
 
 /// An address that clients connect to.

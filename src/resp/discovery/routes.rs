@@ -5,29 +5,18 @@
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
-use super::nodes::{ListedNode, Nodes, RedisNode};
+use super::nodes::{ListedNode, Nodes, RedisNode, RingView};
 use crate::{
     clock::Monotonic,
-    key::{Partitioner, Slot},
+    key::Slot,
     resp::{clients::Client, wire::reply::Reply},
-    ring::Ring,
     slot_set::SlotSet,
 };
 
 const GRACE: Duration = Duration::from_secs(1);
 
-/// What the routes are computed from.
-#[derive(Clone)]
-pub struct Placement {
-    pub partitioner: Partitioner,
-    /// `None` while this node has none.
-    pub ring: Option<Arc<Ring>>,
-    /// Whether this node still accepts requests.
-    pub is_admitting: bool,
-}
-
 pub(in crate::resp) struct Routes {
-    placement: Placement,
+    ring_view: RingView,
     nodes: Nodes,
     /// The usable nodes that have a cluster port, by ascending id.
     primaries: Vec<RedisNode>,
@@ -44,7 +33,7 @@ pub(in crate::resp) struct Routes {
 
 impl Routes {
     pub(super) fn new(
-        placement: Placement,
+        ring_view: RingView,
         nodes: Nodes,
         before: Option<&Self>,
         now: Monotonic,
@@ -58,7 +47,7 @@ impl Routes {
         primaries.sort_unstable_by_key(|it| it.id);
         let index_of = |id: u64| primaries.binary_search_by_key(&id, |it| it.id).ok();
         let primary_of = |slot: Slot| {
-            let owners = placement
+            let owners = ring_view
                 .ring
                 .iter()
                 .flat_map(|ring| ring.owners(slot).iter());
@@ -66,11 +55,11 @@ impl Routes {
             // Clients refuse a cluster with uncovered slots.
             usable.next().or(slot.index().checked_rem(primaries.len()))
         };
-        let slots = || (0..placement.partitioner.slots).map(Slot);
+        let slots = || (0..ring_view.partitioner.slots).map(Slot);
         let of_slot = Vec::from_iter(slots().filter_map(primary_of));
         let served_until = Vec::from_iter(slots().map(|slot| match of_slot.get(slot.index()) {
             Some(index) if primaries[*index].id != nodes.own.id => {
-                let earlier = before.filter(|it| placement.is_admitting && !it.of_slot.is_empty());
+                let earlier = before.filter(|it| ring_view.is_admitting && !it.of_slot.is_empty());
                 earlier.map_or(Monotonic::ZERO, |it| {
                     it.served_until[slot.index()].min(now + GRACE)
                 })
@@ -91,7 +80,7 @@ impl Routes {
                 .filter(|it| *it > now)
                 .min()
                 .unwrap_or(Monotonic::MAX),
-            placement,
+            ring_view,
             nodes,
             primaries,
             of_slot,
@@ -99,16 +88,16 @@ impl Routes {
         }
     }
 
-    pub(super) fn is_current(&self, placement: &Placement, nodes: &Nodes, now: Monotonic) -> bool {
-        let inputs = |it: &Placement| (it.ring.as_ref().map(|ring| ring.hash()), it.is_admitting);
-        now < self.expires && inputs(&self.placement) == inputs(placement) && self.nodes == *nodes
+    pub(super) fn is_current(&self, ring_view: &RingView, nodes: &Nodes, now: Monotonic) -> bool {
+        let inputs = |it: &RingView| (it.ring.as_ref().map(|ring| ring.hash()), it.is_admitting);
+        now < self.expires && inputs(&self.ring_view) == inputs(ring_view) && self.nodes == *nodes
     }
 
     /// Whether this node executes commands on this hash slot instead of redirecting them.
     #[inline]
     pub(in crate::resp) fn serves(&self, hash_slot: u16) -> bool {
         self.served
-            .contains(self.placement.partitioner.slot_of_hash_slot(hash_slot))
+            .contains(self.ring_view.partitioner.slot_of_hash_slot(hash_slot))
     }
 
     pub(in crate::resp) fn served_slots(&self) -> Arc<SlotSet> {
@@ -117,7 +106,7 @@ impl Routes {
 
     /// The reply that sends a client to the primary of a hash slot.
     pub(in crate::resp) fn moved(&self, hash_slot: u16, client: &Client) -> Option<Reply> {
-        let slot = self.placement.partitioner.slot_of_hash_slot(hash_slot);
+        let slot = self.ring_view.partitioner.slot_of_hash_slot(hash_slot);
         let primary = &self.primaries[*self.of_slot.get(slot.index())?];
         let listed = self.listed(primary, client.socket.as_ref()?.local.ip());
         Some(super::moved(hash_slot, &listed.address))
@@ -140,7 +129,7 @@ impl Routes {
         );
         for (slot, primary) in (0..).map(Slot).zip(&self.of_slot) {
             let (next, own): (_, &mut Vec<RangeInclusive<u16>>) = (
-                self.placement.partitioner.hash_slots(slot),
+                self.ring_view.partitioner.hash_slots(slot),
                 &mut ranges[*primary].1,
             );
             let first = own
@@ -166,8 +155,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        key::{HASH_SLOTS, KeyHash},
-        ring::{Bootstrap, RingMember, Shape, zone::ZonedMember},
+        key::{HASH_SLOTS, KeyHash, Partitioner},
+        ring::{Bootstrap, Ring, RingMember, Shape, zone::ZonedMember},
     };
 
     const SLOTS: u16 = 100;
@@ -189,7 +178,7 @@ mod tests {
             formed_millis: 1,
             former: BootId(1),
         };
-        let placement = Placement {
+        let ring_view = RingView {
             partitioner: Partitioner {
                 slots: SLOTS,
                 key_hash: KeyHash::Redis,
@@ -201,7 +190,7 @@ mod tests {
             ))),
             is_admitting: true,
         };
-        Routes::new(placement, Nodes::example(own, usable), before, now)
+        Routes::new(ring_view, Nodes::example(own, usable), before, now)
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub(crate) const GROUPS: &[Group] = &[Group {
             Ok(ParsedCommand::Discovery(DiscoveryCommand::Role))
         }),
     ],
-    differences: "`CLUSTER` names one node as the primary of all slots, and the other nodes as its replicas. See [failover](redis-failover.md). `CLUSTER NODES` works only on `server.resp.cluster_port`. `READONLY`, `READWRITE` and `ASKING` have no effect. Except on that port, `ROLE` returns `master` on every node.",
+    differences: "`CLUSTER` names one node as the primary of all slots, or each node for its own ranges. See [cluster mode](redis-failover.md#cluster-mode). `CLUSTER NODES` works only on `server.resp.cluster_port`. `READONLY`, `READWRITE` and `ASKING` have no effect. Except on that port, `ROLE` returns `master` on every node.",
 }];
 
 fn accept(_: &Arguments) -> ParseResult {
