@@ -108,7 +108,7 @@ const CASES: &[Case] = &[
 /// Bugs whose runs need all clients of their seed, each with the seed and the number of seconds.
 const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
     (PlantedBug::PlainForgotten, 4, 30),
-    (PlantedBug::ChangedKeysOmitted, 0, 30),
+    (PlantedBug::WatchReadsLocally, 0, 30),
     (PlantedBug::FetchStored, 51, 30),
     (PlantedBug::NewerIgnored, 2, 30),
     (PlantedBug::HintBeyondExpiry, 0, 30),

@@ -13,6 +13,7 @@ use crate::{
     cluster::{Cluster, lock},
     history::{Event, Invariant},
     options::option_rng,
+    plant::PlantedBug,
     redis_client::RedisClient,
     redis_reply::Reply,
     world::Nanos,
@@ -147,7 +148,8 @@ impl Round<'_> {
             Subject::Pair if least % 2 == 0 => format!("MGET {prefix}:first {prefix}:second"),
             Subject::Pair => format!("GET {prefix}:second"),
         };
-        let command = if is_watching {
+        let is_ignored = self.cluster.options().plant == Some(PlantedBug::WatchReadsLocally);
+        let command = if is_watching && !is_ignored {
             format!("WATCH {prefix}:watched; {command}")
         } else {
             command

@@ -127,8 +127,8 @@ pub enum PlantedBug {
     ChangesDropped,
     /// A node does not notice that a peer has begun a new session, and has thus forgotten the node's watches.
     SessionFrozen,
-    /// The sequencer lists no changed keys, so the node that has forwarded a transaction reads its outdated copies.
-    ChangedKeysOmitted,
+    /// A node keeps reading its own copies for a client that watches a key.
+    WatchReadsLocally,
     /// An owner applies a patch to the value that it has, although the patch names another base.
     WrongBase,
     /// An owner confirms a write whose value it has only begun to fetch.
@@ -226,7 +226,7 @@ impl PlantedBug {
             | Self::CutoffClaimed
             | Self::ChangesDropped
             | Self::SessionFrozen
-            | Self::ChangedKeysOmitted
+            | Self::WatchReadsLocally
             | Self::PowerLossIgnored
             | Self::ReplyBeforeSync => Invariant::ReadYourWrites,
             Self::SilentDegrade => Invariant::NoSilentDegrade,
@@ -276,7 +276,7 @@ impl PlantedBug {
 
     /// Whether only runs with replica sets and local reads can reveal the bug.
     pub fn needs_local_reads(self) -> bool {
-        self == Self::ChangedKeysOmitted
+        self == Self::WatchReadsLocally
     }
 
     /// Whether only runs with blackouts can reveal the bug.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use prost::Message as _;
 use shard_cache_node::{
     key::{Key, Slot},
     patch::Patch,
@@ -94,13 +93,6 @@ fn tamper(
         }
         Kind::BasedWrite(write) if plant.concerns_proposals() => {
             proposals::tamper(plant, parts, (slot, root), write)
-        }
-        Kind::Updated(updated) if plant == PlantedBug::ChangedKeysOmitted => {
-            let reply = updated.results.first_mut()?.reply.as_mut()?;
-            let mut replies = peer::ForwardReplies::decode(reply.clone()).ok()?;
-            replies.changed_keys.as_mut()?.keys.clear();
-            *reply = replies.encode_to_vec().into();
-            None
         }
         Kind::TransactionProposal(proposal) => {
             proposal
