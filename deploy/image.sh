@@ -26,8 +26,9 @@ fi
 stage=$(mktemp -d "${TMPDIR:-/tmp}/shard-cache-image.XXXXXX")
 trap 'rm -rf "$stage"' EXIT
 mkdir -p "$stage/root/tmp" "$stage/root/etc" "$stage/data"
-# Keep the symbol table for profilers. Remove the debug information of `make build DEBUG=1`.
-strip --strip-debug -o "$stage/root/shard-cache" "$binary"
+# Keep the symbol table for profilers. Remove the debug information of `make build DEBUG=1`, and the labels of data.
+strip --strip-debug --wildcard --strip-symbol='GCC_except_table*' --strip-symbol='anon.*' \
+    -o "$stage/root/shard-cache" "$binary"
 echo 'nonroot:x:65532:65532::/tmp:/shard-cache' >"$stage/root/etc/passwd"
 echo 'nonroot:x:65532:' >"$stage/root/etc/group"
 chmod 755 "$stage/root" "$stage/root/etc" "$stage/root/shard-cache"
