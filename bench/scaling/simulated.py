@@ -1,5 +1,6 @@
 """The messages per request of simulated clusters, which can be larger than real ones."""
 
+import concurrent.futures
 import re
 import subprocess
 
@@ -10,7 +11,7 @@ from scaling.report import Report
 SIZES = (6, 198)
 
 
-def messages(*flags: str) -> dict[str, list[float]]:
+def messages(flags: list[str]) -> dict[str, list[float]]:
     """For each kind of request, the messages at each of SIZES."""
     command = [run.CARGO, "run", "--quiet", "--profile", "sim", "--locked", "--package", "shard-cache-sim", "--", "traffic",
                "--nodes", ",".join(map(str, SIZES)), *flags]
@@ -20,8 +21,9 @@ def messages(*flags: str) -> dict[str, list[float]]:
 
 
 def measure(report: Report) -> None:
-    routed, default = messages("--replica-sets"), messages()
-    rows = [(setup, request, *(f"{count:.2f}" for count in counts))
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        routed, default = threads.map(messages, (["--replica-sets"], []))
+    rows = [(setup, request, *(f"{count:g}" for count in counts))
             for setup, figures in (("replica sets, routed", routed), ("default settings", default))
             for request, counts in figures.items()]
     report.table("Messages per request in the simulator", ("setup", "request", *(f"{it} nodes" for it in SIZES)), rows)

@@ -7,6 +7,7 @@ use shard_cache_membership::{agent::AgentError, identity::NodeId};
 use shard_cache_node::{
     config::{Config, KeyHash},
     grpc::cache::CacheApi,
+    key::Slot,
     node::Node,
 };
 use tokio::sync::mpsc;
@@ -21,7 +22,7 @@ use crate::{
 
 /// Time from the start of the first node to that of the last one.
 const START_SPREAD: Duration = Duration::from_secs(1);
-/// Time limit and resolution of each wait.
+/// Time limit of each wait, and its usual resolution.
 const WAIT_LIMIT: Duration = Duration::from_secs(600);
 const WAIT_STEP: Duration = Duration::from_millis(100);
 /// The gossip and the comparisons of slots that follow a change end within this time.
@@ -30,6 +31,12 @@ const IDLE: Duration = Duration::from_secs(60);
 /// Concurrent clients of each node, and the requests that each sends in a phase.
 const CLIENTS: u32 = 32;
 const CLIENT_REQUESTS: u32 = 20;
+/// Routed requests need so few messages that the idle traffic around a shorter load would distort their count.
+const CLIENT_REQUESTS_ROUTED: u32 = 400;
+/// Resolution of the wait for the clients. Their load lasts only milliseconds.
+const LOAD_STEP: Duration = Duration::from_millis(1);
+/// Deferred copies arrive within this time after the last response.
+const DEFERRED_WITHIN: Duration = Duration::from_millis(35);
 const VALUE_BYTES: usize = 100;
 /// How many keys a client that routes draws, to find one for its node.
 const KEY_DRAWS_MAX: u32 = 100_000;
@@ -103,7 +110,7 @@ impl Cluster {
 
     fn run_until(
         &self,
-        phase: &'static str,
+        (phase, step): (&'static str, Duration),
         mut is_over: impl FnMut() -> bool,
     ) -> Result<(), TrafficError> {
         let limit = self.world.now() + nanos(WAIT_LIMIT);
@@ -111,7 +118,7 @@ impl Cluster {
             if self.world.now() > limit {
                 return Err(TrafficError::Timeout { phase });
             }
-            self.run_for(WAIT_STEP);
+            self.run_for(step);
         }
         Ok(())
     }
@@ -127,14 +134,22 @@ impl Cluster {
             })
         };
         let is_settled = |node: &Arc<Node>| node.slots().unsettled == 0;
-        self.run_until(phase, || {
+        self.run_until((phase, WAIT_STEP), || {
             self.nodes.iter().all(has_all) && self.nodes.iter().all(is_settled)
         })
     }
 
+    const fn client_requests(&self) -> u32 {
+        if self.is_routed {
+            CLIENT_REQUESTS_ROUTED
+        } else {
+            CLIENT_REQUESTS
+        }
+    }
+
     /// Sends requests for random keys from all clients, and returns when all have a response.
     fn load(&mut self, request: Request) -> Result<(), TrafficError> {
-        let clients = self.nodes.len() * CLIENTS as usize;
+        let (clients, requests) = (self.nodes.len() * CLIENTS as usize, self.client_requests());
         let (failures, mut failed) = mpsc::channel(clients);
         for (index, node) in (0..).zip(&self.nodes) {
             for _ in 0..CLIENTS {
@@ -145,14 +160,18 @@ impl Cluster {
                     self.config.cluster.partitioner(),
                 );
                 let own = NodeId::of_name(&node::name(index));
+                // A node can be the first owner of no slot. Its clients then use slots in which it has the next rank.
+                let ranks = ring.iter().flat_map(|it| {
+                    (0..partitioner.slots).filter_map(|slot| it.owners(Slot(slot)).position(own))
+                });
+                let rank = ranks.min();
                 let is_sent_here = move |key: &u32| {
                     let slot = || partitioner.slot(key_name(*key).as_bytes());
                     ring.as_ref()
-                        .is_none_or(|it| it.owners(slot()).position(own) == Some(0))
+                        .is_none_or(|it| it.owners(slot()).position(own) == rank)
                 };
                 let client = async move {
-                    for _ in 0..CLIENT_REQUESTS {
-                        // A node can be the first owner of no slot.
+                    for _ in 0..requests {
                         let mut keys = (0..KEY_DRAWS_MAX).map(|_| rng.random_range(0..UPDATED));
                         let key = keys.find(&is_sent_here).unwrap_or_default();
                         let sent = ClientRequest {
@@ -170,7 +189,8 @@ impl Cluster {
             }
         }
         drop(failures);
-        self.run_until("the load", || failed.is_closed())?;
+        self.run_until(("the load", LOAD_STEP), || failed.is_closed())?;
+        self.run_for(DEFERRED_WITHIN);
         match failed.try_recv() {
             Ok(outcome) => Err(TrafficError::Request(Box::new(outcome))),
             Err(_) => Ok(()),
@@ -240,7 +260,7 @@ pub fn measure(
         Ok(())
     })?;
     progress("requests");
-    let requests = size * f64::from(CLIENTS * CLIENT_REQUESTS);
+    let requests = size * f64::from(CLIENTS * cluster.client_requests());
     let set = Request::Set {
         value: ValueId(1),
         life: TimeToLive::Never,
@@ -285,7 +305,10 @@ pub fn render(columns: &[Results]) -> String {
         let kibibytes = it.bytes / 1024.0;
         format!("{:.1}, {:.0}, {kibibytes:.0}", it.seconds, it.messages)
     };
-    let rate = |it: Phase| format!("{:.2}, {:.0}", it.messages, it.bytes);
+    let rate = |it: Phase| {
+        let digits = if it.messages < 1.0 { 3 } else { 1 };
+        format!("{:.digits$}, {:.0}", it.messages, it.bytes)
+    };
     [
         row("nodes", &|it| it.nodes.to_string()),
         format!("|---|{}\n", "---|".repeat(columns.len())),
