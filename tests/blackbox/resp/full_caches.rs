@@ -23,14 +23,18 @@ async fn popular_keys_survive_the_loss_of_the_node_that_has_served_them() {
     set_all(&mut connection, 0..500).await;
     let reads = String::from_iter((300..400).map(|it| format!("GET key{it}\r\n")));
     let hits = "$1\r\nv\r\n".repeat(100);
-    until("the reports", PATIENCE, async || {
-        connection.expect(&reads, &hits).await;
-        let reported = cluster[0]
-            .metric("shardcache_popular_reported_total", &[])
-            .await?;
-        met(reported >= 200, reported)
-    })
-    .await;
+    // The counts 1, 3 and 7 of each key are reported to both other owners, but only after the node has noticed that it is
+    // half full. The key 499 shows when that has happened.
+    for (reads, hits, reports) in [("GET key499\r\n", "$1\r\nv\r\n", 1), (&reads, &hits, 600)] {
+        until("the reports", PATIENCE, async || {
+            connection.expect(reads, hits).await;
+            let reported = cluster[0]
+                .metric("shardcache_popular_reported_total", &[])
+                .await?;
+            met(reported >= reports, reported)
+        })
+        .await;
+    }
     for first in (500..2000).step_by(100) {
         set_all(&mut connection, first..first + 100).await;
         connection.expect(&reads, &hits).await;
