@@ -38,6 +38,7 @@ READS = {b"string": [b"GET %"], b"list": [b"LRANGE % 0 -1"], b"set": [b"SMEMBERS
          b"stream": [b"XRANGE % - +", b"XPENDING % workers", b"XINFO GROUPS %"]}
 Word = bytes | str | int | float
 Contents = dict[tuple[int, bytes], list[object]]
+Checks = Iterator[tuple[str, Callable[[], object]]]
 
 
 def call(connection: wire.Connection, *words: Word) -> wire.Reply:
@@ -73,6 +74,20 @@ def fill(address: servers.Address, databases: Iterable[int] = DATABASES, sizes: 
                     send("XADD", f"stream:{size}", f"{number + 1}-1", f"f{number % 3}", number)
                 send("XGROUP", "CREATE", f"stream:{size}", "workers", 0)
                 send("XREADGROUP", "GROUP", "workers", "first", "COUNT", 2, "STREAMS", f"stream:{size}", ">")
+
+
+def add_boundaries(address: servers.Address) -> None:
+    """Adds stream entries with the sizes that servers encode differently."""
+    with connect(address) as connection:
+        for number, size in enumerate((16_378, 2_097_146), 1):
+            call(connection, "XADD", "stream:3", f"{1000 * number}-1", "body", b"x" * size, "next", 1)
+
+
+def wait(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + servers.START_SECONDS
+    while not condition():
+        assert time.monotonic() < deadline, f"gave up waiting for {what}"
+        time.sleep(0.05)
 
 
 def contents(address: servers.Address) -> Contents:
@@ -114,11 +129,14 @@ class Target:
     nodes: list[servers.Address]
     folder: pathlib.Path
 
-    def run(self, *words: str | pathlib.Path, code: int = 0) -> str:
-        command = [self.binary, *words, "--endpoint", "{}:{}".format(*self.nodes[0])]
-        done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=servers.COMMAND_SECONDS)
-        assert done.returncode == code, f"exit code {done.returncode}: {done.stdout}{done.stderr}"
-        return done.stdout + done.stderr
+    def command(self, *words: str | pathlib.Path) -> list[str | pathlib.Path]:
+        return [self.binary, *words, "--endpoint", "{}:{}".format(*self.nodes[0])]
+
+    def run(self, *words: str | pathlib.Path, code: int = 0, stdin: bytes = b"") -> str:
+        done = subprocess.run(self.command(*words), check=False, capture_output=True, input=stdin, timeout=servers.COMMAND_SECONDS)
+        output = (done.stdout + done.stderr).decode()
+        assert done.returncode == code, f"exit code {done.returncode}: {output}"
+        return output
 
     def flush(self) -> None:
         with connect(self.nodes[0]) as connection:
@@ -132,6 +150,7 @@ class Target:
 def from_server(target: Target, server: servers.Redis) -> None:
     with server.running() as source:
         fill(source)
+        add_boundaries(source)
         expected = contents(source)
         for _ in range(2):
             target.run("import", url(source))
@@ -146,11 +165,40 @@ def from_server(target: Target, server: servers.Redis) -> None:
         target.has(expected)
 
 
-def to_server(target: Target, server: servers.Redis) -> None:
+def to_server(target: Target, server: servers.Redis, *flags: str, has_boundary: bool = False) -> None:
     fill(target.nodes[0])
-    target.run("backup", target.folder / "dump.rdb")
+    if has_boundary:
+        add_boundaries(target.nodes[0])
+    target.run("backup", target.folder / "dump.rdb", *flags)
     with server.running("--dir", str(target.folder)) as loaded:
         compare(contents(loaded), contents(target.nodes[1]))
+
+
+def to_older_server(target: Target, server: servers.Redis) -> None:
+    fill(target.nodes[0], databases=[0], sizes=[3])
+    assert "only Redis 7.4 and later" in target.run("backup", target.folder / "dump.rdb")
+    for flag in ("redis-6", "redis-7.0"):
+        assert "fields:3" in target.run("backup", target.folder / "dump.rdb", "--for", flag, code=SKIPPED_KEYS)
+        expected = contents(target.nodes[1])
+        with server.running("--dir", str(target.folder)) as loaded:
+            found = contents(loaded)
+        equal(found.pop((0, b"fields:3"))[1], expected.pop((0, b"fields:3"))[1])
+        # The format of Redis 6 has no count of the entries that a group has read.
+        compare(*({key: it[:2] if flag == "redis-6" else it for key, it in keys.items()} for keys in (found, expected)))
+
+
+def interrupted_large_value(target: Target, server: servers.Redis) -> None:
+    noise = random.Random(2).randbytes
+    with server.running() as source, connect(source) as connection, connect(target.nodes[1]) as cache:
+        for _ in range(100):
+            call(connection, "RPUSH", "list", *(noise(1000) for _ in range(1000)))
+        call(cache, "RPUSH", "list", "old")
+        with subprocess.Popen(target.command("import", url(source))) as importing:
+            wait("the first part", lambda: call(cache, "KEYS", "shard-cache:import:*").items)
+            importing.kill()
+        equal(call(cache, "LLEN", "list").number, 1)
+        target.run("import", url(source))
+        target.has(contents(source))
 
 
 def large_values(target: Target, server: servers.Redis) -> None:
@@ -166,45 +214,6 @@ def large_values(target: Target, server: servers.Redis) -> None:
     target.run("backup", target.folder / "large.rdb")
     target.has(expected)
     target.run("import", target.folder / "large.rdb")
-    target.has(expected)
-
-
-def from_cluster(target: Target, server: servers.Redis) -> None:
-    with contextlib.ExitStack() as stack:
-        shards = [stack.enter_context(server.running("--cluster-enabled", "yes", "--cluster-port", str(servers.free_port())))
-                  for _ in range(3)]
-        server.output(server.programs["redis-cli"], "--cluster", "create", *(f"{host}:{port}" for host, port in shards),
-                      "--cluster-yes")
-        connections = [stack.enter_context(connect(it)) for it in shards]
-        deadline = time.monotonic() + servers.START_SECONDS
-        while not all(b"cluster_state:ok" in call(it, "CLUSTER", "INFO").data for it in connections):
-            assert time.monotonic() < deadline, "the Redis Cluster has not formed"
-            time.sleep(0.1)
-        # Only the owner of a key accepts it.
-        for connection in connections:
-            for number in range(300):
-                connection.call(b"SET", b"key:%d" % number, b"%d" % number)
-        target.run("import", url(shards[1]))
-    with connect(target.nodes[1]) as connection:
-        values = call(connection, "MGET", *(f"key:{it}" for it in range(300)))
-    equal([it.data for it in values.items], [b"%d" % it for it in range(300)])
-
-
-def with_tls_and_password(target: Target, server: servers.Redis) -> None:
-    certificate, key, port = target.folder / "server.pem", target.folder / "server.key", servers.free_port()
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost", "-days", "1",
-                    "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE",
-                    "-out", certificate, "-keyout", key], check=True, capture_output=True)
-    with server.running("--tls-port", str(port), "--tls-cert-file", str(certificate), "--tls-key-file", str(key),
-                        "--tls-auth-clients", "no") as source, connect(source) as connection:
-        fill(source, sizes=[3])
-        expected = contents(source)
-        call(connection, "ACL", "SETUSER", "mover", "on", ">p@ss", "~*", "+@read", "+@connection", "+@transaction", "+info",
-             "+cluster")
-        call(connection, "CONFIG", "SET", "requirepass", "another")
-        refused = target.run("import", f"rediss://mover:no@127.0.0.1:{port}", "--source-ca-file", certificate, code=1)
-        assert "WRONGPASS" in refused, refused
-        target.run("import", f"rediss://mover:p%40ss@127.0.0.1:{port}", "--source-ca-file", certificate)
     target.has(expected)
 
 
@@ -247,25 +256,27 @@ def speed(target: Target, server: servers.Redis, keys: int, ratio_max: float) ->
     assert max(ratios.values()) <= ratio_max, f"the limit is {ratio_max}"
 
 
-def checks(target: Target, peers: dict[str, servers.Redis], keys: int,
-           ratio_max: float) -> Iterator[tuple[str, Callable[[], object]]]:
+def checks(target: Target, peers: dict[str, servers.Redis], keys: int, ratio_max: float) -> Checks:
     for name, server in peers.items():
         yield f"import and MIGRATE from {name}", functools.partial(from_server, target, server)
     for name in ("redis", "redis-8"):
         yield f"{name} loads a backup", functools.partial(to_server, target, peers[name])
-    for check in (large_values, from_cluster, with_tls_and_password, skipped_keys):
+    for name, flag in (("redis", "redis-7.4"), ("redis-8", "redis-8.8"), ("valkey", "valkey-9.1")):
+        yield f"a backup for {flag}", functools.partial(to_server, target, peers[name], "--for", flag, has_boundary=True)
+    yield "valkey loads a backup without expiries of fields", functools.partial(to_older_server, target, peers["valkey"])
+    for check in (large_values, interrupted_large_value, skipped_keys):
         yield check.__name__.replace("_", " "), functools.partial(check, target, peers["redis-8"])
     yield "speed", functools.partial(speed, target, peers["redis"], keys, ratio_max)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def parser_for(description: str) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", type=pathlib.Path, default=servers.ROOT / "shard-cache", help="the shard-cache binary")
     parser.add_argument("--only", metavar="PATTERN", default="", help="run only the checks whose names match")
-    parser.add_argument("--keys", type=int, default=1_000_000, help="number of keys of the timed import")
-    parser.add_argument("--untimed", action="store_true", help="print durations, but do not judge them")
-    arguments = parser.parse_args()
-    ratio_max = math.inf if arguments.untimed else TIME_RATIO_MAX
+    return parser
+
+
+def run_all(arguments: argparse.Namespace, checks_of: Callable[[Target, dict[str, servers.Redis]], Checks]) -> int:
     servers.stop_on_signals()
     try:
         peers = {name: servers.Redis(name) for name in servers.PEERS}
@@ -275,7 +286,16 @@ def main() -> int:
     binary = arguments.binary.resolve()
     with servers.cluster(binary, 3) as nodes, tempfile.TemporaryDirectory(prefix="shard-cache-moving-") as folder:
         target = Target(binary, nodes, pathlib.Path(folder))
-        return run_checks(checks(target, peers, arguments.keys, ratio_max), arguments.only, target.flush)
+        return run_checks(checks_of(target, peers), arguments.only, target.flush)
+
+
+def main() -> int:
+    parser = parser_for(__doc__)
+    parser.add_argument("--keys", type=int, default=1_000_000, help="number of keys of the timed import")
+    parser.add_argument("--untimed", action="store_true", help="print durations, but do not judge them")
+    arguments = parser.parse_args()
+    ratio_max = math.inf if arguments.untimed else TIME_RATIO_MAX
+    return run_all(arguments, functools.partial(checks, keys=arguments.keys, ratio_max=ratio_max))
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ pub enum Exit {
     ConfigInvalid = 7,
     /// A condition of `bench --fail-if` is true.
     Threshold = 8,
-    /// `import` has copied all keys but those that it names.
+    /// `import` or `backup` has copied everything but what it names.
     Skipped = 9,
 }
 

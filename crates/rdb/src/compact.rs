@@ -115,7 +115,9 @@ impl<'a> Elements<'a> {
             0xf4 => self.signed(8)?,
             _ => return None,
         };
-        self.take(back_length_bytes(before - self.rest.len()))
+        let size = before - self.rest.len();
+        let is_padded = is_boundary(size) && self.rest.first() == Some(&0);
+        self.take(back_length_bytes(size) + usize::from(is_padded))
             .map(|_| element)
     }
 
@@ -145,16 +147,24 @@ impl<'a> Elements<'a> {
 
 /// In a listpack, each element is followed by its size, in seven bits per byte.
 const fn back_length_bytes(size: usize) -> usize {
-    match size {
-        ..=127 => 1,
-        128..16_383 => 2,
-        16_383..2_097_151 => 3,
-        2_097_151..268_435_455 => 4,
-        _ => 5,
-    }
+    size.ilog2() as usize / 7 + 1
 }
 
-pub(super) fn listpack<'a>(elements: impl Iterator<Item = Element<'a>>) -> Vec<u8> {
+/// Whether servers disagree on the encoding of an element's size. Redis 7 pads it with a zero byte, and Redis 8.8 and
+/// Valkey 9.1 do not. Each server crashes when it reads the other form, and the element has no third encoding.
+const fn is_boundary(size: usize) -> bool {
+    matches!(size, 16_383 | 2_097_151 | 268_435_455)
+}
+
+/// Whether the element with this text has a size that [`is_boundary`].
+pub(super) const fn has_boundary_size(text: &[u8]) -> bool {
+    is_boundary(text.len() + 1 + size_of::<u32>())
+}
+
+pub(super) fn listpack<'a>(
+    elements: impl Iterator<Item = Element<'a>>,
+    pads_boundaries: bool,
+) -> Vec<u8> {
     let (mut out, mut count) = (vec![0; LISTPACK_HEADER_BYTES], 0_u16);
     for element in elements {
         let start = out.len();
@@ -171,7 +181,7 @@ pub(super) fn listpack<'a>(elements: impl Iterator<Item = Element<'a>>) -> Vec<u
             }
         }
         let size = out.len() - start;
-        let bytes = back_length_bytes(size);
+        let bytes = back_length_bytes(size) + usize::from(pads_boundaries && is_boundary(size));
         out.extend(
             (0..bytes).map(|byte| {
                 (size >> (7 * (bytes - 1 - byte))) as u8 & 0x7f | u8::from(byte > 0) << 7

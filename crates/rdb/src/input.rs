@@ -10,7 +10,7 @@ pub(super) const LENGTH_64: u8 = 0x81;
 pub(super) const LENGTH_32: u8 = 0x80;
 
 pub(super) struct Input<R> {
-    source: R,
+    pub(super) source: R,
     /// The version of the format.
     pub(super) version: u16,
 }

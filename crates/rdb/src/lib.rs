@@ -2,7 +2,7 @@
 //!
 //! - `input`, `output`: lengths and strings. `compact`: the encodings of small collections. `checksum`: CRC-64.
 //! - `read`, `write`: values. `streams`: streams in both directions. `builder`: a value while it is read.
-//! - `file`: snapshots. `pieces`: output in pieces.
+//! - `file`: snapshots. `pieces`: output in pieces. `dialect`: what differs between servers.
 //!
 //! Readers allocate memory only for bytes that they have received, and stop storing a value at [`Settings::bytes_max`].
 
@@ -14,6 +14,7 @@
 mod builder;
 mod checksum;
 mod compact;
+mod dialect;
 pub mod file;
 mod input;
 mod output;
@@ -31,6 +32,7 @@ use thiserror::Error;
 
 use self::{checksum::crc64, input::Input};
 pub use self::{
+    dialect::Dialect,
     pieces::{Pieces, after_sum},
     write::Dump,
 };
@@ -128,6 +130,10 @@ pub enum Error {
     UnknownType { number: u8, version: u16 },
     #[error("it is not an RDB file{0}")]
     NoSnapshot(&'static str),
+    #[error("it belongs to an append-only file, which `import` cannot read")]
+    AppendOnly,
+    #[error("it has several snapshots: import each of them")]
+    SeveralSnapshots,
     #[error("{0}")]
     Io(io::Error),
 }
@@ -183,6 +189,15 @@ fn read_body(body: &[u8], version: u16, settings: Settings) -> Result<Contents, 
 /// Whether a payload has a collection that nodes can store.
 pub fn has_collection(payload: &[u8]) -> bool {
     matches!(payload.first(), Some(1..=5 | 10..=22 | 24..=27))
+}
+
+/// Whether a payload has a hash whose fields can expire.
+pub fn has_field_expiries(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(22 | 24 | 25))
+}
+
+pub fn has_stream(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(15 | 19 | 21 | 26 | 27))
 }
 
 /// The fuzz target: reads the input as a value and as a snapshot. A value that was read must survive DUMP and RESTORE.

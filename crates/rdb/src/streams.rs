@@ -8,9 +8,9 @@
 use std::{borrow::Cow, collections::BTreeMap, io::Read, ops::RangeInclusive};
 
 use super::{
-    Contents, Error, Settings,
+    Contents, Dialect, Error, Settings,
     builder::Builder,
-    compact::{Element, Elements, Encoding, listpack},
+    compact::{Element, Elements, Encoding, has_boundary_size, listpack},
     input::Input,
     output,
     pieces::{Pieces, after_sum, of_items},
@@ -143,7 +143,17 @@ fn read_group(
         entries_read: Some(entries_read).filter(|it| *it != u64::MAX),
     };
     builder.add(group.len() + RECORD_BYTES, |stream| {
-        stream.set_group(&group, state)
+        let entries_read = match number {
+            types::STREAM => stream.entries_up_to(last_delivered_id),
+            _ => state.entries_read,
+        };
+        stream.set_group(
+            &group,
+            Group {
+                entries_read,
+                ..state
+            },
+        )
     });
     let mut deliveries = BTreeMap::new();
     for _ in 0..input.length()? {
@@ -218,31 +228,40 @@ fn skip_producers(input: &mut Input<impl Read>) -> Result<(), Error> {
     input.skip_lengths(2)
 }
 
+/// Whether servers disagree on the encoding of a name or value in the stream.
+pub(super) fn has_boundary(stream: &Stream) -> bool {
+    stream.iter().any(|it| it.parts().any(has_boundary_size))
+}
+
 /// The type and the value.
-pub(super) fn write(stream: &Stream) -> Pieces<'_> {
+pub(super) fn write(stream: &Stream, dialect: Dialect) -> Pieces<'_> {
     let has_consumers = stream
         .groups()
         .any(|(name, _)| stream.consumers(&name).len() > 0);
-    let number = if has_consumers {
-        types::STREAM_WITH_ACTIVITY
-    } else {
-        types::STREAM_WITH_COUNTERS
+    let number = match (dialect, has_consumers) {
+        (Dialect::Redis6, _) => types::STREAM,
+        (Dialect::Redis70, _) | (_, false) => types::STREAM_WITH_COUNTERS,
+        (_, true) => types::STREAM_WITH_ACTIVITY,
     };
     let entries = after_sum(blocks(stream).map(|_| 1), move |count| {
         let mut first = vec![number];
         output::length(count, &mut first);
-        of_items(first, blocks(stream), |block, out| write_block(&block, out))
+        of_items(first, blocks(stream), move |block, out| {
+            write_block(&block, dialect, out)
+        })
     });
     let (counters, mut out) = (stream.counters(), Vec::new());
     output::length(stream.len(), &mut out);
-    for id in [counters.last_id, stream.first_id(), counters.max_deleted_id] {
-        write_id(id, &mut out);
+    write_id(counters.last_id, &mut out);
+    if number >= types::STREAM_WITH_COUNTERS {
+        write_id(stream.first_id(), &mut out);
+        write_id(counters.max_deleted_id, &mut out);
+        output::length(counters.entries_added, &mut out);
     }
-    output::length(counters.entries_added, &mut out);
     output::length(stream.groups().len(), &mut out);
     let groups = stream
         .groups()
-        .flat_map(|(name, group)| write_group(stream, name.to_vec(), group));
+        .flat_map(move |(name, group)| write_group((stream, number), name.to_vec(), group));
     Box::new(entries.chain([out]).chain(groups))
 }
 
@@ -265,7 +284,7 @@ fn write_id(id: StreamId, out: &mut Vec<u8>) {
     output::length(id.sequence, out);
 }
 
-fn write_block(entries: &[StreamEntry<'_>], out: &mut Vec<u8>) {
+fn write_block(entries: &[StreamEntry<'_>], dialect: Dialect, out: &mut Vec<u8>) {
     let (first, number) = (entries[0].id, |number: usize| {
         Element::Integer(number as i64)
     });
@@ -298,10 +317,13 @@ fn write_block(entries: &[StreamEntry<'_>], out: &mut Vec<u8>) {
         elements.push(number(elements.len() - start));
     }
     output::string(&first.to_bytes(), out);
-    output::string(&listpack(elements.into_iter()), out);
+    output::string(
+        &listpack(elements.into_iter(), dialect.pads_boundaries()),
+        out,
+    );
 }
 
-fn write_group(stream: &Stream, name: Vec<u8>, group: Group) -> Pieces<'_> {
+fn write_group((stream, number): (&Stream, u8), name: Vec<u8>, group: Group) -> Pieces<'_> {
     const ALL: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
     let (mut first, ids, group_name) = (
         Vec::new(),
@@ -310,7 +332,9 @@ fn write_group(stream: &Stream, name: Vec<u8>, group: Group) -> Pieces<'_> {
     );
     output::string(&name, &mut first);
     write_id(group.last_delivered_id, &mut first);
-    output::length(group.entries_read.unwrap_or(u64::MAX), &mut first);
+    if number >= types::STREAM_WITH_COUNTERS {
+        output::length(group.entries_read.unwrap_or(u64::MAX), &mut first);
+    }
     output::length(ids.len(), &mut first);
     let pending = of_items(first, ids, move |id, out| {
         let (at, deliveries) = stream
@@ -324,11 +348,10 @@ fn write_group(stream: &Stream, name: Vec<u8>, group: Group) -> Pieces<'_> {
     let consumers = consumers.flat_map(move |(consumer, Consumer { seen_at, active_at })| {
         let (mut first, ids) = (Vec::new(), stream.pending_ids(&name, Some(&consumer), ALL));
         output::string(&consumer, &mut first);
-        first.extend(
-            [seen_at, active_at.unwrap_or(u64::MAX)]
-                .into_iter()
-                .flat_map(u64::to_le_bytes),
-        );
+        first.extend(seen_at.to_le_bytes());
+        if number >= types::STREAM_WITH_ACTIVITY {
+            first.extend(active_at.unwrap_or(u64::MAX).to_le_bytes());
+        }
         output::length(ids.len(), &mut first);
         of_items(first, ids, |id, out| out.extend(id.to_bytes()))
     });

@@ -82,13 +82,31 @@ fn restored(payload: &[u8], settings: Settings) -> Value {
 }
 
 fn snapshot() -> Vec<u8> {
-    let mut writer = file::Writer::new(Cursor::new(Vec::new())).unwrap();
-    for (number, value) in (0..).zip(values()) {
+    snapshot_of(&values(), None)
+}
+
+fn read_all(bytes: &[u8]) -> Result<Vec<Value>, Error> {
+    let (mut reader, mut values) = (file::Reader::new(bytes, Settings::VERBATIM)?, Vec::new());
+    while let Some(item) = reader.next_item()? {
+        if let file::Item::Key(file::Record {
+            contents: Contents::Value(value),
+            ..
+        }) = item
+        {
+            values.push(value);
+        }
+    }
+    Ok(values)
+}
+
+fn snapshot_of(values: &[Value], dialect: Option<Dialect>) -> Vec<u8> {
+    let mut writer = file::Writer::new(Cursor::new(Vec::new()), dialect).unwrap();
+    for (number, value) in (0..).zip(values) {
         writer
             .add(
                 (number % 2, &[number]),
                 Some(number.into()),
-                &dump(&value, Settings::VERBATIM),
+                &dump(value, Settings::VERBATIM),
             )
             .unwrap();
     }
@@ -178,7 +196,6 @@ fn ziplists_of_older_servers_are_read() {
 fn a_snapshot_has_the_version_of_its_newest_type_and_is_read_back() {
     let bytes = snapshot();
     assert!(bytes.starts_with(b"REDIS0012"));
-    file::verify(&mut Cursor::new(&bytes)).unwrap();
     let mut reader = file::Reader::new(&bytes[..], Settings::VERBATIM).unwrap();
     for number in 0..values().len() as u8 {
         let Some(file::Item::Key(record)) = reader.next_item().unwrap() else {
@@ -196,7 +213,7 @@ fn a_snapshot_has_the_version_of_its_newest_type_and_is_read_back() {
 fn a_truncated_snapshot_is_told_from_a_damaged_one() {
     let mut bytes = snapshot();
     for length in [7, 9, 20, bytes.len() / 2, bytes.len() - 9, bytes.len() - 1] {
-        let verdict = file::verify(&mut Cursor::new(&bytes[..length]));
+        let verdict = read_all(&bytes[..length]);
         assert!(
             matches!(verdict, Err(Error::Truncated)),
             "{length}: {verdict:?}"
@@ -204,8 +221,87 @@ fn a_truncated_snapshot_is_told_from_a_damaged_one() {
     }
     let letter = bytes.iter().rposition(|it| *it == b'x').unwrap();
     bytes[letter] = b'y';
+    assert!(matches!(read_all(&bytes), Err(Error::Checksum)));
+}
+
+#[test]
+fn padding_is_ignored_but_further_data_is_refused() {
+    let bytes = snapshot_of(&values()[..2], None);
+    let with = |tail: &[u8]| read_all(&[&bytes[..], tail].concat());
+    for padding in [&[0; 500][..], b"\r\n", &[b'c'; 40]] {
+        assert_eq!(with(padding).unwrap().len(), 2);
+    }
     assert!(matches!(
-        file::verify(&mut Cursor::new(&bytes)),
-        Err(Error::Checksum)
+        with(b"*2\r\n$6\r\nSELECT"),
+        Err(Error::AppendOnly)
     ));
+    assert!(matches!(
+        with(&[&[b'c'; 40][..], &bytes].concat()),
+        Err(Error::SeveralSnapshots)
+    ));
+    for start in [
+        &b"REDIS0010\xfa\x08aof-base\xc0\x01"[..],
+        b"file appendonly.aof.1",
+        b"#TS:17",
+    ] {
+        assert!(matches!(read_all(start), Err(Error::AppendOnly)));
+    }
+}
+
+#[test]
+fn each_dialect_keeps_the_elements_and_has_its_own_header() {
+    use Dialect::{Redis6, Redis70, Redis74, Redis88, Valkey91};
+    let json = |values: &[Value]| Vec::from_iter(values.iter().map(|it| to_json(it, 0)));
+    for (dialect, header, expiry) in [
+        (Redis6, "REDIS0009", None),
+        (Redis70, "REDIS0010", None),
+        (Redis74, "REDIS0012", Some(9000)),
+        (Redis88, "REDIS0012", Some(9000)),
+        (Valkey91, "VALKEY080", Some(9000)),
+    ] {
+        let bytes = snapshot_of(&values(), Some(dialect));
+        let read = read_all(&bytes).unwrap();
+        assert!(
+            bytes.starts_with(header.as_bytes()) && json(&read) == json(&values()),
+            "{dialect:?}"
+        );
+        assert_eq!(Hash::read(&read[6]).unwrap().expiry_of(b"9"), expiry);
+        let stream = Stream::read(&read[7]).unwrap();
+        assert_eq!(stream.group(b"group").unwrap().entries_read, Some(1));
+        assert_eq!(
+            stream
+                .pending(b"group", stream.first_id())
+                .unwrap()
+                .deliveries,
+            4
+        );
+    }
+}
+
+#[test]
+fn both_encodings_of_a_boundary_size_are_read_and_older_servers_refuse_the_new_one() {
+    for (length, size) in [(16_378, &b"\x7f\xff"[..]), (2_097_146, b"\x7f\xff\xff")] {
+        let mut stream = Stream::default();
+        stream.add(
+            StreamId {
+                millis: 1,
+                sequence: 1,
+            },
+            &["a", &"x".repeat(length), "b", "c"],
+        );
+        let values = [stream.into_value()];
+        for (dialect, header, first) in [
+            (None, "REDIS0014", size[0]),
+            (Some(Dialect::Valkey91), "VALKEY080", size[0]),
+            (Some(Dialect::Redis70), "REDIS0010", 0),
+        ] {
+            let bytes = snapshot_of(&values, dialect);
+            let end = bytes.windows(9).rposition(|it| it == b"xxxxxxxxx").unwrap() + 9;
+            assert!(
+                bytes.starts_with(header.as_bytes()) && bytes[end] == first,
+                "{dialect:?}"
+            );
+            assert!(to_json(&read_all(&bytes).unwrap()[0], 0) == to_json(&values[0], 0));
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{
-    Settings, TRAILER_BYTES,
+    Dialect, Settings, TRAILER_BYTES, VALKEY_VERSION,
     checksum::crc64,
     output,
     pieces::{PIECE_BYTES, Pieces, of_items},
@@ -23,6 +23,7 @@ pub(super) const fn version_of(number: u8) -> u16 {
         types::STREAM_WITH_COUNTERS => 10,
         types::STREAM_WITH_ACTIVITY => 11,
         types::EXPIRING_HASH => 12,
+        types::VALKEY_EXPIRING_HASH => VALKEY_VERSION,
         _ => VERSION_MIN,
     }
 }
@@ -31,6 +32,7 @@ pub(super) const fn version_of(number: u8) -> u16 {
 pub struct Dump {
     value: Typed,
     system_offset: i64,
+    dialect: Dialect,
 }
 
 enum Typed {
@@ -56,7 +58,17 @@ impl Dump {
             value: (collection.and_then(Result::ok))
                 .unwrap_or_else(|| Typed::String(value.clone())),
             system_offset: settings.system_offset,
+            dialect: Dialect::Redis74,
         }
+    }
+
+    pub(super) fn in_dialect(self, dialect: Dialect) -> Self {
+        Self { dialect, ..self }
+    }
+
+    /// Whether the value is a stream that servers encode in incompatible ways.
+    pub(super) fn has_boundary(&self) -> bool {
+        matches!(&self.value, Typed::Stream(stream) if streams::has_boundary(stream))
     }
 
     /// The payload. It names the lowest version of the format that has its type, so that older servers accept it.
@@ -79,7 +91,7 @@ impl Dump {
     }
 
     /// The type and the value.
-    fn body(&self) -> Pieces<'_> {
+    pub(super) fn body(&self) -> Pieces<'_> {
         let member = |it: Bytes, out: &mut Vec<u8>| output::string(&it, out);
         match &self.value {
             Typed::String(value) => string(value),
@@ -93,8 +105,8 @@ impl Dump {
                     out.extend(score.to_le_bytes());
                 },
             ),
-            Typed::Hash(it) => hash(it, self.system_offset),
-            Typed::Stream(stream) => streams::write(stream),
+            Typed::Hash(it) => hash(it, self.system_offset, self.dialect),
+            Typed::Stream(stream) => streams::write(stream, self.dialect),
         }
     }
 }
@@ -122,8 +134,11 @@ fn string(value: &Value) -> Pieces<'_> {
     })
 }
 
-fn hash(hash: &Hash, system_offset: i64) -> Pieces<'_> {
-    let earliest = hash.next_expiry();
+fn hash(hash: &Hash, system_offset: i64, dialect: Dialect) -> Pieces<'_> {
+    let earliest = hash.next_expiry().filter(|_| dialect.has_field_expiries());
+    if earliest.is_some() && dialect == Dialect::Valkey91 {
+        return valkey_hash(hash, system_offset);
+    }
     let mut first = vec![earliest.map_or(types::HASH, |_| types::EXPIRING_HASH)];
     first.extend(
         earliest
@@ -138,5 +153,18 @@ fn hash(hash: &Hash, system_offset: i64) -> Pieces<'_> {
         }
         output::string(&name, out);
         output::string(&value, out);
+    })
+}
+
+/// Each field is followed by its expiry, or by -1.
+fn valkey_hash(hash: &Hash, system_offset: i64) -> Pieces<'_> {
+    let first = header(types::VALKEY_EXPIRING_HASH, hash.len());
+    of_items(first, hash.fields(), move |(name, value), out| {
+        output::string(&name, out);
+        output::string(&value, out);
+        let at = hash
+            .expiry_of(&name)
+            .map(|at| at.saturating_add_signed(system_offset));
+        out.extend(at.unwrap_or(u64::MAX).to_le_bytes());
     })
 }

@@ -10,21 +10,25 @@ use std::{
 
 use bytes::Bytes;
 use bytesize::ByteSize;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::{
-    PAGE_KEYS,
-    cluster::{Cluster, refusal},
+    cluster::{Cluster, unexpected},
     link::{Reply, command},
-    tally::Tally,
+    signals::Signals,
+    tally::{Tally, name_of},
 };
 use crate::{
     connection::{QueryArguments, block_on},
     exit::{Exit, Failure},
+    forms,
     key::DATABASES,
-    rdb::file::Writer,
+    output,
+    rdb::{
+        Dialect,
+        file::{Caveat, Writer},
+    },
 };
 
 /// Write all keys of the cluster to an RDB file, which `shard-cache import` and Redis can load.
@@ -36,8 +40,40 @@ pub struct BackupArguments {
     /// The file to write.
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// The server that must load the file. Default: the oldest one that can hold all data. Exits with 9 if this server cannot
+    /// hold the expiries of hash fields.
+    #[arg(long = "for", value_name = "SERVER", value_enum, value_parser = forms::keyword::<Target>())]
+    target: Option<Target>,
     #[command(flatten)]
     query: QueryArguments,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Target {
+    /// Also Redis 5.
+    #[value(name = "redis-6")]
+    Redis6,
+    /// Also Redis 7.2, and Valkey 7.2 and 8.
+    #[value(name = "redis-7.0", aliases = ["redis-7", "redis-7.2", "valkey-7.2", "valkey-8"])]
+    Redis70,
+    #[value(name = "redis-7.4")]
+    Redis74,
+    #[value(name = "redis-8.8")]
+    Redis88,
+    #[value(name = "valkey-9.1", alias = "valkey")]
+    Valkey91,
+}
+
+impl Target {
+    const fn dialect(self) -> Dialect {
+        match self {
+            Self::Redis6 => Dialect::Redis6,
+            Self::Redis70 => Dialect::Redis70,
+            Self::Redis74 => Dialect::Redis74,
+            Self::Redis88 => Dialect::Redis88,
+            Self::Valkey91 => Dialect::Valkey91,
+        }
+    }
 }
 
 /// A file beside the target, which is removed unless it replaces the target.
@@ -92,15 +128,11 @@ impl Drop for Draft {
 pub fn backup(arguments: &BackupArguments) -> Result<Exit, Failure> {
     let (name, tally) = (arguments.file.display().to_string(), Tally::new("saved"));
     let unwritable = |error: io::Error| Failure::system(&format!("cannot write {name}"), &error);
-    let bytes = block_on(async {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::system("cannot handle signals", &error));
-        let (mut interrupt, mut terminate) = (
-            listen(SignalKind::interrupt())?,
-            listen(SignalKind::terminate())?,
-        );
+    let (bytes, readers) = block_on(async {
+        let mut signals = Signals::listen()?;
         let (draft, file) = Draft::create(&arguments.file).map_err(unwritable)?;
-        let mut writer = Writer::new(file).map_err(unwritable)?;
+        let mut writer =
+            Writer::new(file, arguments.target.map(Target::dialect)).map_err(unwritable)?;
         let save = async {
             let cluster = Cluster::connect(&arguments.query).await?;
             if !cluster.pin_data().await? {
@@ -115,23 +147,31 @@ pub fn backup(arguments: &BackupArguments) -> Result<Exit, Failure> {
         };
         let saved: Result<(), Failure> = tokio::select! {
             biased;
-            _ = interrupt.recv() => Err(Failure::failed("interrupted")),
-            _ = terminate.recv() => Err(Failure::failed("terminated")),
+            cause = signals.next() => Err(Failure::failed(cause)),
             saved = save => saved,
         };
         saved.map_err(|failure| Failure {
             message: format!("{}; {name} is unchanged", failure.message),
             ..failure
         })?;
+        let readers = writer.readers();
         let (file, bytes) = writer.finish().map_err(unwritable)?;
-        draft.publish(&file).map(|()| bytes).map_err(unwritable)
+        draft
+            .publish(&file)
+            .map(|()| (bytes, readers))
+            .map_err(unwritable)
     })?;
     let text = format!("{} to {name} ({})", tally.summary(), ByteSize(bytes));
+    if arguments.target.is_none() && !readers.ends_with("and Valkey") {
+        output::note(&format!(
+            "only {readers} load this file. For another server, set --for"
+        ));
+    }
     arguments.query.output.print(
         &text,
-        &json!({ "saved": tally.keys.get(), "file": name, "bytes": bytes }),
+        &json!({ "saved": tally.keys.get(), "file": name, "bytes": bytes, "skipped": tally.skipped.get() }),
     )?;
-    Ok(Exit::Ok)
+    Ok(tally.exit())
 }
 
 async fn save_database(
@@ -142,14 +182,8 @@ async fn save_database(
 ) -> Result<(), Failure> {
     let (mut cursor, mut previous) = (Bytes::from("0"), HashSet::new());
     loop {
-        let mut keys = Vec::new();
-        let scan = [command(&[&b"SCAN"[..], &cursor, b"COUNT", PAGE_KEYS])];
-        cluster
-            .execute(database, &scan, |_, reply| {
-                (cursor, keys) = reply.page().ok_or_else(|| unexpected(&reply))?;
-                Ok(())
-            })
-            .await?;
+        let mut keys;
+        (cursor, keys) = cluster.scan(database, &cursor).await?;
         // A page can begin with the last keys of the page before it. Redis refuses a file that has a key twice.
         if !keys.is_empty() {
             let repeated =
@@ -164,9 +198,23 @@ async fn save_database(
                     Some(*at).filter(|it| *it >= 0),
                     payload,
                 );
-                added
-                    .map(|()| tally.count())
-                    .map_err(|error| Failure::failed(format!("cannot write the backup: {error}")))
+                let key = &keys[index];
+                match added
+                    .map_err(|error| Failure::failed(format!("cannot write the backup: {error}")))?
+                {
+                    Some(Caveat::NoFieldExpiries) => tally.skip(
+                        database.into(),
+                        key,
+                        "only the expiries of its fields, which this server lacks",
+                    ),
+                    Some(Caveat::CrashesNewerServers) => output::warn([format!(
+                        "Redis 8.8 and Valkey 9.1 would crash on the stream {}",
+                        name_of(database.into(), key)
+                    )]),
+                    None => {}
+                }
+                tally.count();
+                Ok(())
             }
             _ if reply == Reply::Null => Ok(()),
             _ => Err(unexpected(&reply)),
@@ -175,12 +223,5 @@ async fn save_database(
         if cursor == "0" {
             return Ok(());
         }
-    }
-}
-
-fn unexpected(reply: &Reply) -> Failure {
-    match reply {
-        Reply::Error(error) => refusal(error),
-        _ => Failure::failed("the cluster has sent a malformed reply"),
     }
 }

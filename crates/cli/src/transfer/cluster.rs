@@ -5,9 +5,13 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use shard_cache_client::raw::Dialer;
 
-use super::link::{Access, Link, Refusal, Reply, command};
+use super::{
+    PAGE_KEYS,
+    link::{Access, Link, Refusal, Reply, command},
+};
 use crate::{
     clock::{Clock as _, Monotonic, SystemClock},
     connection::QueryArguments,
@@ -15,8 +19,8 @@ use crate::{
 };
 
 /// A command fails if no attempt has made progress for this long.
-const RETRY_TIME: Duration = Duration::from_secs(60);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const RETRY_TIME: Duration = Duration::from_secs(60);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const DATA_LOST: &str = "the cluster was flushed, has lost slots or has restarted without its data";
 
 pub(super) struct Cluster {
@@ -80,6 +84,13 @@ pub(super) fn refusal(error: &str) -> Failure {
     }
 }
 
+pub(super) fn unexpected(reply: &Reply) -> Failure {
+    match reply {
+        Reply::Error(error) => refusal(error),
+        _ => Failure::failed("the cluster has sent a malformed reply"),
+    }
+}
+
 impl Cluster {
     /// Connects to the first reachable endpoint, and asks it for the other nodes.
     pub(super) async fn connect(query: &QueryArguments) -> Result<Self, Failure> {
@@ -94,6 +105,7 @@ impl Cluster {
         let cluster = Self {
             access: Access {
                 dialer,
+                tls: None,
                 credentials,
                 timeout: query.timeout,
             },
@@ -240,6 +252,46 @@ impl Cluster {
             self.prefer_after(node);
         }
         Ok(state)
+    }
+
+    /// A page of SCAN: the next cursor, and keys.
+    pub(super) async fn scan(
+        &self,
+        database: u8,
+        cursor: &[u8],
+    ) -> Result<(Bytes, Vec<Bytes>), Failure> {
+        let (mut page, scan) = (
+            Default::default(),
+            [command(&[b"SCAN", cursor, b"COUNT", PAGE_KEYS])],
+        );
+        let handle = |_, reply: Reply| {
+            reply
+                .page()
+                .map(|it| page = it)
+                .ok_or_else(|| unexpected(&reply))
+        };
+        self.execute(database, &scan, handle).await?;
+        Ok(page)
+    }
+
+    /// For each group of keys, the number of those that exist.
+    pub(super) async fn count_existing(
+        &self,
+        database: u8,
+        groups: impl Iterator<Item = &[Bytes]>,
+    ) -> Result<Vec<usize>, Failure> {
+        let commands =
+            Vec::from_iter(groups.map(|keys| command(&[&[Bytes::from("EXISTS")], keys].concat())));
+        let mut counts = vec![0; commands.len()];
+        let handle = |index: usize, reply| match reply {
+            Reply::Integer(count) => {
+                counts[index] = count as usize;
+                Ok(())
+            }
+            reply => Err(unexpected(&reply)),
+        };
+        self.execute(database, &commands, handle).await?;
+        Ok(counts)
     }
 
     /// Executes independent commands, and repeats those that fail for a transient reason. Calls `handle` once for each.

@@ -1,42 +1,48 @@
-//! `shard-cache import`: writes the keys of a source in batches.
+//! `shard-cache import`: checks the sources and the room, copies the keys, and verifies them.
 
-use std::path::PathBuf;
+use std::cell::Cell;
 
 use clap::Args;
-use futures_util::{TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use serde_json::json;
 
 use super::{
-    cluster::{Cluster, is_transient, refusal},
-    link::Reply,
-    server::{Server, SourceArguments},
-    snapshot::Snapshot,
+    cluster::Cluster,
+    follow::{Extras, follow},
+    importer::{Importer, Mode},
+    room::Need,
+    source::{Location, Scan, Server, Snapshot, SourceArguments},
     tally::Tally,
-    url::Url,
-    writes::{Found, Import, WHOLE_BYTES_MAX},
 };
 use crate::{
     connection::{QueryArguments, block_on},
     exit::{Exit, Failure},
-    key::Database,
+    output,
 };
 
-const BATCH_KEYS: usize = 1000;
-const BATCH_BYTES: usize = 2 << 20;
-const CONCURRENT_BATCHES: usize = 4;
-/// The parts of a large key are sent in pipelines of about this size, because a node executes a pipeline as one update.
-const PIPELINED_BYTES: usize = 256 << 10;
+/// An import fails if the source has changed its servers or moved slots during this many scans.
+const SCANS_MAX: usize = 5;
 
-/// Copy all keys from a running Redis or Valkey, or from an RDB file, into the cluster.
+/// Copy all keys from a running Redis or Valkey, or from RDB files, into the cluster.
 ///
-/// Keys keep their databases and expiries, and replace existing keys of the same name. Exits with 9 if keys were skipped, such
-/// as those of module types. The command is safe to repeat.
+/// Keys keep their databases and expiries, and replace existing keys of the same name. Exits with 0 only if the cluster has
+/// every key afterwards, and with 9 if keys were skipped, such as those of module types. The command is safe to repeat.
 #[derive(Debug, Args)]
 pub struct ImportArguments {
-    /// An RDB file, or a URL such as redis://user:password@host:6379. Use rediss:// for TLS. End the URL with /3 to copy only
-    /// database 3. Of a Redis Cluster, name any node.
-    #[arg(value_name = "FILE|URL")]
-    source: String,
+    /// RDB files, which may be compressed with gzip; `-` for stdin; or URLs such as redis://user:password@host:6379. Use
+    /// rediss:// for TLS, unix:///path for a socket, and redis+sentinel://host:26379/NAME for Sentinel. End the URL with /3 to
+    /// copy only database 3. Of a Redis Cluster, name any node.
+    #[arg(value_name = "FILE|URL", required = true)]
+    sources: Vec<String>,
+    /// After the copy, apply the changes of the server until Ctrl-C or SIGTERM. Exits with 0 if the cluster then has all of them.
+    #[arg(long)]
+    follow: bool,
+    /// With --follow, delete the keys that the cluster has at the start and the source lacks.
+    #[arg(long, requires = "follow")]
+    delete_extra: bool,
+    /// Begin even if the keys seem not to fit. The import still fails if the cluster evicts any of them.
+    #[arg(long)]
+    skip_room_check: bool,
     #[command(flatten)]
     access: SourceArguments,
     #[command(flatten)]
@@ -48,221 +54,119 @@ enum Source {
     Snapshot(Snapshot),
 }
 
-/// Divides the keys of a source into batches. A batch has one database, and a large key is a batch of its own.
-struct Batches<'a> {
-    source: Source,
-    tally: &'a Tally,
-    /// The first key of the next batch.
-    held: Option<Import>,
-}
-
-impl Batches<'_> {
-    async fn next_key(&mut self) -> Result<Option<Import>, Failure> {
-        loop {
-            let found = match &mut self.source {
-                Source::Server(server) => server.next_key(self.tally).await?,
-                Source::Snapshot(snapshot) => snapshot.next_key(self.tally)?,
-            };
-            let Some(Found {
-                database,
-                key,
-                expires_at,
-                body,
-            }) = found
-            else {
-                return Ok(None);
-            };
-            let has_expired = expires_at.is_some_and(|at| at <= self.tally.now_millis());
-            match (
-                body,
-                u8::try_from(database)
-                    .ok()
-                    .filter(|it| Database::new(*it).is_some()),
-            ) {
-                (Ok(Some(body)), Some(database)) if !has_expired => {
-                    return Ok(Some(Import {
-                        database,
-                        key,
-                        expires_at,
-                        body,
-                    }));
-                }
-                (Err(reason), _) if !has_expired => self.tally.skip(database, &key, &reason),
-                (Ok(Some(_)), None) if !has_expired => {
-                    self.tally
-                        .skip(database, &key, "the cluster has only the databases 0 to 15")
-                }
-                _ => self.tally.expired.update(|it| it + 1),
-            }
-        }
-    }
-
-    async fn next_batch(&mut self) -> Result<Vec<Import>, Failure> {
-        let mut batch = Vec::from_iter(self.held.take());
-        let mut bytes = batch.iter().map(Import::size).sum::<usize>();
-        while batch.len() < BATCH_KEYS
-            && bytes < BATCH_BYTES
-            && let Some(next) = self.next_key().await?
-        {
-            if batch
-                .first()
-                .is_some_and(|first| first.database != next.database || next.size() > BATCH_BYTES)
-            {
-                self.held = Some(next);
-                break;
-            }
-            bytes += next.size();
-            batch.push(next);
-        }
-        Ok(batch)
-    }
-}
-
 pub fn import(arguments: &ImportArguments) -> Result<Exit, Failure> {
-    let url = Url::parse(&arguments.source).transpose();
-    let url = url.map_err(|error| {
-        Failure::new(Exit::Usage, "INVALID_URL", format!("invalid URL: {error}"))
-    })?;
-    let tally = Tally::new("imported");
-    let copied = block_on(async {
-        let source = match url {
-            Some(url) => Source::Server(Box::new(
-                Server::connect(url, &arguments.access, arguments.query.timeout).await?,
-            )),
-            None => Source::Snapshot(Snapshot::open(PathBuf::from(&arguments.source))?),
-        };
-        let cluster = Cluster::connect(&arguments.query).await?;
-        let batches = stream::try_unfold(
-            Batches {
-                source,
-                tally: &tally,
-                held: None,
+    let locations: Vec<_> = arguments
+        .sources
+        .iter()
+        .map(|it| Location::parse(it))
+        .collect::<Result<_, _>>()?;
+    if arguments.follow && !matches!(locations[..], [Location::Server(_)]) {
+        return Err(Failure::new(
+            Exit::Usage,
+            "INVALID_ARGUMENT",
+            "--follow needs the URL of one server or cluster",
+        )
+        .with_hint("for several sources, run one command for each"));
+    }
+    let mut tally = Tally::new("imported");
+    tally.shows_progress = !arguments.follow;
+    let changes =
+        block_on(run(arguments, locations, &tally)).map_err(|failure| match tally.keys.get() {
+            0 => failure,
+            _ => Failure {
+                message: format!("{} ({} before that)", failure.message, tally.summary()),
+                ..failure
             },
-            async |mut batches| {
-                let batch = batches.next_batch().await?;
-                Ok((!batch.is_empty()).then_some((batch, batches)))
-            },
-        );
-        batches
-            .try_for_each_concurrent(CONCURRENT_BATCHES, |batch| store(&cluster, batch, &tally))
-            .await
-    });
-    copied.map_err(|failure| match tally.keys.get() {
-        0 => failure,
-        _ => Failure {
-            message: format!("{} ({} before that)", failure.message, tally.summary()),
-            ..failure
-        },
-    })?;
-    let document = json!({
+        })?;
+    let mut document = json!({
         "imported": tally.keys.get(),
         "expired": tally.expired.get(),
         "skipped": tally.skipped.get(),
         "skipped_keys": *tally.listed.borrow(),
     });
-    arguments.query.output.print(&tally.summary(), &document)?;
-    Ok(if tally.skipped.get() == 0 {
-        Exit::Ok
-    } else {
-        Exit::Skipped
-    })
-}
-
-/// Counts a key, given the error of its command.
-fn conclude(import: &Import, error: Option<&str>, tally: &Tally) -> Result<(), Failure> {
-    match error {
-        None => tally.count(),
-        Some(error) if error.contains("upgrade it first") => return Err(refusal(error)),
-        Some(error)
-            if ["NOAUTH", "OOM", "ERR unknown"]
-                .iter()
-                .any(|it| error.starts_with(it)) =>
-        {
-            return Err(refusal(error));
-        }
-        Some(error) => tally.skip(import.database.into(), &import.key, error),
+    let mut text = tally.summary();
+    if let Some(changes) = changes {
+        document["changes"] = changes.into();
+        text += &format!(", and applied {changes} changes. Start your programs at the cluster now");
     }
-    Ok(())
+    arguments.query.output.print(&text, &document)?;
+    Ok(tally.exit())
 }
 
-async fn store(cluster: &Cluster, mut batch: Vec<Import>, tally: &Tally) -> Result<(), Failure> {
-    if let [large] = &batch[..]
-        && let Some(parts) = (large.size() > WHOLE_BYTES_MAX)
-            .then(|| large.parts())
-            .flatten()
-    {
-        return store_in_parts(cluster, large, &parts, tally).await;
-    }
-    // A node executes a run of one command concurrently.
-    batch.sort_by_cached_key(|it| it.plain_string().is_none());
-    let commands = Vec::from_iter(batch.iter().map(Import::whole));
-    let handle = |index: usize, reply| match reply {
-        Reply::Error(error) => conclude(&batch[index], Some(&error), tally),
-        _ => conclude(&batch[index], None, tally),
-    };
-    cluster.execute(batch[0].database, &commands, handle).await
-}
-
-/// After a transient error, begins again. If the key is skipped, deletes the parts that have arrived.
-async fn store_in_parts(
-    cluster: &Cluster,
-    import: &Import,
-    parts: &[Vec<u8>],
+/// With `--follow`, returns the number of changes.
+async fn run(
+    arguments: &ImportArguments,
+    locations: Vec<Location>,
     tally: &Tally,
-) -> Result<(), Failure> {
-    const ATTEMPTS_MAX: usize = 10;
-    let (mut retries, mut attempts) = (cluster.retries(), 0);
-    let error = loop {
-        attempts += 1;
-        match send_in_order(cluster, import.database, parts).await? {
-            Err((error, true)) => {
-                if attempts < ATTEMPTS_MAX {
-                    retries = cluster.retries();
-                }
-                retries.pause(&error).await?;
+) -> Result<Option<u64>, Failure> {
+    let (query, mut need, mut sources) = (&arguments.query, Need::default(), Vec::new());
+    for location in locations {
+        sources.push(match location {
+            Location::File(path) => {
+                Source::Snapshot(Snapshot::check(path, &mut need, tally.now_millis())?)
             }
-            result => break result.err().map(|(error, _)| error),
-        }
-    };
-    if error.is_some() {
-        cluster
-            .execute(import.database, &[import.on_key("DEL", [])], |_, _| Ok(()))
-            .await?;
+            Location::Server(url) => {
+                let mut server = Server::connect(*url, &arguments.access, query.timeout).await?;
+                server.estimate(&mut need).await?;
+                Source::Server(Box::new(server))
+            }
+        });
     }
-    conclude(import, error.as_deref(), tally)
+    let importer = Importer {
+        cluster: Cluster::connect(query).await?,
+        tally,
+        ledger: Default::default(),
+        mode: Cell::new(Mode::Copy),
+    };
+    if !arguments.skip_room_check {
+        // A port for Redis clients only has no status.
+        match async { Ok::<_, Failure>(query.connect().await?.cluster_status().await?) }.await {
+            Ok(status) => need.check(&importer.cluster, &status).await?,
+            Err(failure) => output::warn([format!(
+                "cannot check whether the keys fit: {}",
+                failure.message
+            )]),
+        }
+    }
+    for source in sources {
+        importer.mode.set(Mode::Copy);
+        match source {
+            Source::Server(server) if arguments.follow => {
+                let extras = if arguments.delete_extra {
+                    Extras::Delete
+                } else {
+                    Extras::Keep
+                };
+                return Box::pin(follow(&importer, *server, query, extras))
+                    .await
+                    .map(Some);
+            }
+            Source::Server(mut server) => copy_server(&importer, &mut server).await?,
+            Source::Snapshot(snapshot) => {
+                importer
+                    .copy(stream::iter(snapshot.keys()?).boxed_local())
+                    .await?
+            }
+        }
+    }
+    importer.verify().await.map(|()| None)
 }
 
-/// The inner error is the first one of a command or the connection, and whether it is transient.
-async fn send_in_order(
-    cluster: &Cluster,
-    database: u8,
-    mut commands: &[Vec<u8>],
-) -> Result<Result<(), (String, bool)>, Failure> {
-    while !commands.is_empty() {
-        let mut bytes = 0;
-        let fits = |it: &&Vec<u8>| {
-            bytes += it.len();
-            bytes - it.len() < PIPELINED_BYTES
-        };
-        let some = Vec::from_iter(
-            commands
-                .iter()
-                .take(BATCH_KEYS)
-                .take_while(fits)
-                .map(Vec::as_slice),
-        );
-        let mut first_error = None;
-        let sent = cluster.attempt(database, &some, |_, reply| {
-            if let Reply::Error(error) = reply {
-                first_error.get_or_insert((error.clone(), is_transient(&error)));
-            }
-            Ok(())
-        });
-        let failed = sent.await?.err().map(|error| (error, true));
-        if let Some(error) = first_error.or(failed) {
-            return Ok(Err(error));
+/// A scan can miss keys while the source changes its servers or moves slots. It is then repeated, until one is undisturbed or
+/// finds no further key.
+async fn copy_server(importer: &Importer<'_>, server: &mut Server) -> Result<(), Failure> {
+    for _ in 0..SCANS_MAX {
+        let (mut scan, before) = (Scan::begin(server).await?, importer.tally.keys.get());
+        importer.copy(scan.keys(server, usize::MAX)).await?;
+        let has_found_none = importer.mode.replace(Mode::CopyAgain) == Mode::CopyAgain
+            && importer.tally.keys.get() == before;
+        if scan.was_undisturbed(server).await? || has_found_none && scan.has_seen_all_shards() {
+            return Ok(());
         }
-        commands = &commands[some.len()..];
+        output::note(
+            "the source has reconnected, changed its servers or moved slots, so it is read again",
+        );
     }
-    Ok(Ok(()))
+    Err(Failure::failed(format!("the source has changed its servers or moved slots during {SCANS_MAX} scans, so keys may be missing"))
+        .with_hint("repeat the import when that has ended, or use --follow"))
 }

@@ -1,11 +1,15 @@
-//! A connection that speaks RESP2.
+//! A connection that speaks RESP2, and as much of RESP3 as invalidations need.
 
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use shard_cache_client::raw::{Connection, Dialer};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::UnixStream,
+};
 
+use super::source::Tls;
 use crate::clock::{Clock as _, SystemClock};
 
 /// A server may be silent for this long, or for `--timeout` if that is longer. Large values take seconds to encode.
@@ -16,13 +20,14 @@ const DEPTH_MAX: usize = 8;
 const WRITE_BYTES: usize = 1 << 20;
 const NO_REDIS: &str = "the server does not speak the Redis protocol, or expects TLS";
 
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Hash, Debug)]
 pub(super) enum Reply {
     Null,
     Integer(i64),
     /// A bulk string or a status.
     Text(Bytes),
     Error(String),
+    /// An array, a push, or the names and values of a map.
     Array(Vec<Self>),
 }
 
@@ -33,6 +38,27 @@ impl Reply {
         } else {
             None
         }
+    }
+
+    /// The text, or an empty string.
+    pub(super) fn string(&self) -> String {
+        String::from_utf8_lossy(self.text().map_or(&[], |it| it)).into_owned()
+    }
+
+    pub(super) fn error(&self) -> Option<&str> {
+        if let Self::Error(error) = self {
+            Some(error)
+        } else {
+            None
+        }
+    }
+
+    /// The value of a field, in an array of names and values.
+    pub(super) fn field(&self, name: &str) -> Option<String> {
+        let mut pairs = self.items().chunks_exact(2);
+        pairs
+            .find(|it| it[0].string() == name)
+            .map(|it| it[1].string())
     }
 
     pub(super) fn items(&self) -> &[Self] {
@@ -68,16 +94,29 @@ impl Reply {
                 .text()
                 .map(|it| String::from_utf8_lossy(it))
                 .filter(|it| !["", "?"].contains(&&**it));
-            Some(super::url::address(
-                host.as_deref().unwrap_or(default_host),
-                *port,
-            ))
+            Some(address(host.as_deref().unwrap_or(default_host), *port))
         };
         self.items()
             .iter()
             .map(|range| range.items().iter().filter_map(address).collect())
             .collect()
     }
+}
+
+/// `host:port`, with brackets around an IPv6 address.
+pub(super) fn address(host: &str, port: impl std::fmt::Display) -> String {
+    match host.contains(':') && !host.starts_with('[') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    }
+}
+
+/// The host of an [`address`], without brackets.
+pub(super) fn host_of(address: &str) -> &str {
+    address
+        .rsplit_once(':')
+        .map_or(address, |it| it.0)
+        .trim_matches(['[', ']'])
 }
 
 /// Encodes a command.
@@ -98,11 +137,32 @@ pub(super) fn command(parts: &[impl AsRef<[u8]>]) -> Vec<u8> {
 }
 
 /// How to connect and authenticate.
+#[derive(Clone)]
 pub(super) struct Access {
     pub(super) dialer: Dialer,
+    /// For a source, whose dialer has no TLS.
+    pub(super) tls: Option<Tls>,
     /// The user, if any, and the password. Empty for no authentication.
     pub(super) credentials: Vec<Vec<u8>>,
     pub(super) timeout: Duration,
+}
+
+impl Access {
+    /// An address that begins with a slash is a Unix socket.
+    async fn connect(&self, address: &str) -> Result<Box<dyn Connection>, String> {
+        if address.starts_with('/') {
+            return Ok(Box::new(
+                UnixStream::connect(address)
+                    .await
+                    .map_err(|it| it.to_string())?,
+            ));
+        }
+        let stream = self.dialer.connect(address).await?;
+        match &self.tls {
+            Some(tls) => tls.connect(host_of(address), stream).await,
+            None => Ok(stream),
+        }
+    }
 }
 
 pub(super) enum Refusal {
@@ -134,7 +194,7 @@ async fn within<T>(
 impl Link {
     pub(super) async fn open(address: &str, access: &Access) -> Result<Self, Refusal> {
         let clock = SystemClock::new();
-        let stream = within(&clock, access.timeout, access.dialer.connect(address))
+        let stream = within(&clock, access.timeout, access.connect(address))
             .await
             .flatten();
         let (stream, input) = (stream.map_err(Refusal::Unreachable)?, BytesMut::new());
@@ -154,7 +214,17 @@ impl Link {
             .await
             .map_err(Refusal::Unreachable)?
         {
-            Reply::Error(error) if error.starts_with("LOADING") => Err(Refusal::Unreachable(error)),
+            Reply::Error(error)
+                if ["LOADING", "BUSY", "ERR max number"]
+                    .iter()
+                    .any(|it| error.starts_with(it)) =>
+            {
+                Err(Refusal::Unreachable(error))
+            }
+            // This error repeats the arguments, which include the password.
+            Reply::Error(error) if error.contains("unknown command") => {
+                Err(Refusal::Denied(format!("ERR unknown command {name}")))
+            }
             Reply::Error(error) if !error.starts_with("NOPERM") => Err(Refusal::Denied(error)),
             _ => Ok(Self {
                 silence_max: access.timeout.max(SILENCE_MIN),
@@ -195,13 +265,13 @@ impl Link {
                 (b'+', _) => Reply::Text(line.slice(1..)),
                 (b'-', _) => Reply::Error(String::from_utf8_lossy(&line[1..]).into_owned()),
                 (b':', Some(_)) => Reply::Integer(number.unwrap_or_default()),
-                (b'$' | b'*', Some(Err(_))) => Reply::Null,
+                (b'$' | b'*', Some(Err(_))) | (b'_', _) => Reply::Null,
                 (b'$', Some(Ok(length @ ..=STRING_BYTES_MAX))) => {
                     Reply::Text(self.take(length).await?)
                 }
-                (b'*', Some(Ok(0))) => Reply::Array(Vec::new()),
-                (b'*', Some(Ok(length))) if open.len() < DEPTH_MAX => {
-                    open.push((Vec::new(), length));
+                (b'*' | b'>' | b'%', Some(Ok(0))) => Reply::Array(Vec::new()),
+                (kind @ (b'*' | b'>' | b'%'), Some(Ok(length))) if open.len() < DEPTH_MAX => {
+                    open.push((Vec::new(), length << u8::from(kind == b'%')));
                     continue;
                 }
                 _ => return Err(NO_REDIS.to_owned()),

@@ -1,17 +1,24 @@
 //! `shard-cache import` and `backup`, which move all keys over the Redis protocol.
 //!
 //! - `link`: a connection. `cluster`: connections to the cluster, with retries and failover.
-//! - `import`: writes keys from a `server` or a `snapshot`. `writes`: the commands for one key. `url`: addresses of Redis.
-//! - `backup`: writes a snapshot. `tally`: progress and results.
+//! - `source`: Redis servers and snapshots.
+//! - `import`: the steps of an import. `room`: checks that the keys fit. `importer`: writes them in batches, and verifies that
+//!   they have arrived. `writes`: the commands for one key. `large`: a key in parts. `ledger`: the names of the written keys.
+//! - `follow`: applies the changes of a source.
+//! - `backup`: writes a snapshot. `tally`: progress and results. `signals`: the signals that stop a command.
 
 mod backup;
 mod cluster;
+mod follow;
 mod import;
+mod importer;
+mod large;
+mod ledger;
 mod link;
-mod server;
-mod snapshot;
+mod room;
+mod signals;
+mod source;
 mod tally;
-mod url;
 mod writes;
 
 pub use self::{

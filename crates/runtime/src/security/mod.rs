@@ -21,6 +21,7 @@ use std::{
 use thiserror::Error;
 
 pub use self::peers::AcceptError;
+pub use self::tls::provider;
 use self::{access::AccountSettings, peers::PeerSettings, ports::PortSettings};
 pub use self::{
     access::{Access, Accounts, Denied, Rights},

@@ -111,8 +111,8 @@ impl Tls {
     }
 }
 
-/// The implementation of cryptography for all TLS connections of a node.
-pub(super) fn provider() -> Arc<CryptoProvider> {
+/// The implementation of cryptography for all TLS connections of a node, and for those to the source of an import.
+pub fn provider() -> Arc<CryptoProvider> {
     #[expect(
         deprecated,
         reason = "rustls prefers aws-lc-rs, which takes minutes to compile and adds only post-quantum key exchange"

@@ -202,7 +202,7 @@ impl Stream {
     }
 
     /// How many entries the stream had got up to an id, if that follows from its counters.
-    fn entries_up_to(&self, id: StreamId) -> Option<u64> {
+    pub fn entries_up_to(&self, id: StreamId) -> Option<u64> {
         let (counters, first) = (self.counters(), self.first_id());
         if counters.entries_added == 0
             || id == counters.last_id
