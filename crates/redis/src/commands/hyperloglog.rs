@@ -1,5 +1,7 @@
 //! Commands on HyperLogLogs, which are strings in the format of Redis.
 
+mod counts;
+mod in_place;
 mod registers;
 
 use self::registers::Registers;
@@ -58,6 +60,9 @@ fn store(entry: &mut Entry, registers: &Registers) -> Result<(), Fault> {
 fn add(command: &Arguments) -> ParseResult {
     let observed = Vec::from_iter(command.from(2).map(registers::observe));
     on_key(command, move |entry| {
+        if let Some(is_changed) = in_place::raise(entry, &observed)? {
+            return Ok(Reply::flag(is_changed));
+        }
         let mut registers = registers_of(entry)?;
         let is_changed =
             observed.iter().filter(|it| registers.raise(**it)).count() > 0 || !entry.exists();
@@ -79,7 +84,10 @@ fn union<'a>(mut entries: impl Iterator<Item = &'a Entry>) -> Result<Registers, 
 fn count(command: &Arguments) -> ParseResult {
     if command.len() == 2 {
         return on_key(command, |entry| {
-            Ok(Reply::count(registers_of(entry)?.estimate()))
+            let value = entry
+                .string()?
+                .map(|it| it.slice(0..registers::BYTES_MAX + 1));
+            Ok(Reply::count(value.map_or(Ok(0), |it| counts::of(&it))?))
         });
     }
     Ok(Call::on_keys(command, command.bytes_from(1), |entries| {

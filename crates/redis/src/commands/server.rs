@@ -36,7 +36,7 @@ pub(crate) const GROUPS: &[Group] = &[
             let sections = command.from(1).map(lower).collect();
             Ok(ParsedCommand::Node(About::Info(sections)))
         })],
-        differences: "`INFO` describes only the node that replies. `db0` counts all entries on this node, including those of other databases. See [monitoring](redis-monitoring.md#info) for the fields.",
+        differences: "`INFO` describes only the node that replies. See [monitoring](redis-monitoring.md#info) for the fields.",
     },
     Group {
         commands: &[

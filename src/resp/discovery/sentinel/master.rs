@@ -11,6 +11,25 @@ use crate::resp::{
     },
 };
 
+const HELP: [&str; 17] = [
+    "SENTINEL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "CKQUORUM <master-name>",
+    "    Checks that a node is usable.",
+    "GET-MASTER-ADDR-BY-NAME <master-name>",
+    "    Returns the host and the port of the node to use.",
+    "MASTER <master-name>",
+    "    Describes the node to use.",
+    "MASTERS",
+    "    Lists the only master.",
+    "MYID",
+    "    Returns the id of this node.",
+    "REPLICAS <master-name>",
+    "    Returns an empty list, because every node accepts writes.",
+    "SENTINELS <master-name>",
+    "    Lists the Sentinel ports of the other nodes.",
+    "HELP",
+    "    Returns this text.",
+];
 const NO_SUCH_MASTER: Fault = Fault::Other("ERR No such master with that name");
 /// The reply to MASTERS and MASTER while no node is usable. redis-py treats this error code as a connection error, and
 /// asks its next Sentinel.
@@ -67,6 +86,9 @@ impl Master<'_> {
                 part.check(2)?;
                 Ok(Reply::text(self.listing.own.redis_id()))
             }
+            "help" => part
+                .check(2)
+                .map(|()| Reply::Array(HELP.map(Reply::Status).into())),
             _ => Err(part.unknown()),
         }
     }

@@ -16,10 +16,10 @@ const COUNT: usize = 1 << INDEX_BITS;
 /// The number of bits of a hash that determine the value of a register.
 const VALUE_BITS: usize = (u64::BITS - INDEX_BITS) as usize;
 /// The last byte marks the cached count as outdated.
-const HEADER: [u8; 16] = *b"HYLL\0\0\0\0\0\0\0\0\0\0\0\x80";
-const DENSE_BYTES: usize = COUNT * 6 / 8;
-const SPARSE_BYTES_MAX: usize = 3000;
-const SPARSE_VALUE_MAX: u8 = 32;
+pub(super) const HEADER: [u8; 16] = *b"HYLL\0\0\0\0\0\0\0\0\0\0\0\x80";
+pub(super) const DENSE_BYTES: usize = COUNT * 6 / 8;
+pub(super) const SPARSE_BYTES_MAX: usize = 3000;
+pub(super) const SPARSE_VALUE_MAX: u8 = 32;
 /// No valid value is longer.
 pub(super) const BYTES_MAX: usize = HEADER.len() + 2 * COUNT;
 
@@ -29,6 +29,44 @@ const CORRUPTED: Fault = Fault::Other("INVALIDOBJ Corrupted HLL object detected"
 pub(super) struct Registers {
     values: Vec<u8>,
     is_dense: bool,
+}
+
+/// Consecutive registers with the same value.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Run {
+    pub(super) value: u8,
+    pub(super) length: usize,
+}
+
+/// Decodes the first run of a sparse body.
+#[inline]
+pub(super) fn take_run(body: &mut &[u8]) -> Option<Run> {
+    let code = *body.split_off_first()?;
+    let (value, last) = match code >> 6 {
+        0 => (0, usize::from(code)),
+        1 => (
+            0,
+            usize::from(code & 63) << 8 | usize::from(*body.split_off_first()?),
+        ),
+        _ => ((code >> 2 & 31) + 1, usize::from(code & 3)),
+    };
+    Some(Run {
+        value,
+        length: last + 1,
+    })
+}
+
+pub(super) fn push_run(Run { value, length }: Run, out: &mut Vec<u8>) {
+    match (value, length) {
+        (_, 0) => {}
+        (0, ..=64) => out.push(length as u8 - 1),
+        (0, _) => out.extend((1 << 14 | (length - 1) as u16).to_be_bytes()),
+        _ => out.extend(
+            (0..length)
+                .step_by(4)
+                .map(|done| 0x80 | (value - 1) << 2 | ((length - done).min(4) - 1) as u8),
+        ),
+    }
 }
 
 /// The register of an element, and the value that this register has at least afterwards.
@@ -95,19 +133,9 @@ impl Registers {
             }
             b"HYLL\x01" => {
                 let mut rest = &mut registers.values[..];
-                while let Some(&code) = body.split_off_first() {
-                    let (value, length) = match code >> 6 {
-                        0 => (0, usize::from(code)),
-                        1 => (
-                            0,
-                            usize::from(code & 63) << 8
-                                | usize::from(*body.split_off_first().ok_or(CORRUPTED)?),
-                        ),
-                        _ => ((code >> 2 & 31) + 1, usize::from(code & 3)),
-                    };
-                    rest.split_off_mut(..length + 1)
-                        .ok_or(CORRUPTED)?
-                        .fill(value);
+                while !body.is_empty() {
+                    let Run { value, length } = take_run(&mut body).ok_or(CORRUPTED)?;
+                    rest.split_off_mut(..length).ok_or(CORRUPTED)?.fill(value);
                 }
                 if !rest.is_empty() {
                     return Err(CORRUPTED);
@@ -142,15 +170,14 @@ impl Registers {
         let mut bytes = HEADER.to_vec();
         bytes[4] = 1;
         for run in self.values.chunk_by(u8::eq) {
-            match (run[0], run.len() - 1) {
-                (0, length @ ..64) => bytes.push(length as u8),
-                (0, length) => bytes.extend((1 << 14 | length as u16).to_be_bytes()),
-                (value @ ..=SPARSE_VALUE_MAX, _) => bytes.extend(
-                    run.chunks(4)
-                        .map(|it| 0x80 | (value - 1) << 2 | (it.len() - 1) as u8),
-                ),
-                _ => return None,
-            }
+            let value = Some(run[0]).filter(|it| *it <= SPARSE_VALUE_MAX)?;
+            push_run(
+                Run {
+                    value,
+                    length: run.len(),
+                },
+                &mut bytes,
+            );
         }
         (bytes.len() <= SPARSE_BYTES_MAX).then_some(bytes)
     }

@@ -47,6 +47,11 @@ fn unpack_refuses_every_large_range() {
     }
     let count = "return select('#', unpack({}, 1, 7990)) + select('#', unpack({}, 2^31, 1))";
     assert_eq!(result(count), Ok(Reply::Integer(7990)));
+    let filled = |count: usize| {
+        format!("local t = {{}} for i = 1, {count} do t[i] = i end return #{{unpack(t)}}")
+    };
+    assert_eq!(result(&filled(7999)), Ok(Reply::Integer(7999)));
+    check_error(&filled(8000), "user_script:1: too many results to unpack");
     check_error(
         "unpack({}, {})",
         "user_script:1: bad argument #2 to 'unpack' (number expected, got table)",

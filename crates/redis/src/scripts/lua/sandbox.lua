@@ -99,10 +99,14 @@ function globals.unpack(t, first, last)
     if first ~= nil then from = tonumber(first) or refuse_type(2, "unpack", "number", first) end
     if last ~= nil then to = tonumber(last) or refuse_type(3, "unpack", "number", last) end
     if to - from <= -1 then return end
+    -- The arguments of the C function share its stack with the results.
+    local arguments = last ~= nil and 3 or first ~= nil and 2 or 1
     -- This condition is also true for NaN.
-    if not (to - from < RESULTS_MAX - 3 and from >= -POSITION_MAX and to < POSITION_MAX) then
+    if not (to - from < RESULTS_MAX - arguments and from >= -POSITION_MAX and to < POSITION_MAX) then
         error("too many results to unpack", 2)
     end
+    if arguments == 1 then return unpack(t) end
+    if arguments == 2 then return unpack(t, from) end
     return unpack(t, from, to)
 end
 
