@@ -22,6 +22,7 @@ pub mod http;
 pub mod node;
 pub mod peer;
 pub mod resp;
+pub mod usage;
 
 #[cfg(feature = "planted-bugs")]
 pub use shard_cache_core::planted;

@@ -505,6 +505,7 @@ impl Node {
             node: self.status.name.clone(),
             tracer: self.traces.tracer.clone(),
             refusals: Refusals::default(),
+            traffic: Arc::clone(&self.status.traffic),
         })
     }
 

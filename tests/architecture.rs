@@ -85,7 +85,7 @@ repair: context hints replica slot_copy transport
 coordinator: backlog cluster_map context hints staging transport wal
 keyspace: context coordinator transport
 notifications: context transport
-expired_fields: context coordinator
+expired_fields: context coordinator notifications
 popularity: context coordinator slot_copy transport
 
 # redis
@@ -95,13 +95,14 @@ scripts: commands wire
 
 # src
 history:
-frontend: coordinator keyspace notifications transport wal
+usage:
+frontend: coordinator keyspace notifications transport usage wal
 peer: coordinator fetch frontend notifications replica slot_copy transport wal
 grpc: coordinator frontend keyspace
 http: coordinator frontend keyspace
-resp: coordinator expired_fields frontend keyspace notifications rdb wal
+resp: coordinator expired_fields frontend keyspace notifications rdb usage wal
 node: cluster_map context coordinator expired_fields fetch frontend grpc hints history http keyspace notifications peer
-    popularity repair replica resp slot_copy staging transport wal
+    popularity repair replica resp slot_copy staging transport usage wal
 fuzzing: coordinator frontend grpc rdb resp transport wal
 ";
 
@@ -134,6 +135,7 @@ const PURE: &[&str] = &[
     "crates/replication/src/coordinator/pending.rs",
     "crates/replication/src/coordinator/request.rs",
     "crates/replication/src/hints/store",
+    "crates/replication/src/notifications/held.rs",
     "crates/replication/src/notifications/keys.rs",
     "crates/replication/src/notifications/prefixes.rs",
     "crates/replication/src/notifications/topics.rs",

@@ -10,7 +10,8 @@ use shard_cache_proto::{
     },
     cluster::{
         HistoryRequest, HistoryResponse, MembersRequest, MembersResponse, OwnersRequest,
-        OwnersResponse, StatusRequest, StatusResponse, admin_client::AdminClient,
+        OwnersResponse, StatusRequest, StatusResponse, UsageRequest, UsageResponse,
+        admin_client::AdminClient,
     },
 };
 use tonic::{Code, Request, Response, Status};
@@ -458,6 +459,16 @@ impl Client {
     pub async fn cluster_history(&self, from_millis: u64) -> Result<HistoryResponse, ClientError> {
         let mut cluster = (self.node.cluster.clone()).max_decoding_message_size(REPORT_BYTES_MAX);
         let call = cluster.history(request(HistoryRequest { from_millis }, self.timeout));
+        self.with_endpoint(bounded(self.timeout, call).await)
+    }
+
+    /// Returns which keys and clients use the memory and the network of the cluster. Requires the `admin` permission.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn cluster_usage(&self) -> Result<UsageResponse, ClientError> {
+        let mut cluster = (self.node.cluster.clone()).max_decoding_message_size(REPORT_BYTES_MAX);
+        let call = cluster.usage(request(UsageRequest {}, self.timeout));
         self.with_endpoint(bounded(self.timeout, call).await)
     }
 

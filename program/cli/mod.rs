@@ -32,7 +32,7 @@ use shard_cache_cli::{
     exit::{self, Exit, Failure},
     forms, healthcheck, keys, local, node,
     output::{self, Format, OutputArguments},
-    ring, secret, top, transfer, user,
+    ring, secret, top, transfer, usage, user,
 };
 use tracing::Level;
 
@@ -51,7 +51,7 @@ Exit codes:
   6  the cluster is degraded
   7  the configuration is invalid
   8  bench: a condition of --fail-if is true
-  9  import: keys were skipped
+  9  import: keys were skipped; backup: expiries of fields were skipped
 
 Without a command, shard-cache runs a node: `shard-cache -grpc-port=8080` is the same as `shard-cache serve --grpc-port=8080`.";
 
@@ -73,6 +73,7 @@ enum Command {
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     Top(top::TopArguments),
+    Usage(usage::UsageArguments),
     Import(transfer::ImportArguments),
     Backup(transfer::BackupArguments),
     #[command(subcommand)]
@@ -197,6 +198,7 @@ impl Command {
             Self::Key(command) => keys::run(&command),
             Self::Cluster(command) => cluster::run(&command),
             Self::Top(arguments) => top::run(arguments),
+            Self::Usage(arguments) => usage::run(&arguments),
             Self::Import(arguments) => transfer::import(&arguments),
             Self::Backup(arguments) => transfer::backup(&arguments),
             Self::Debug(command) => debug::run(&command),

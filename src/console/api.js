@@ -5,7 +5,7 @@ const TIMEOUT_MILLIS = 10_000;
 let token = null;
 
 /** The user and the permissions. Each `*_denied` is a reason, or null. */
-export const session = { user: null, needs_token: false, look_denied: null, change_denied: '', drain_denied: '' };
+export const session = { user: null, needs_token: false, look_denied: null, usage_denied: '', change_denied: '', drain_denied: '' };
 
 /** Throws an error whose `status` is the HTTP status, or undefined if the node has not answered. */
 export async function call(method, path, parameters = {}, body = undefined) {

@@ -11,9 +11,10 @@ import { changeKey, drawLookup, lookUp } from './lookup.js';
 import { consoleAddress, drain, nodesView } from './nodes.js';
 import { overviewView } from './overview.js';
 import { VIEWS, address, navigate, parameter, view } from './route.js';
+import { refreshUsage, usageView } from './usage.js';
 
 const POLL_MILLIS = 1000;
-const DRAW_VIEW = { overview: overviewView, nodes: nodesView, events: eventsView, keys: () => null };
+const DRAW_VIEW = { overview: overviewView, nodes: nodesView, usage: usageView, events: eventsView, keys: () => null };
 
 /** Since when the serving node has not answered, or null. */
 let silentSince = null;
@@ -84,6 +85,7 @@ async function act(action) {
 async function followAddress() {
   draw();
   if (view() === 'keys' && cluster.latest) await Promise.all([lookUp(false), browse(false)]);
+  if (view() === 'usage' && cluster.latest) await refreshUsage();
 }
 
 async function poll() {
@@ -92,6 +94,7 @@ async function poll() {
     if (!hasSession) await loadSession();
     hasSession = true;
     if (!session.look_denied) await refresh();
+    if (!session.look_denied && view() === 'usage') await refreshUsage();
     silentSince = null;
   } catch (error) {
     // After a restart or a change of users, the permissions may differ.

@@ -1,6 +1,6 @@
 // The state of the page that its address holds, such as #nodes?range=300&utc=1.
 
-export const VIEWS = ['overview', 'nodes', 'keys', 'events'];
+export const VIEWS = ['overview', 'nodes', 'keys', 'usage', 'events'];
 
 export function view() {
   const name = location.hash.slice(1).split('?')[0];

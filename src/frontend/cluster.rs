@@ -5,15 +5,22 @@ use std::sync::Arc;
 
 use shard_cache_proto::{
     cache as pb,
-    cluster::{HistoryResponse, MembersResponse, NodeReport, OwnersResponse, StatusResponse},
+    cluster::{
+        HistoryResponse, MembersResponse, NodeReport, OwnersResponse, StatusResponse, UsageResponse,
+    },
 };
 
 pub use crate::documents::hide_keys;
-use crate::{clock::BoxFuture, key::Key, telemetry::Snapshot};
+use crate::{
+    clock::BoxFuture,
+    key::{DATABASES, Key},
+    store::DatabaseTotals,
+    telemetry::Snapshot,
+};
 
 /// Queries about the node and its cluster. The node implements them.
 ///
-/// All except [`Self::status`] and [`Self::history`] read local memory and may be called often.
+/// All except [`Self::status`], [`Self::history`] and [`Self::usage`] read local memory and may be called often.
 pub trait ClusterQueries: Send + Sync + 'static {
     fn health(&self) -> NodeHealth;
     fn report(&self) -> NodeReport;
@@ -28,7 +35,18 @@ pub trait ClusterQueries: Send + Sync + 'static {
     /// The owners of a key, sorted by descending rendezvous score for its slot. `None` while the node has no ring.
     fn owners(&self, key: &Key) -> Option<OwnersResponse>;
     /// The values of those metrics that the node reads from its state at each scrape, such as the number of entries.
+    /// Leaves out the number of open files, whose cost grows with the number of clients.
     fn snapshot(&self) -> Snapshot;
+    /// Like [`Self::snapshot`], with all values.
+    fn scrape(&self) -> Snapshot {
+        let mut snapshot = self.snapshot();
+        snapshot.process.count_open_files();
+        snapshot
+    }
+    /// The values of this node, by database.
+    fn databases(&self) -> [DatabaseTotals; DATABASES as usize];
+    /// Which keys and clients use the memory and the network of the cluster. Asks all members.
+    fn usage(self: Arc<Self>) -> BoxFuture<UsageResponse>;
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

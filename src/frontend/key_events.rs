@@ -11,7 +11,7 @@ use crate::{
     coordinator::{Command, CommandResult, Coordinator, Outcome, Request, Ttl},
     event::Event,
     key::Key,
-    notifications::{EndedValue, Notifications, event_of},
+    notifications::{EndedValue, Notifications, OpenWrite},
     store::End,
     update::Change,
 };
@@ -20,16 +20,20 @@ const CONCURRENT_READS: usize = 128;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The events of a write, unless it is not applied.
-struct Write {
+struct Write<'a> {
+    _open: OpenWrite<'a>,
     key: Key,
     events: [Option<Event>; 2],
     /// Whether the write creates a value if the key has none. Otherwise it then has no effect.
     creates: bool,
 }
 
-impl Write {
+impl<'a> Write<'a> {
     #[cold]
-    fn of(Request { key, command, .. }: &Request) -> Option<Box<Self>> {
+    fn of(
+        Request { key, command, .. }: &Request,
+        notifications: &'a Notifications,
+    ) -> Option<Box<Self>> {
         let expire = |ttl: &Ttl| matches!(ttl, Ttl::After(_)).then_some("expire");
         let (events, creates) = match command {
             Command::Get | Command::Evaluate(_) | Command::Exists => return None,
@@ -48,6 +52,7 @@ impl Write {
             },
         };
         Some(Box::new(Self {
+            _open: notifications.begin_write(),
             key: key.clone(),
             events,
             creates,
@@ -61,6 +66,7 @@ impl Write {
             let new = (!done.found).then_some("new");
             notifications.publish_events(
                 &self.key,
+                done.version,
                 new.into_iter().chain(self.events.into_iter().flatten()),
             );
         }
@@ -78,7 +84,7 @@ impl RequestGuard {
     #[inline]
     pub(crate) fn coordinate(&self, request: Request) -> impl Future<Output = Outcome> + Send {
         let write = if self.has_events() {
-            Write::of(&request)
+            Write::of(&request, &self.notifications)
         } else {
             None
         };
@@ -90,7 +96,7 @@ impl RequestGuard {
     }
 }
 
-/// Publishes the events `expired` and `evicted`, as long as the node runs.
+/// Publishes the events of expired and evicted values, as long as the node runs.
 pub(crate) async fn publish_ended_values(
     notifications: Arc<Notifications>,
     coordinator: Arc<Coordinator>,
@@ -104,19 +110,15 @@ pub(crate) async fn publish_ended_values(
                 .map(|it| is_outdated(it, &coordinator, &*clock)),
         )
         .await;
-        for (value, _) in values
-            .iter()
-            .zip(checks)
-            .filter(|(_, is_outdated)| !is_outdated)
-        {
-            notifications.publish_events(&value.key, [event_of(value.end)]);
+        for (value, is_outdated) in values.into_iter().zip(checks) {
+            notifications.publish_end(value, is_outdated);
         }
     }
 }
 
 /// Whether this node has missed a write that replaced the value before its expiry.
 async fn is_outdated(value: &EndedValue, coordinator: &Coordinator, clock: &dyn Clock) -> bool {
-    let End::Expired(at) = value.end else {
+    let (End::Expired(at) | End::FieldsExpired(at)) = value.end else {
         return false;
     };
     let read = coordinator

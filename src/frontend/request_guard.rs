@@ -8,11 +8,13 @@ mod logged;
 mod refusals;
 mod retries;
 mod traced;
+mod traffic;
 mod value_sizes;
 
 pub(crate) use inline::InlineRequests;
 pub use refusals::Refusals;
 pub(crate) use traced::within_span;
+pub(crate) use traffic::Origin;
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -27,6 +29,7 @@ use crate::{
         Api, Code, LogLimiter, Metrics, Op, ShedReason,
         traces::{Span, Tracer},
     },
+    usage::traffic::Traffic,
     wal::Wal,
 };
 
@@ -69,6 +72,8 @@ pub struct RequestGuard {
     pub tracer: Tracer,
     /// Delays rejections under overload, so that clients retry less often.
     pub refusals: Refusals,
+    /// Finds the keys and clients with the most traffic.
+    pub traffic: Arc<Traffic>,
 }
 
 impl RequestGuard {

@@ -6,7 +6,7 @@ pub(super) mod batch;
 mod tests;
 mod update;
 
-use std::{borrow::Cow, pin::pin, sync::Arc};
+use std::{pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use http_body::Body;
@@ -17,6 +17,7 @@ use tonic::{Status, metadata::MetadataMap};
 use super::{
     call::Call,
     large_responses::with_room,
+    receive::Caller,
     respond::{
         EncodedGetResponse, GrpcResponse, respond_encoded, respond_reserved, unknown_method,
     },
@@ -33,6 +34,7 @@ use crate::{
         request_guard::RequestGuard,
         status::ExplainedError,
     },
+    key::Key,
     security::Access,
     store::Form,
     telemetry::{Api, Op, traces::Span},
@@ -42,6 +44,8 @@ use crate::{
 pub struct CacheApi {
     guard: Arc<RequestGuard>,
     access: Access,
+    /// `None` for a client in the process of the node.
+    caller: Option<Arc<Caller>>,
 }
 
 impl CacheApi {
@@ -49,17 +53,26 @@ impl CacheApi {
     #[must_use]
     pub const fn new(guard: Arc<RequestGuard>) -> Self {
         let access = Access::Open;
-        Self { guard, access }
+        Self {
+            guard,
+            access,
+            caller: None,
+        }
     }
 
-    /// The same service with the permissions of one client.
-    pub(super) fn for_caller(&self, access: &Access) -> Cow<'_, Self> {
-        match access {
-            Access::Open => Cow::Borrowed(self),
-            Access::Unauthenticated(_) | Access::User(_) => Cow::Owned(Self {
-                guard: Arc::clone(&self.guard),
-                access: access.clone(),
-            }),
+    /// The same service for the client of a call.
+    pub(super) fn for_caller<B>(&self, call: &Call<B>) -> Self {
+        Self {
+            guard: Arc::clone(&self.guard),
+            access: call.access.clone(),
+            caller: Some(Arc::clone(&call.caller)),
+        }
+    }
+
+    fn note_response(&self, key: &Key, done: &CommandResult) {
+        if let Some(caller) = &self.caller {
+            self.guard
+                .note_response((&caller.origin, &self.access), key, done);
         }
     }
 
@@ -109,6 +122,10 @@ impl CacheApi {
     fn request_of<M: KeyMessage>(&self, message: M, window: Window) -> Result<Request, ApiError> {
         let request = message.request(window, &self.guard.limits)?;
         self.guard.check_key(&self.access, M::OP, &request.key)?;
+        if let Some(caller) = &self.caller {
+            self.guard
+                .note_request((&caller.origin, &self.access), &request);
+        }
         Ok(request)
     }
 
@@ -125,10 +142,14 @@ impl CacheApi {
         let explanation_out = &mut explanation;
         let result = {
             let work = pin!(async move {
-                let execution = guard.coordinate(Request {
-                    trace,
-                    ..request()?
-                });
+                let (key, execution) = {
+                    let request = Request {
+                        trace,
+                        ..request()?
+                    };
+                    let key = matches!(M::OP, Op::Get | Op::Update).then(|| request.key.clone());
+                    (key, guard.coordinate(request))
+                };
                 let outcome = execution.await;
                 *explanation_out = outcome.explain;
                 let mut done = outcome.result?;
@@ -143,6 +164,7 @@ impl CacheApi {
                         _ => return Err(large.into()),
                     }
                 }
+                key.iter().for_each(|key| self.note_response(key, &done));
                 Ok(done)
             });
             guard.execute(Api::Grpc, M::OP, arrived, span, work).await

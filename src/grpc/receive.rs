@@ -42,6 +42,7 @@ const PREFIX_BYTES: usize = 5;
 /// messages.
 pub(super) struct Caller {
     pub(super) from: TcpConnectInfo,
+    pub(super) origin: crate::frontend::Origin,
     /// Whether the connection has a valid client certificate.
     pub(super) is_certified: bool,
     pub(super) transit: Transit,
@@ -291,6 +292,7 @@ mod tests {
                 local_addr: None,
                 remote_addr: None,
             },
+            origin: crate::frontend::Origin::new(crate::telemetry::Api::Grpc, None),
             is_certified: false,
             transit: Transit::new(Arc::clone(&clock), &Metrics::new(), u64::MAX),
             clock,

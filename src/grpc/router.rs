@@ -160,7 +160,7 @@ impl Router {
                 router.dispatch_small::<pb::ExistsRequest>(call, MessageLimit::of_key)
             }
             "/cache.CacheService/Get" => Box::pin(async move {
-                let api = router.api.for_caller(&call.access);
+                let api = router.api.for_caller(&call);
                 let caller = Arc::clone(&call.caller);
                 let (metadata, messages) = router.open(call, MessageLimit::of_key);
                 let read = |request: pb::GetRequest| api.execute(&metadata, request);
@@ -173,7 +173,7 @@ impl Router {
                 Ok(respond_get(answer, router.bytes_sent()))
             }),
             "/cache.CacheService/Update" => Box::pin(async move {
-                let api = router.api.for_caller(&call.access);
+                let api = router.api.for_caller(&call);
                 let caller = Arc::clone(&call.caller);
                 let (metadata, messages) = router.open(call, MessageLimit::of_update);
                 let answer = match messages.single().await {
@@ -183,7 +183,7 @@ impl Router {
                 Ok(respond_reserved(answer, router.bytes_sent()))
             }),
             path if path.starts_with("/cache.CacheService/") => Box::pin(async move {
-                let api = router.api.for_caller(&call.access);
+                let api = router.api.for_caller(&call);
                 Ok(api.call(uri.path(), call).await)
             }),
             _ => Box::pin(router.dispatch_other(uri, call)),
@@ -200,7 +200,7 @@ impl Router {
         M: KeyMessage<Response: Message> + Message + Default + 'static,
     {
         Box::pin(async move {
-            let api = self.api.for_caller(&call.access);
+            let api = self.api.for_caller(&call);
             let (metadata, messages) = self.open(call, bound);
             let received = messages.single::<M>().await.map(Received::into_message);
             let answer = match received {

@@ -138,6 +138,10 @@ pub async fn serve(
                 return;
             }
             let caller = Arc::new(Caller {
+                origin: crate::frontend::Origin::new(
+                    crate::telemetry::Api::Grpc,
+                    from.remote_addr(),
+                ),
                 from,
                 is_certified: connection.is_certified(),
                 transit: router.api.guard().transit.for_connection(),

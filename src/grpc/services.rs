@@ -7,7 +7,7 @@ use http_body::Body;
 use shard_cache_proto::cluster::{
     AcceptLossesRequest, DiagnosticsRequest, DrainRequest, DropHintsRequest, ForgetRequest,
     HistoryRequest, ListHintsRequest, MembersRequest, OwnersRequest, ReloadRequest,
-    SafeToStopRequest, SetLogLevelRequest, StatusRequest,
+    SafeToStopRequest, SetLogLevelRequest, StatusRequest, UsageRequest,
 };
 use tonic::Status;
 
@@ -85,6 +85,13 @@ impl Router {
                     Ok(history)
                 };
                 call.unary(small, history).await
+            }
+            "/shardcache.v1.Cluster/Usage" => {
+                let usage = async |_: UsageRequest| {
+                    access.all_keys().map_err(|denied| guard.refused(denied))?;
+                    Ok(Arc::clone(queries).usage().await)
+                };
+                call.unary(small, usage).await
             }
             "/shardcache.v1.Cluster/Members" => {
                 call.unary(small, async |_: MembersRequest| Ok(queries.members()))

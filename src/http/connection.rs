@@ -37,7 +37,7 @@ use super::{
 };
 use crate::{
     frontend::{
-        AcceptedConnection, ApiError, OpenConnection, RequestGuard, accept, is_local,
+        AcceptedConnection, ApiError, OpenConnection, Origin, RequestGuard, accept, is_local,
         transit::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
     },
     security::{Access, Denied},
@@ -69,6 +69,7 @@ pub(super) struct Caller {
     /// The connection, to detect that the client has closed it. `None` for HTTP/2, where a client cancels a request by
     /// resetting its stream.
     socket: Option<Socket>,
+    pub(super) origin: Arc<Origin>,
 }
 
 impl Caller {
@@ -93,6 +94,7 @@ impl Caller {
 struct Connection {
     port: Arc<Port>,
     address: SocketAddr,
+    origin: Arc<Origin>,
     is_certified: bool,
     socket: Socket,
     open: Arc<OpenConnection>,
@@ -160,6 +162,7 @@ async fn serve_connection(
         unread: BodyTracker::new(Arc::clone(&clock)),
         port,
         address,
+        origin: Arc::new(Origin::new(crate::telemetry::Api::Http, Some(address))),
         is_certified: stream.is_certified(),
         socket: Socket::new(stream, Arc::clone(&open), transit, clock),
         open,
@@ -262,6 +265,7 @@ impl Connection {
                 .as_ref()
                 .map_or(Access::Unauthenticated(Denied::NoToken), Access::clone),
             socket: is_http1.then(|| self.socket.clone()),
+            origin: Arc::clone(&self.origin),
         };
         parts.extensions.insert(ConnectInfo(caller));
         let body = if is_http1 && !body.is_end_stream() {

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     config,
-    documents::{hide_keys, history::HistoryDocument},
+    documents::{hide_keys, history::HistoryDocument, usage::usage_document},
     frontend::{AdminActions, AdminError, ApiError, Invalid, RequestGuard},
     security::{Access, Denied},
 };
@@ -43,7 +43,7 @@ const PAGE: &str = include_str!("../console/index.html");
 #[rustfmt::skip]
 const FILES: &[(&str, &str)] = files![
     "icon.svg", "style.css", "api.js", "app.js", "chart.js", "dom.js", "events.js", "format.js", "history.js",
-    "keys.js", "lookup.js", "nodes.js", "overview.js", "route.js"
+    "keys.js", "lookup.js", "nodes.js", "overview.js", "route.js", "usage.js"
 ];
 
 #[derive(Clone)]
@@ -146,6 +146,7 @@ pub(super) fn routes(console: Console) -> Router {
     router
         .route("/", any(page))
         .route("/api/v1/history", get(history))
+        .route("/api/v1/usage", get(usage))
         .route(SESSION_PATH, get(session))
         .route("/api/v1/console/drain", post(drain))
         .route("/api/v1/console/key", key)
@@ -196,6 +197,7 @@ async fn session(
         "user": caller.access.user_name(),
         "needs_token": needs_token,
         "look_denied": caller.access.history().err().map(|it| it.to_string()),
+        "usage_denied": caller.access.all_keys().err().map(|it| it.to_string()),
         "change_denied": console.may_change(&caller).err().map(|it| it.to_string()),
         "drain_denied": console.may_drain(&caller).err().map(|it| it.to_string()),
     }))
@@ -221,6 +223,17 @@ async fn history(
         history.status.iter_mut().for_each(hide_keys);
     }
     Ok(Json(HistoryDocument::of(&history)).into_response())
+}
+
+async fn usage(
+    State(console): State<Console>,
+    ConnectInfo(caller): ConnectInfo<Caller>,
+) -> Result<Json<Value>, ConsoleError> {
+    let guard = &console.guard;
+    caller.access.all_keys().map_err(|it| guard.refused(it))?;
+    Ok(Json(usage_document(
+        &Arc::clone(&guard.queries).usage().await,
+    )))
 }
 
 #[derive(Deserialize)]

@@ -26,7 +26,6 @@ use crate::{
     coordinator::{Command, CommandResult, Hit, Request, Ttl},
     frontend::{ApiError, Invalid, Limits, RequestGuard, Reservation, convert},
     key::Key,
-    security::Access,
     store::{Form, Value},
     telemetry::{Api, Op},
     update::{Change, Condition},
@@ -47,13 +46,17 @@ pub(super) async fn read(
     let mut shape = Shape::String;
     let read = {
         let work = pin!(async {
-            let request = checked(&guard, arrived, &caller.access, &parts, Command::Get)?;
+            let request = checked(&guard, arrived, &caller, &parts, Command::Get)?;
             let page = parts
                 .uri
                 .query()
                 .map(|_| KeyParameters::parse(&parts.method, &parts.uri));
             let page = page.transpose()?.and_then(|parameters| parameters.page);
-            read_reserved(&guard, Request { trace, ..request }, (page, &mut shape)).await
+            let key = request.key.clone();
+            let read =
+                read_reserved(&guard, Request { trace, ..request }, (page, &mut shape)).await?;
+            guard.note_response((&caller.origin, &caller.access), &key, &read);
+            Ok(read)
         });
         guard.execute(Api::Http, Op::Get, arrived, span, work).await
     };
@@ -105,6 +108,7 @@ pub(super) async fn store(
             options,
             trace,
         };
+        guard.note_request((&caller.origin, &caller.access), &request);
         Ok(guard.coordinate(request).await.result?)
     });
     respond(
@@ -133,7 +137,7 @@ pub(super) async fn remove(
     let span = guard.begin_span("DELETE /v1/keys/{key}", op, &parts.headers);
     let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
     let work = pin!(async {
-        let request = checked(&guard, arrived, &caller.access, &parts, command)?;
+        let request = checked(&guard, arrived, &caller, &parts, command)?;
         let request = Request { trace, ..request };
         Ok(guard.coordinate(request).await.result?)
     });
@@ -212,19 +216,21 @@ fn body_of(
 fn checked(
     guard: &RequestGuard,
     arrived: Monotonic,
-    access: &Access,
+    caller: &Caller,
     parts: &Parts,
     command: Command,
 ) -> Result<Request, ApiError> {
     let parameters = KeyParameters::parse(&parts.method, &parts.uri)?;
     let key = key(guard, &parts.uri)?;
-    guard.check_key(access, command.op(), &key)?;
-    Ok(Request {
+    guard.check_key(&caller.access, command.op(), &key)?;
+    let request = Request {
         key,
         options: parameters.options(&command, guard, arrived)?,
         command,
         trace: None,
-    })
+    };
+    guard.note_request((&caller.origin, &caller.access), &request);
+    Ok(request)
 }
 
 /// The change that a request makes, and the memory reservation for its body.

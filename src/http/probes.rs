@@ -41,7 +41,7 @@ pub(super) async fn metrics(
         .get(header::ACCEPT)
         .and_then(|accept| accept.to_str().ok());
     let format = Format::negotiate(accept, parameters.format.as_deref());
-    let body = guard.metrics.render(&guard.queries.snapshot(), format);
+    let body = guard.metrics.render(&guard.queries.scrape(), format);
     ([(header::CONTENT_TYPE, format.content_type())], body).into_response()
 }
 

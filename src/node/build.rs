@@ -279,6 +279,9 @@ impl Node {
 
         let coordinator = coordinator(config, &context, &in_flight);
         let status = NodeStatus {
+            traffic: Arc::new(crate::usage::traffic::Traffic::new(Arc::clone(
+                &context.clock,
+            ))),
             histories: Histories::new(&name),
             debugging: OnceLock::new(),
             name,
@@ -387,7 +390,11 @@ impl Node {
         spawn("fetches", Box::pin(fetch::run(context())));
         spawn("staged values", Box::pin(fetch::tend_staging(context())));
         spawn("expiry", Box::pin(expire(context())));
-        let fields = expired_fields::run(context(), Arc::clone(&status.coordinator));
+        let fields = expired_fields::run(
+            context(),
+            Arc::clone(&status.coordinator),
+            Arc::clone(&self.notifications),
+        );
         spawn("expired fields", Box::pin(fields));
         let popular = popularity::run(context(), Arc::clone(&status.coordinator));
         spawn("popular values", Box::pin(popular));

@@ -13,10 +13,7 @@ use crate::{
 
 impl NodeStatus {
     pub(super) fn diagnostic_files(&self, cpu_profile: Duration) -> BoxFuture<DiagnosticsResponse> {
-        let metrics = self
-            .context
-            .metrics
-            .render(&self.snapshot(), Format::Classic);
+        let metrics = self.context.metrics.render(&self.scrape(), Format::Classic);
         let fields = self.reloader.fields().into_iter();
         let config = fields.map(|(path, value)| format!("{path}: {}\n", without_password(&value)));
         let mut files = vec![

@@ -7,6 +7,7 @@ mod problems;
 pub(super) mod reload;
 mod replica_sets;
 mod scrape;
+mod usage;
 
 use std::{
     sync::{
@@ -37,7 +38,7 @@ use crate::{
     frontend::{AdminError, ClusterQueries, NodeHealth},
     hints::PendingHints,
     http::Debugging,
-    key::{Key, Slot},
+    key::{DATABASES, Key, Slot},
     node::{
         departure::Departure, redis_addresses::address_text, ring_controller::RingControllerHandle,
         seed_failures::SeedFailures,
@@ -49,9 +50,10 @@ use crate::{
     ring::{Ring, RingMember, attachment::Attachment},
     security::Security,
     slot_copy::slots::Slots,
-    store::SlotSet,
+    store::{DatabaseTotals, SlotSet},
     telemetry::{Lookup, Machine, Snapshot},
     transport::{LinkState, PushPull},
+    usage::traffic::Traffic,
 };
 
 /// A node with shorter round trips is not reported as slow, because a busy machine causes such delays too.
@@ -90,6 +92,7 @@ pub(super) struct NodeStatus {
     pub(super) machine: Machine,
     pub(super) started: Monotonic,
     pub(super) histories: Histories,
+    pub(super) traffic: Arc<Traffic>,
     /// Takes profiles. Set when the node opens its ports.
     pub(super) debugging: OnceLock<Debugging>,
 }
@@ -312,6 +315,14 @@ impl ClusterQueries for NodeStatus {
     fn snapshot(&self) -> Snapshot {
         self.figures()
     }
+
+    fn databases(&self) -> [DatabaseTotals; DATABASES as usize] {
+        self.context.store.databases()
+    }
+
+    fn usage(self: Arc<Self>) -> BoxFuture<pb::UsageResponse> {
+        Box::pin(async move { self.cluster_usage().await })
+    }
 }
 
 impl PeerQueries for NodeStatus {
@@ -338,7 +349,12 @@ impl PeerQueries for NodeStatus {
             history: history
                 .map(|it| it.encode_to_vec().into())
                 .unwrap_or_default(),
+            ..peer::ReportResponse::default()
         }
+    }
+
+    fn usage_for_peer(self: Arc<Self>) -> BoxFuture<pb::UsageResponse> {
+        Box::pin(async move { self.own_usage().await })
     }
 
     fn drain_for_peer(&self) -> Result<(), AdminError> {

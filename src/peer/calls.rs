@@ -256,7 +256,11 @@ impl PeerParts {
     }
 
     pub(super) async fn report(&self, request: peer::ReportRequest) -> Reply<peer::ReportResponse> {
-        let report = self.queries.report_to_peer(request);
+        let mut report = self.queries.report_to_peer(request);
+        if request.usage {
+            let usage = std::sync::Arc::clone(&self.queries).usage_for_peer().await;
+            report.usage = prost::Message::encode_to_vec(&usage).into();
+        }
         Ok(Logged::independent(report))
     }
 

@@ -66,6 +66,9 @@ pub trait PeerQueries: Send + Sync + 'static {
     /// The status of this node, and its history if the request says so.
     fn report_to_peer(&self, request: peer::ReportRequest) -> peer::ReportResponse;
 
+    /// Which keys and clients use the memory and the network of this node.
+    fn usage_for_peer(self: Arc<Self>) -> BoxFuture<shard_cache_proto::cluster::UsageResponse>;
+
     /// Starts a graceful shutdown that an operator has requested in the console of a peer.
     fn drain_for_peer(&self) -> Result<(), AdminError>;
 

@@ -41,6 +41,10 @@ impl PeerQueries for SingleNode {
         peer::ReportResponse::default()
     }
 
+    fn usage_for_peer(self: Arc<Self>) -> BoxFuture<shard_cache_proto::cluster::UsageResponse> {
+        Box::pin(async { Default::default() })
+    }
+
     fn drain_for_peer(&self) -> Result<(), AdminError> {
         Err(AdminError::Stopped)
     }

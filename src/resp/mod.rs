@@ -28,16 +28,16 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub use self::{
+    clients::PortKind, connection::in_process::InProcessClient, execute::remote::decode_function,
+};
 use self::{
-    clients::Clients,
+    clients::{Client, Clients},
     commands::entry::Caller,
     connection::{Connection, unread::UnreadBudget},
     execute::{blocking::Waiters, transactions::scheduler::Scheduler},
     scripts::cache::Scripts,
     wire::reply::Protocol,
-};
-pub use self::{
-    clients::PortKind, connection::in_process::InProcessClient, execute::remote::decode_function,
 };
 #[cfg(any(feature = "fuzzing", test))]
 pub use self::{scripts::lua::fuzzing::lua_arguments, wire::fuzzing::redis_commands};
@@ -135,12 +135,14 @@ impl Port {
         self.seed.fetch_add(SEEDS, Ordering::Relaxed)
     }
 
-    fn note_received(&self, bytes: usize) {
+    fn note_received(&self, client: &Client, bytes: usize) {
+        client.profile.received_bytes.add(bytes as u64);
         let received = self.guard.metrics.request_bytes.get(Api::Resp);
         received.inc_by(bytes as u64);
     }
 
-    fn note_sent(&self, bytes: usize) {
+    fn note_sent(&self, client: &Client, bytes: usize) {
+        client.profile.sent_bytes.add(bytes as u64);
         let sent = self.guard.metrics.response_bytes.get(Api::Resp);
         sent.inc_by(bytes as u64);
     }

@@ -80,7 +80,7 @@ impl Connection {
 }
 
 /// An array of strings, or with `>` a push, in the Redis protocol.
-fn encoded(kind: char, parts: &[&str]) -> String {
+pub(crate) fn encoded(kind: char, parts: &[&str]) -> String {
     let strings = parts.iter().map(|it| format!("${}\r\n{it}\r\n", it.len()));
     format!("{kind}{}\r\n{}", parts.len(), strings.collect::<String>())
 }

@@ -197,6 +197,41 @@ async fn http_requests_need_a_user_except_for_probes() {
 }
 
 #[tokio::test]
+async fn only_admins_see_the_usage_and_it_names_users() {
+    let secured = Secured::start().await;
+    let (shop, root) = (
+        secured.client(Some(&secured.shop)).await,
+        secured.client(Some(&secured.root)).await,
+    );
+    let stored = shop
+        .set(
+            "shop:large",
+            Value::from("v".repeat(100_000)),
+            Ttl::Never,
+            &CallOptions::default(),
+        )
+        .await;
+    stored.expect("it is stored");
+    assert_eq!(
+        shop.cluster_usage().await.expect_err("it is denied").code(),
+        "PERMISSION_DENIED"
+    );
+    assert_eq!(
+        root.cluster_usage().await.expect("an answer").users[0].user,
+        "shop"
+    );
+    for (token, status) in [(&secured.shop, 403), (&secured.root, 200)] {
+        let response = secured
+            .asked("GET", "/api/v1/usage", Some(&format!("Bearer {token}")))
+            .await;
+        assert_eq!(
+            (response.status, response.text().contains("shop:large")),
+            (status, status == 200)
+        );
+    }
+}
+
+#[tokio::test]
 async fn redis_commands_that_show_other_clients_need_the_admin_permission() {
     let secured = Secured::start().await;
     let mut shop = Connection::to(&secured.node).await;

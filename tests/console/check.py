@@ -183,7 +183,7 @@ def views_show_a_healthy_cluster(visitor: Visitor, cluster: Cluster) -> None:
     with visitor.page(cluster.url(1), phone=True) as page:
         page.goto(cluster.url(1) + link[link.index("#"):])
         expect(page.locator(".ticks.times").last).to_have_text(str(axis))
-        for view in ("Keys", "Events", "Nodes", "Overview"):
+        for view in ("Keys", "Usage", "Events", "Nodes", "Overview"):
             page.get_by_role("link", name=view).click()
             expect(page.get_by_role("link", name=view)).to_have_attribute("aria-current", "page")
             assert page.locator("html").evaluate("it => it.scrollWidth") <= 390, view
@@ -212,6 +212,25 @@ def keys_and_values_stay_text(visitor: Visitor, cluster: Cluster) -> None:
         page.get_by_role("button", name="Delete 4 keys").click()
         expect(page.locator("#notice")).to_have_text("Deleted 4 keys.")
         assert cluster.request("GET", MARKUP) is None
+
+
+def usage_names_the_largest_and_busiest_key(visitor: Visitor, cluster: Cluster) -> None:
+    key = f"report:{MARKUP}"
+    cluster.request("PUT", key, b"x" * 900_000)
+    for _ in range(30):
+        cluster.request("GET", key)
+    with visitor.page(cluster.url(1)) as page:
+        page.get_by_role("link", name="Usage").click()
+        first_rows = {title: page.locator("section", has=page.get_by_role("heading", name=title, exact=True)).get_by_role("row").nth(1)
+                      for title in ("Memory by prefix", "Largest keys", "Keys with the most traffic (estimate)",
+                                    "Clients with the most traffic (estimate)")}
+        for row, text in zip(first_rows.values(), ("report:", key, key, "127.0.0.1http"), strict=True):
+            expect(row).to_contain_text(text)
+        assert page.locator("img, body script").count() == 0
+        visitor.screenshot(page, "usage")
+        first_rows["Largest keys"].get_by_role("link").click()
+        expect(page.locator("#lookup h2")).to_have_text(key)
+    cluster.request("DELETE", key)
 
 
 def binary_keys_are_changed_in_any_database(visitor: Visitor, cluster: Cluster) -> None:
@@ -347,6 +366,8 @@ def users_sign_in_over_tls(visitor: Visitor, cluster: Cluster) -> None:
         page.get_by_role("button", name="Sign out guest").click()
         sign_in(f" {tokens['reader']} ")
         expect(page.get_by_role("row", name="node1 has a certificate that expires within 2 days")).to_be_visible()
+        page.get_by_role("link", name="Usage").click()
+        expect(page.locator("#view")).to_contain_text("this requires the `admin` permission")
         page.get_by_role("link", name="Keys").click()
         look_up(page, "k")
         expect(page.locator("#lookup")).to_contain_text("You cannot change keys")
@@ -377,7 +398,8 @@ def run_checks(binary: str, chromium: str, screenshots: pathlib.Path) -> list[bo
             results = [passes(check, visitor, cluster) for check in (
                 keys_and_values_stay_text, binary_keys_are_changed_in_any_database, another_site_cannot_flush,
                 a_pattern_lists_sorted_keys_with_details, the_page_works_behind_a_proxy_with_a_prefix,
-                views_show_a_healthy_cluster, the_page_reports_a_killed_node_and_survives_its_own)]
+                usage_names_the_largest_and_busiest_key, views_show_a_healthy_cluster,
+                the_page_reports_a_killed_node_and_survives_its_own)]
         return [*results, passes(users_sign_in_over_tls, visitor, cluster)]
 
 

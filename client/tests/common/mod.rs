@@ -12,7 +12,8 @@ use std::{
 use shard_cache_client::ClientOptions;
 use shard_cache_proto::cluster::{
     HistoryRequest, HistoryResponse, Member, MembersRequest, MembersResponse, OwnersRequest,
-    OwnersResponse, StatusRequest, StatusResponse, cluster_server::Cluster,
+    OwnersResponse, StatusRequest, StatusResponse, UsageRequest, UsageResponse,
+    cluster_server::Cluster,
 };
 use tonic::{Request, Response, Status};
 
@@ -64,6 +65,10 @@ impl Cluster for Members {
         &self,
         _: Request<HistoryRequest>,
     ) -> Result<Response<HistoryResponse>, Status> {
+        Err(Status::unimplemented("not asked here"))
+    }
+
+    async fn usage(&self, _: Request<UsageRequest>) -> Result<Response<UsageResponse>, Status> {
         Err(Status::unimplemented("not asked here"))
     }
 

@@ -29,6 +29,7 @@ pub mod secret;
 pub mod top;
 pub mod transfer;
 mod updates;
+pub mod usage;
 pub mod user;
 mod values;
 

@@ -17,7 +17,10 @@ const CLASSES: [(char, &str); 11] = [
         "lpush rpush lpop rpop linsert lset lrem ltrim sortstore",
     ),
     ('s', "sadd srem spop sinterstore sunionstore sdiffstore"),
-    ('h', "hset hincrby hincrbyfloat hdel hexpire hpersist"),
+    (
+        'h',
+        "hset hincrby hincrbyfloat hdel hexpire hpersist hexpired",
+    ),
     (
         'z',
         "zadd zincr zrem zpopmin zpopmax zremrangebyscore zremrangebyrank zremrangebylex zinterstore zunionstore zdiffstore \

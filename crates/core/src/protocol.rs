@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 19;
+pub const NEWEST: u8 = 20;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +58,8 @@ pub enum Feature {
     Proposals = 18,
     /// Replica sets and local reads. Older members would compute other owners, and do not report the hints that they keep.
     ReplicaSets = 19,
+    /// Barriers, which order the keyspace events of a key, and reports of usage. Older members would not answer a barrier.
+    Barriers = 20,
 }
 
 impl Feature {
@@ -97,6 +99,7 @@ mod tests {
             Feature::Reads,
             Feature::Proposals,
             Feature::ReplicaSets,
+            Feature::Barriers,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }

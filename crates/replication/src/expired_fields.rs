@@ -14,6 +14,7 @@ use crate::{
     context::NodeContext,
     coordinator::Coordinator,
     key::Key,
+    notifications::Notifications,
     protocol::Feature,
     update::{Effect, Function, Input, NewValue},
     workers::yield_to_ready_tasks,
@@ -50,7 +51,10 @@ impl Function for RemoveExpiredFields {
                 }
             });
         Effect {
-            reply: Bytes::new(),
+            // The reply is empty unless a field was removed.
+            reply: new
+                .as_ref()
+                .map_or(Bytes::new(), |_| Bytes::from_static(b"1")),
             new,
         }
     }
@@ -69,7 +73,11 @@ impl Function for RemoveExpiredFields {
 }
 
 /// Runs until the node stops.
-pub async fn run(context: NodeContext, coordinator: Arc<Coordinator>) {
+pub async fn run(
+    context: NodeContext,
+    coordinator: Arc<Coordinator>,
+    notifications: Arc<Notifications>,
+) {
     loop {
         context.clock.tick(INTERVAL).await;
         let is_supported =
@@ -77,14 +85,20 @@ pub async fn run(context: NodeContext, coordinator: Arc<Coordinator>) {
         if is_supported && coordinator.check_admitting().is_ok() {
             let due = coordinator.now_millis().saturating_sub(DELAY_MILLIS);
             let keys = stream::iter(context.store.with_expired_fields(due)).boxed();
-            let free = |key| async { _ = free_fields(&context, &coordinator, key).await };
+            let free = |key| async {
+                _ = free_fields(&context, (&coordinator, &notifications), key).await
+            };
             keys.for_each_concurrent(CONCURRENT_MAX, free).await;
         }
     }
 }
 
 /// Updates a hash until it has no expired fields. Returns `None` if it stops earlier.
-async fn free_fields(context: &NodeContext, coordinator: &Coordinator, key: Key) -> Option<()> {
+async fn free_fields(
+    context: &NodeContext,
+    (coordinator, notifications): (&Coordinator, &Notifications),
+    key: Key,
+) -> Option<()> {
     yield_to_ready_tasks().await;
     let delay = DELAY_MILLIS + RANK_DELAY_MILLIS * coordinator.owner_rank(&key)? as u64;
     let due = coordinator.now_millis().saturating_sub(delay);
@@ -103,10 +117,21 @@ async fn free_fields(context: &NodeContext, coordinator: &Coordinator, key: Key)
     }
     while expired > 0 {
         context.clock.sleep(UPDATE_PAUSE).await;
-        coordinator
+        let open =
+            (notifications.event_flags().includes("hexpired")).then(|| notifications.begin_write());
+        let done = coordinator
             .apply(&key, Arc::new(RemoveExpiredFields))
             .await
             .ok()?;
+        if open.is_some()
+            && done
+                .updated
+                .and_then(|it| it.reply)
+                .is_some_and(|it| !it.is_empty())
+        {
+            notifications.publish_events(&key, done.version, ["hexpired"]);
+        }
+        drop(open);
         context.metrics.expired_field_updates.inc();
         expired = Some(state()?.0).filter(|left| *left < expired)?;
     }

@@ -1849,7 +1849,10 @@ pub struct Session {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Notice {
-    #[prost(oneof = "notice::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(
+        oneof = "notice::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+    )]
     pub kind: ::core::option::Option<notice::Kind>,
 }
 /// Nested message and enum types in `Notice`.
@@ -1868,6 +1871,11 @@ pub mod notice {
         pub channel: ::core::option::Option<super::Topic>,
         #[prost(bytes = "bytes", tag = "2")]
         pub message: ::prost::bytes::Bytes,
+        /// For a keyspace event, the hash of its key and the revision that it reports. Since version 20.
+        #[prost(fixed64, tag = "3")]
+        pub key_hash: u64,
+        #[prost(message, optional, tag = "4")]
+        pub revision: ::core::option::Option<super::Revision>,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Topics {
@@ -1926,6 +1934,12 @@ pub mod notice {
         /// Since version 14 of the protocol between nodes.
         #[prost(message, tag = "13")]
         Events(EventSetting),
+        /// Asks the receiver for `barrier_passed` with this number, after the events of the writes that it has begun. Since
+        /// version 20.
+        #[prost(uint64, tag = "14")]
+        Barrier(u64),
+        #[prost(uint64, tag = "15")]
+        BarrierPassed(u64),
     }
 }
 /// What a Redis client can subscribe to.
@@ -2017,6 +2031,9 @@ pub struct ReportRequest {
     /// Requests the receiver's history from this time on. Since version 9 of the protocol between nodes.
     #[prost(uint64, optional, tag = "1")]
     pub history_from_millis: ::core::option::Option<u64>,
+    /// Requests the receiver's usage. Since version 20.
+    #[prost(bool, tag = "2")]
+    pub usage: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportResponse {
@@ -2026,6 +2043,9 @@ pub struct ReportResponse {
     /// An encoded shardcache.v1.NodeHistory. Empty if it was not requested.
     #[prost(bytes = "bytes", tag = "2")]
     pub history: ::prost::bytes::Bytes,
+    /// An encoded shardcache.v1.UsageResponse for the receiver alone. Empty if it was not requested.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub usage: ::prost::bytes::Bytes,
 }
 /// Why a key has no value. Only for diagnostics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -379,6 +379,77 @@ pub struct Link {
     #[prost(uint64, tag = "3")]
     pub round_trip_micros: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageRequest {}
+/// Each table has at most 20 rows, the largest first. Memory is that of one copy.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsageResponse {
+    /// The members that have answered.
+    #[prost(string, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For each other member, its name and the reason. Its traffic is missing.
+    #[prost(string, repeated, tag = "2")]
+    pub errors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The mean number of copies that `nodes` have of a key.
+    #[prost(double, tag = "3")]
+    pub copies: f64,
+    #[prost(message, repeated, tag = "4")]
+    pub databases: ::prost::alloc::vec::Vec<KeyGroup>,
+    /// A key counts only for its longest prefix in this table. The empty prefix has the remaining keys of a database.
+    #[prost(message, repeated, tag = "5")]
+    pub prefixes: ::prost::alloc::vec::Vec<KeyGroup>,
+    #[prost(message, repeated, tag = "6")]
+    pub largest_keys: ::prost::alloc::vec::Vec<KeyGroup>,
+    /// Whether `prefixes` are estimates, and `largest_keys` may lack values of up to 4 KiB.
+    #[prost(bool, tag = "7")]
+    pub is_sampled: bool,
+    /// Estimates for about the last minute.
+    #[prost(message, repeated, tag = "8")]
+    pub busiest_keys: ::prost::alloc::vec::Vec<Traffic>,
+    #[prost(message, repeated, tag = "9")]
+    pub clients: ::prost::alloc::vec::Vec<Traffic>,
+    #[prost(message, repeated, tag = "10")]
+    pub users: ::prost::alloc::vec::Vec<Traffic>,
+}
+/// A database, a prefix or one key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyGroup {
+    #[prost(uint32, tag = "1")]
+    pub database: u32,
+    /// The prefix or the key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    #[prost(uint64, tag = "4")]
+    pub memory_bytes: u64,
+}
+/// The traffic of a key, a client or a user.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Traffic {
+    /// Set for a key.
+    #[prost(uint32, tag = "1")]
+    pub database: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// Set for a client: grpc, http or resp, its IP address, and the name that it has set with CLIENT SETNAME.
+    #[prost(string, tag = "3")]
+    pub api: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub name: ::prost::alloc::string::String,
+    /// Set for a client and for a user. Clients without a user have the user `default`.
+    #[prost(string, tag = "6")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(double, tag = "7")]
+    pub requests_per_second: f64,
+    /// As the nodes see it: requests are received, and responses are sent.
+    #[prost(double, tag = "8")]
+    pub received_bytes_per_second: f64,
+    #[prost(double, tag = "9")]
+    pub sent_bytes_per_second: f64,
+}
 /// Generated client implementations.
 pub mod cluster_client {
     #![allow(
@@ -565,6 +636,28 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("shardcache.v1.Cluster", "History"));
             self.inner.unary(req, path, codec).await
         }
+        /// Which keys and clients use the memory and the network of the cluster. Requires the `admin` permission.
+        pub async fn usage(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UsageRequest>,
+        ) -> std::result::Result<tonic::Response<super::UsageResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Cluster/Usage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("shardcache.v1.Cluster", "Usage"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -601,6 +694,11 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::HistoryRequest>,
         ) -> std::result::Result<tonic::Response<super::HistoryResponse>, tonic::Status>;
+        /// Which keys and clients use the memory and the network of the cluster. Requires the `admin` permission.
+        async fn usage(
+            &self,
+            request: tonic::Request<super::UsageRequest>,
+        ) -> std::result::Result<tonic::Response<super::UsageResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct ClusterServer<T> {
@@ -835,6 +933,49 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = HistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/shardcache.v1.Cluster/Usage" => {
+                    #[allow(non_camel_case_types)]
+                    struct UsageSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::UsageRequest>
+                    for UsageSvc<T> {
+                        type Response = super::UsageResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UsageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::usage(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UsageSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -202,6 +202,9 @@ async fn execute_group<M: KeyMessage>(
         Some(result.map_err(ApiError::from).and_then(|done| {
             (done.hit.iter())
                 .try_for_each(|it| convert::check_readable(&it.value, &guard.limits))?;
+            request
+                .iter()
+                .for_each(|it| api.note_response(&it.key, &done));
             Ok(M::response(done, None))
         }))
     }));

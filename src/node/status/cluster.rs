@@ -67,6 +67,7 @@ impl NodeStatus {
         let has_history = member.protocol_max >= Feature::Console as u8;
         let request = ReportRequest {
             history_from_millis: history_from_millis.filter(|_| has_history),
+            usage: false,
         };
         // Members that are down are asked as well, because this node may be wrong about them.
         let is_down = member.liveness == Liveness::Down;

@@ -28,14 +28,11 @@ impl NodeStatus {
             .context
             .store
             .receipts_level(self.coordinator.now_millis());
-        let (expiring, mean_expiry) = self.context.store.expiring();
         Snapshot {
             version: env!("CARGO_PKG_VERSION"),
             cluster_id: self.config.cluster.id.clone(),
             uptime_seconds: self.uptime().as_secs_f64(),
             entries: stats.entries as u64,
-            expiring_entries: expiring as u64,
-            mean_ttl_millis: mean_expiry.saturating_sub(self.context.clock.wall_millis()),
             eviction: self.config.server.cache.eviction.redis_name(),
             capacity_entries: match self.config.server.cache.capacity {
                 usize::MAX => 0,

@@ -13,7 +13,7 @@ use std::{
     ops::Deref,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::Relaxed},
     },
 };
 
@@ -73,7 +73,9 @@ pub(super) struct Client {
     /// The channels and patterns to which the client has subscribed.
     pub(super) topics: Mutex<BTreeSet<Topic>>,
     /// Whether `topics` has any.
-    pub(super) is_subscribed: AtomicBool,
+    is_subscribed: AtomicBool,
+    /// Number of subscribed clients of the node.
+    subscribers: Arc<AtomicUsize>,
     /// Ends the blocking command that the client waits in, with the reply that is sent here.
     pub(super) unblock: Mutex<Option<oneshot::Sender<Reply>>>,
     /// What CLIENT LIST shows of the client's session.
@@ -111,6 +113,16 @@ impl Client {
         self.is_subscribed.load(Relaxed)
     }
 
+    pub(super) fn set_subscribed(&self, is_subscribed: bool) {
+        if self.is_subscribed.swap(is_subscribed, Relaxed) != is_subscribed {
+            self.set_waiting(is_subscribed);
+            match is_subscribed {
+                true => self.subscribers.fetch_add(1, Relaxed),
+                false => self.subscribers.fetch_sub(1, Relaxed),
+            };
+        }
+    }
+
     /// Ends the client's blocking command with this reply. Returns `false` if the client has none.
     pub(super) fn unblock(&self, reply: Reply) -> bool {
         let sender = lock(&self.unblock).take();
@@ -143,6 +155,7 @@ pub(super) struct Clients {
     /// wrong connection with an id that it has from another node.
     id_base: i64,
     accepted: AtomicI64,
+    subscribers: Arc<AtomicUsize>,
     connected: Mutex<BTreeMap<i64, Arc<Client>>>,
 }
 
@@ -158,6 +171,7 @@ impl Clients {
         Arc::new(Self {
             id_base: (seed >> 44 << 32).cast_signed(),
             accepted: AtomicI64::new(0),
+            subscribers: Arc::default(),
             connected: Mutex::new(BTreeMap::new()),
         })
     }
@@ -165,6 +179,20 @@ impl Clients {
     /// Number of connections accepted so far.
     pub(super) fn accepted(&self) -> i64 {
         self.accepted.load(Relaxed)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        lock(&self.connected).len()
+    }
+
+    /// Number of clients with subscriptions.
+    pub(super) fn subscribers(&self) -> usize {
+        self.subscribers.load(Relaxed)
+    }
+
+    /// Removes a client whose connection is about to end.
+    pub(super) fn remove(&self, client: &Client) {
+        lock(&self.connected).remove(&client.id);
     }
 
     pub(super) fn connect(
@@ -179,6 +207,7 @@ impl Clients {
             is_resp3: AtomicBool::new(false),
             topics: Mutex::new(BTreeSet::new()),
             is_subscribed: AtomicBool::new(false),
+            subscribers: Arc::clone(&self.subscribers),
             unblock: Mutex::new(None),
             profile: Profile::new(guard.clock.monotonic()),
         });
@@ -215,6 +244,6 @@ impl Deref for ConnectedClient {
 
 impl Drop for ConnectedClient {
     fn drop(&mut self) {
-        lock(&self.all.connected).remove(&self.client.id);
+        self.all.remove(&self.client);
     }
 }

@@ -15,6 +15,9 @@ pub(in crate::resp) struct Profile {
     pub(in crate::resp) connected: Monotonic,
     labels: Mutex<Labels>,
     pub(in crate::resp) is_monitor: AtomicBool,
+    pub(in crate::resp) received_bytes: Total,
+    pub(in crate::resp) sent_bytes: Total,
+    pub(in crate::resp) commands: Total,
     // The fields of `Activity`. They change with each batch of commands, so they have no lock.
     active_millis: AtomicU64,
     command: AtomicU16,
@@ -22,6 +25,20 @@ pub(in crate::resp) struct Profile {
     /// `usize::MAX` outside a transaction.
     queued: AtomicUsize,
     is_tracking: AtomicBool,
+}
+
+/// A counter with one writer, which therefore needs no atomic addition.
+#[derive(Default)]
+pub(in crate::resp) struct Total(AtomicU64);
+
+impl Total {
+    pub(in crate::resp) fn add(&self, count: u64) {
+        self.0.store(self.get() + count, Relaxed);
+    }
+
+    pub(in crate::resp) fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
 }
 
 /// The names by which an operator recognises a client. A name is empty until the client sets it.
@@ -51,6 +68,9 @@ impl Profile {
             connected,
             labels: Mutex::default(),
             is_monitor: AtomicBool::new(false),
+            received_bytes: Total::default(),
+            sent_bytes: Total::default(),
+            commands: Total::default(),
             active_millis: AtomicU64::new(millis(connected)),
             command: AtomicU16::new(CommandId::NONE.0),
             database: AtomicU8::new(0),

@@ -76,6 +76,7 @@ impl Connection {
             {
                 self.pending.pop_front();
                 self.failures = 0;
+                self.note_reply();
                 continue;
             }
             let reply = execute(&mut inline, &route, &mut next.step)?;

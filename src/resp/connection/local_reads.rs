@@ -58,7 +58,10 @@ impl Connection {
             };
             self.pending.pop_front();
             match reply.map(|it| self.window.push(protocol, it)) {
-                None => self.failures = 0,
+                None => {
+                    self.failures = 0;
+                    self.note_reply();
+                }
                 Some(None) => {}
                 Some(Some(reply)) => {
                     if let Some(event) = self.push_reply(protocol, reply) {

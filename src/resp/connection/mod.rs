@@ -18,6 +18,7 @@ mod pushes;
 mod queue;
 mod session;
 mod timing;
+mod traffic;
 mod transfer;
 pub(super) mod unread;
 mod window;
@@ -75,6 +76,7 @@ use crate::{
     key::Key,
     security::Stream,
     telemetry::traces::Span,
+    usage::traffic::Sampler,
     workers::{PollOnWake, yield_to_ready_tasks},
 };
 
@@ -128,6 +130,8 @@ pub(super) struct Connection {
     has_waited: bool,
     /// Counts and times the commands of `pending` and `window`.
     timer: CommandTimer,
+    /// Chooses the commands that count in the traffic of their key and client. `out` does that for replies.
+    command_sampler: Sampler,
     out: Outbox,
     /// Whether no more input is read, because the client has closed its sending side or violated the protocol.
     is_ended: bool,
@@ -208,7 +212,6 @@ impl Connection {
                 .max(COMMAND_BYTES_MAX)
                 + COMMAND_OVERHEAD_BYTES,
         };
-        port.note_received(first.len());
         let [remote, local] = stream.addresses();
         let socket = Socket {
             kind,
@@ -218,6 +221,7 @@ impl Connection {
             is_own_key: port.discovery.own_keys(kind),
         };
         let session = Session::new(Arc::clone(&port), Some(socket), stream.is_certified());
+        port.note_received(&session.client, first.len());
         Self {
             stream,
             entry,
@@ -239,6 +243,7 @@ impl Connection {
             queued: Vec::new(),
             has_waited: false,
             timer: CommandTimer::default(),
+            command_sampler: Sampler::default(),
             out: Outbox::default(),
             is_ended: false,
             port,
@@ -257,16 +262,22 @@ impl Connection {
                 self.poll(is_closing, context)
             });
             let event = event.await;
+            let mut command = None;
             if !matches!(event, Ok(Event::Answered)) {
+                command = self.last_answered();
                 self.pause_timer();
             }
             let handled = match event {
                 Ok(Event::LargeReply(protocol, reply)) => {
-                    Box::pin(self.send_large(protocol, reply)).await
+                    let sent = Box::pin(self.send_large(protocol, reply)).await;
+                    self.note_reply_to(command);
+                    sent
                 }
                 Ok(Event::NoReservation(bytes)) => self.await_reservation(bytes).await,
                 Ok(Event::Block(protocol, blocked, span)) => {
-                    Box::pin(self.block(protocol, (*blocked, span), &token)).await
+                    let sent = Box::pin(self.block(protocol, (*blocked, span), &token)).await;
+                    self.note_reply_to(command);
+                    sent
                 }
                 Ok(Event::Answered) => {
                     yield_to_ready_tasks().await;
@@ -601,6 +612,7 @@ impl Connection {
                     || self.input.is_empty() && self.pending.is_empty() && self.window.is_empty();
                 self.session.may_report_loss = self.session.has_unreported_loss && is_alone();
                 let step = self.session.take(&self.arguments);
+                self.note_command();
                 self.timer
                     .add(self.session.last_command, self.arguments.take_encoded());
                 return Some(step);
@@ -663,8 +675,13 @@ impl Connection {
         } else {
             0
         };
-        let large = self.out.push_unless_large(protocol, reply)?;
-        Some(Event::LargeReply(protocol, large))
+        match self.out.push_unless_large(protocol, reply) {
+            Some(large) => Some(Event::LargeReply(protocol, large)),
+            None => {
+                self.note_reply();
+                None
+            }
+        }
     }
 
     /// For the command at this place of the window.

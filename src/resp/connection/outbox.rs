@@ -21,6 +21,7 @@ use crate::{
         reply::{Protocol, Reply},
     },
     security::Stream,
+    usage::traffic::Traffic,
     wal::Logged,
 };
 
@@ -36,6 +37,9 @@ pub(in crate::resp) struct Outbox {
     queued_bytes: usize,
     /// Whether the last write was incomplete.
     is_blocked: bool,
+    /// The reply that passes this offset in `current` is sampled (see `usage::traffic`).
+    sampled_at: isize,
+    sample_interval: u32,
 }
 
 /// Encoded replies.
@@ -82,6 +86,20 @@ impl Outbox {
         self.current.bytes.len() >= CHUNK_BYTES
     }
 
+    /// Whether the latest reply is sampled.
+    #[inline]
+    pub(in crate::resp) fn is_sample_due(&self) -> bool {
+        self.current.bytes.len().cast_signed() > self.sampled_at
+    }
+
+    /// Chooses the next sample. Returns the number of bytes for which the latest reply stands.
+    pub(in crate::resp) fn take_sample(&mut self, traffic: &Traffic) -> Option<u64> {
+        let end = self.current.bytes.len().cast_signed();
+        let draw = traffic.draw(self.sample_interval, end.abs_diff(self.sampled_at) as u64);
+        (self.sampled_at, self.sample_interval) = (end + draw.distance as isize, draw.interval);
+        draw.weight
+    }
+
     /// Whether all replies have been written.
     pub(in crate::resp) fn is_empty(&self) -> bool {
         self.current.bytes.is_empty() && !self.is_blocked
@@ -115,6 +133,7 @@ impl Outbox {
         // Reset below if everything is written.
         out.is_blocked = true;
         loop {
+            let is_current = out.queue.is_empty();
             let chunk = out.queue.front_mut().unwrap_or(&mut out.current);
             if !chunk.bytes.is_empty() {
                 match ready!(Pin::new(&mut *stream).poll_write(context, &chunk.bytes))? {
@@ -122,6 +141,7 @@ impl Outbox {
                     bytes => {
                         *written += bytes;
                         chunk.bytes.advance(bytes);
+                        out.sampled_at -= if is_current { bytes.cast_signed() } else { 0 };
                     }
                 }
             } else if let Some(chunk) = out.queue.pop_front() {
@@ -149,6 +169,7 @@ impl Outbox {
             return false;
         }
         self.queued_bytes += bytes;
+        self.sampled_at -= bytes.cast_signed();
         self.current.reserved = bytes;
         // These bytes are now reserved in `budget`, so the reservations in `frontend::transit` are released.
         self.current.large.clear();

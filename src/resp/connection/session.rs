@@ -77,7 +77,7 @@ pub(in crate::resp) struct Session {
     identity: Identity,
     pub(in crate::resp) client: ConnectedClient,
     pub(in crate::resp) protocol: Protocol,
-    database: Database,
+    pub(super) database: Database,
     /// The protocol and database before a transaction that changes them. They apply again if the transaction is not
     /// executed. Until that is known, no further command is parsed.
     before: Option<(Protocol, Database)>,
@@ -89,6 +89,8 @@ pub(in crate::resp) struct Session {
     /// Whether any client was in MONITOR mode when the current batch began.
     is_monitored: bool,
     queue: Option<Queue>,
+    /// The number of transactions so far, and a key of the last one. The commands of successive transactions take turns.
+    executed: (usize, Vec<u8>),
     /// The keys that the client watches, indexed by the stored key, which includes the database.
     watched: BTreeMap<Bytes, Watched>,
     /// Remaining commands of a transaction that are executed independently, like a pipeline (see `is_pipeline`). They
@@ -142,6 +144,7 @@ impl Session {
             last_command: CommandId::NONE,
             is_monitored: false,
             queue: None,
+            executed: (0, Vec::new()),
             watched: BTreeMap::new(),
             pipeline: VecDeque::new(),
             caller: None,
@@ -526,6 +529,7 @@ impl Session {
         if queue.is_aborted {
             return Step::Answer(Fault::Aborted.into());
         }
+        self.note_executed(&queue);
         let may_be_pipeline = watched.is_empty() && self.tracking.is_none();
         let is_on_keys = |(_, parsed): &(Arguments, ParsedCommand)| {
             matches!(parsed, ParsedCommand::Call(_) | ParsedCommand::Script(_))

@@ -183,7 +183,7 @@ impl Connection {
             Ok(0) => self.is_ended = true,
             Ok(read) => {
                 self.entry.connection.note_bytes();
-                self.port.note_received(read);
+                self.port.note_received(&self.session.client, read);
                 return true;
             }
             Err(error) => {
@@ -201,7 +201,7 @@ impl Connection {
         let mut written = 0;
         let outcome = Outbox::poll_write(out, &mut self.stream, budget, &mut written, context);
         if written > 0 {
-            self.port.note_sent(written);
+            self.port.note_sent(&self.session.client, written);
             self.entry.connection.note_bytes();
             self.transfer.has_read = true;
             self.transfer.has_large_buffers |= written > KEPT_BYTES_MAX;

@@ -4,7 +4,7 @@
 //! wakes one client per node. An atomic update decides which of them gets it. Each consumer group of a stream has its own queue.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
@@ -50,6 +50,8 @@ type QueueName = (Key, Queueing);
 pub(in crate::resp) struct Waiters {
     /// The first client in the queue of a key holds the mutex.
     queues: Mutex<HashMap<QueueName, Arc<FairMutex<()>>>>,
+    /// For each key, the number of its queues, and of its queues for consumer groups.
+    queue_counts: Mutex<[HashMap<Key, usize>; 2]>,
     /// The id of the latest listener. These ids are negative, and thus differ from those of tracking clients.
     last_id: AtomicI64,
 }
@@ -57,14 +59,20 @@ pub(in crate::resp) struct Waiters {
 impl Waiters {
     /// The number of keys that clients wait for, and of those that a consumer group waits for.
     pub(in crate::resp) fn count_keys(&self) -> (usize, usize) {
-        let queues = lock(&self.queues);
-        let of_groups = queues
-            .keys()
-            .filter(|it| matches!(it.1, Queueing::ByGroup(_)));
-        (
-            queues.keys().map(|it| &it.0).collect::<HashSet<_>>().len(),
-            of_groups.map(|it| &it.0).collect::<HashSet<_>>().len(),
-        )
+        let [all, of_groups] = &*lock(&self.queue_counts);
+        (all.len(), of_groups.len())
+    }
+
+    /// Counts a queue that was added (1) or removed (-1).
+    fn count_queue(&self, (key, queueing): &QueueName, change: isize) {
+        let tables = 1 + usize::from(matches!(queueing, Queueing::ByGroup(_)));
+        for counts in &mut lock(&self.queue_counts)[..tables] {
+            let count = counts.entry(key.clone()).or_default();
+            *count = count.saturating_add_signed(change);
+            if *count == 0 {
+                counts.remove(key);
+            }
+        }
     }
 }
 
@@ -351,7 +359,14 @@ impl<'a> Place<'a> {
         Self {
             port,
             id: waiters.last_id.fetch_sub(1, Relaxed) - 1,
-            queue: Arc::clone(lock(&waiters.queues).entry(name.clone()).or_default()),
+            queue: Arc::clone(
+                lock(&waiters.queues)
+                    .entry(name.clone())
+                    .or_insert_with(|| {
+                        waiters.count_queue(&name, 1);
+                        Arc::default()
+                    }),
+            ),
             name,
         }
     }
@@ -367,6 +382,7 @@ impl Drop for Place<'_> {
             .is_some_and(|it| Arc::strong_count(it) == 1)
         {
             queues.remove(&self.name);
+            self.port.waiters.count_queue(&self.name, -1);
         }
     }
 }

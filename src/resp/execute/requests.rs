@@ -26,6 +26,7 @@ use crate::{
         limits::{MAX_RESP_VALUE_SIZE, MAX_VALUE_SIZE},
     },
     key::{Database, Key},
+    notifications::OpenWrite,
     resp::{
         Port, PortKind,
         commands::{
@@ -402,25 +403,36 @@ impl Requests {
         {
             return reply;
         }
-        let notified = function.has_events().then(|| Box::new(key.clone()));
+        let notified = self.notified(&key, &function);
         match self.ask(key, update_of(function)).await {
             Ok(done) => self.reply_of_update(done, notified),
             Err(refusal) => refused(&refusal),
         }
     }
 
-    /// Extracts the reply of an update. `notified` is its key if the reply ends with events, which this method publishes.
+    /// Call this before the update of a function. `None` unless its reply ends with events.
+    pub(in crate::resp) fn notified(
+        &self,
+        key: &Key,
+        function: &KeyFunction,
+    ) -> Option<Box<(Key, OpenWrite<'_>)>> {
+        let begin = || Box::new((key.clone(), self.route.guard.notifications.begin_write()));
+        function.has_events().then(begin)
+    }
+
+    /// Extracts the reply of an update, and publishes its events. `notified` is the result of [`Self::notified`].
     pub(in crate::resp) fn reply_of_update(
         &self,
         done: CommandResult,
-        notified: Option<Box<Key>>,
+        notified: Option<Box<(Key, OpenWrite<'_>)>>,
     ) -> Reply {
-        let mut reply = encoded_reply(done);
-        if let (Some(key), Reply::Encoded(encoded)) = (notified, &mut reply) {
-            self.route
-                .guard
-                .notifications
-                .publish_events(&key, events::split_off(encoded));
+        let (version, mut reply) = (done.version, encoded_reply(done));
+        if let (Some(notified), Reply::Encoded(encoded)) = (notified, &mut reply) {
+            self.route.guard.notifications.publish_events(
+                &notified.0,
+                version,
+                events::split_off(encoded),
+            );
         }
         self.route.counted(reply)
     }

@@ -290,7 +290,7 @@ impl Requests {
         function: Arc<KeyFunction>,
     ) -> Reply {
         let count = function.calls.len();
-        let notified = function.has_events().then(|| Box::new(key.clone()));
+        let notified = self.notified(&key, &function);
         match self.ask(key, update_of(function)).await {
             Ok(done) => match self.reply_of_update(done, notified) {
                 // The watched key has changed.

@@ -442,7 +442,8 @@ impl Workspace {
         (reply, bytes(&self.entries, Entry::accessed_bytes))
     }
 
-    /// Takes the events of the last command from its entries. As in Redis, a key is reported as gone before its new name.
+    /// Takes the events of the last command from its entries. As in Redis, a key is reported as gone before its new name, and a
+    /// moved element as pushed before it is popped.
     #[cold]
     fn collect_events(&mut self, places: &[usize]) {
         let first = self.events.len();
@@ -455,7 +456,9 @@ impl Workspace {
                     .map(|event| (key.clone(), event)),
             );
         }
-        self.events[first..].sort_by_key(|(_, event)| *event != "new" && !event.ends_with("_from"));
+        self.events[first..].sort_by_key(|(_, event)| {
+            *event != "new" && !event.ends_with("_from") && !event.ends_with("push")
+        });
     }
 
     /// Notes events of a command that has changed the result of [`Self::entry`].

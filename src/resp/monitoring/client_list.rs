@@ -50,12 +50,13 @@ fn matches(filter: &Filter, client: &Client, now: Monotonic) -> bool {
 }
 
 /// Closes the connections of these clients. Returns their number.
-pub(in crate::resp) fn kill(clients: &[Arc<Client>]) -> usize {
+pub(in crate::resp) fn kill(port: &Port, clients: &[Arc<Client>]) -> usize {
     let mut count = 0;
     for client in clients {
         if let Some(socket) = &client.socket {
             client.unblock(Reply::error("UNBLOCKED client killed via CLIENT KILL"));
             socket.connection.end(ConnectionEnd::Killed);
+            port.clients.remove(client);
             count += 1;
         }
     }
@@ -107,7 +108,7 @@ fn line(client: &Client, now: Monotonic) -> String {
     format!(
         "id={} addr={} laddr={} name={:.LABEL_BYTES_MAX$} age={age} idle={idle} flags={flags} db={} sub={channels} \
          psub={patterns} ssub={shard_channels} multi={queued} omem={push_bytes} cmd={} user={} resp={protocol} \
-         lib-name={} lib-ver={}\n",
+         lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={}\n",
         client.id,
         address_of(client),
         local_address_of(client),
@@ -117,6 +118,9 @@ fn line(client: &Client, now: Monotonic) -> String {
         labels.user(),
         labels.library_name,
         labels.library_version,
+        profile.received_bytes.get(),
+        profile.sent_bytes.get(),
+        profile.commands.get(),
     )
 }
 

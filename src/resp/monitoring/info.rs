@@ -2,7 +2,7 @@
 
 use super::{fields::Fields, memory, samples::Totals, settings::clients_max};
 use crate::{
-    notifications::{Topic, TopicKind},
+    notifications::TopicKind,
     resp::{Port, clients::PortKind, commands::table::REDIS_VERSION, wire::reply::Reply},
     sync::lock,
     telemetry::{ConnectionEnd, Lookup, Snapshot},
@@ -96,18 +96,15 @@ fn server(
 }
 
 fn clients(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
-    let (metrics, clients) = (&port.guard.metrics, port.clients.list());
-    fields.add("connected_clients", clients.len());
+    let metrics = &port.guard.metrics;
+    fields.add("connected_clients", port.clients.count());
     fields.add("maxclients", clients_max(port));
     fields.add("blocked_clients", metrics.blocked_clients.get());
     let (keys, keys_of_groups) = port.waiters.count_keys();
     fields.add("total_blocking_keys", keys);
     fields.add("total_blocking_keys_on_nokey", keys_of_groups);
     fields.add("tracking_clients", metrics.tracking_clients.get());
-    fields.add(
-        "pubsub_clients",
-        clients.iter().filter(|it| it.is_subscribed()).count(),
-    );
+    fields.add("pubsub_clients", port.clients.subscribers());
 }
 
 /// The log stands for the append-only file. The other values are those of a Redis server that has never saved its data.
@@ -191,19 +188,13 @@ fn traffic(port: &Port, fields: &mut Fields) {
 }
 
 fn topics(port: &Port, fields: &mut Fields) {
-    let [patterns, shard_channels] = [TopicKind::Pattern, TopicKind::ShardChannel].map(|kind| {
-        let all = Topic {
-            kind,
-            name: "*".into(),
-        };
-        port.guard.notifications.own_topic_names(&all).len()
-    });
-    // There can be more channels than a list of names may contain, so their number comes from the total.
-    let all = usize::try_from(port.guard.metrics.subscribed_topics.get()).unwrap_or(0);
-    fields.add(
-        "pubsub_channels",
-        all.saturating_sub(patterns + shard_channels),
-    );
+    let [channels, patterns, shard_channels] = [
+        TopicKind::Channel,
+        TopicKind::Pattern,
+        TopicKind::ShardChannel,
+    ]
+    .map(|kind| port.guard.notifications.count_own_topics(kind));
+    fields.add("pubsub_channels", channels);
     fields.add("pubsub_patterns", patterns);
     fields.add("pubsubshard_channels", shard_channels);
 }
@@ -257,13 +248,19 @@ fn errors(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
     }
 }
 
-fn keyspace(Source { snapshot, .. }: &Source<'_>, fields: &mut Fields) {
-    let (keys, ttl) = (snapshot.entries, snapshot.mean_ttl_millis);
-    // The two counts are read at different times.
-    let expiring = snapshot.expiring_entries.min(keys);
-    if keys > 0 {
+fn keyspace(Source { port, .. }: &Source<'_>, fields: &mut Fields) {
+    let (databases, now_millis) = (
+        port.guard.queries.databases(),
+        port.guard.coordinator.now_millis(),
+    );
+    for (number, totals) in databases.iter().enumerate().filter(|(_, it)| it.keys > 0) {
+        let (keys, expiring, ttl) = (
+            totals.keys,
+            totals.expiring,
+            totals.mean_expiry().saturating_sub(now_millis),
+        );
         fields.add(
-            "db0",
+            format_args!("db{number}"),
             format_args!("keys={keys},expires={expiring},avg_ttl={ttl}"),
         );
     }

@@ -56,6 +56,12 @@ impl CommandTimer {
         }
     }
 
+    /// The command before the last `unfinished` ones. Its encoding is empty for a push, and for a part of a transaction.
+    pub(in crate::resp) fn last_finished(&self, unfinished: usize) -> Option<(CommandId, Bytes)> {
+        let record = self.records.iter().nth_back(unfinished)?;
+        Some((record.command, record.encoded.clone()))
+    }
+
     /// Excludes the time before `now` from the current group.
     pub(in crate::resp) fn skip_to(&mut self, now: Monotonic) {
         self.since = self.since.max(now);
@@ -93,6 +99,7 @@ impl CommandTimer {
         let share_nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX) / count as u64;
         for tally in &tallies {
             port.monitoring.commands.add(tally, share_nanos);
+            client.profile.commands.add(tally.calls);
         }
     }
 

@@ -50,6 +50,11 @@ async fn each_kind_of_write_publishes_its_events_once() {
                 "new rpush lpop del",
             ),
             (
+                "RPUSH k a\nLMOVE k k LEFT RIGHT\nDEL k",
+                ":1 $1 a :1",
+                "new rpush rpush lpop del",
+            ),
+            (
                 "MULTI\nSADD k a\nRENAME k m\nEXEC",
                 "+OK +QUEUED +QUEUED *2 :1 +OK",
                 "new sadd rename_from",
@@ -134,6 +139,84 @@ async fn the_setting_reaches_a_restarted_node_and_each_expiry_is_published_once(
                 .await;
             let key = events.next_line().await;
             assert!(waiting.remove(&key), "{key}");
+        }
+    }
+}
+
+/// The payload of the next message.
+async fn next_event(events: &mut Connection, channel: &str) -> String {
+    let header = format!("*3\r\n$7\r\nmessage\r\n${}\r\n{channel}\r\n", channel.len());
+    events.expect("", header).await;
+    events.next_line().await;
+    events.next_line().await
+}
+
+/// A write has an effect only if it creates or deletes the key, so these must alternate.
+#[tokio::test]
+async fn the_events_of_concurrent_writes_at_all_nodes_arrive_in_the_order_of_the_writes() {
+    const CHANNEL: &str = "__keyspace@0__:k";
+    const ROUNDS: usize = 100;
+    let cluster = Cluster::start(
+        3,
+        Options::default().setting("server.resp.keyspace_events", "K$gn"),
+    )
+    .await;
+    cluster.wait_until_safe().await;
+    let mut events = subscriber(&cluster, CHANNEL).await;
+    let write = async |node: usize, (create, delete): (&str, &str)| {
+        let (mut connection, mut changes) = (Connection::to(&cluster[node]).await, 0);
+        for command in [create, delete].repeat(ROUNDS) {
+            changes += usize::from(connection.line(command).await == ":1");
+        }
+        changes
+    };
+    let changes = tokio::join!(
+        write(0, ("SETNX k 1", "DEL k")),
+        write(1, ("SETNX k 1", "DEL k")),
+        write(
+            2,
+            (
+                "MSETNX k 1 other 1",
+                "EVAL redis.call([[del]],KEYS[2])return(redis.call([[del]],KEYS[1])) 2 k other"
+            )
+        ),
+    );
+    let mut received = Vec::new();
+    for _ in 0..(changes.0 + changes.1 + changes.2) / 2 * 3 {
+        received.push(next_event(&mut events, CHANNEL).await);
+    }
+    let is_ordered = received.chunks(3).all(|it| it == ["new", "set", "del"]);
+    assert!(received.len() >= 3 * ROUNDS && is_ordered, "{received:?}");
+}
+
+#[tokio::test]
+async fn expired_fields_publish_hexpired_and_the_last_one_also_del() {
+    const CHANNEL: &str = "__keyspace@0__:h";
+    let cluster = Cluster::start(
+        3,
+        Options::default().setting("server.resp.keyspace_events", "Kghx"),
+    )
+    .await;
+    cluster.wait_until_safe().await;
+    let (mut events, mut writer) = (
+        subscriber(&cluster, CHANNEL).await,
+        Connection::to(&cluster[1]).await,
+    );
+    for (commands, replies, expected) in [
+        (
+            "HSET h a 1 b 1\r\nHPEXPIRE h 50 FIELDS 1 a\r\n",
+            ":2\r\n*1\r\n:1\r\n",
+            "hset hexpire hexpired",
+        ),
+        (
+            "HPEXPIRE h 2000 FIELDS 1 b\r\n",
+            "*1\r\n:1\r\n",
+            "hexpire hexpired del",
+        ),
+    ] {
+        writer.expect(commands, replies).await;
+        for name in expected.split(' ') {
+            assert_eq!(next_event(&mut events, CHANNEL).await, name);
         }
     }
 }

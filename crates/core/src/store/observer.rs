@@ -53,6 +53,8 @@ impl Revision {
 pub enum End {
     /// Contains the expiry, in milliseconds of hybrid time.
     Expired(u64),
+    /// Like `Expired`, for a hash that has ended with its last field.
+    FieldsExpired(u64),
     Evicted,
 }
 
@@ -107,9 +109,9 @@ impl Observer {
         self.reports_ends.store(reports_ends, SeqCst);
     }
 
-    pub(super) fn ended(&self, key: &[u8], version: Version, end: End) {
+    pub(super) fn ended(&self, key: &[u8], version: Version, end: impl FnOnce() -> End) {
         if let Some(sink) = self.sink.get().filter(|_| self.reports_ends.load(SeqCst)) {
-            sink.ended(key, version, end);
+            sink.ended(key, version, end());
         }
     }
 

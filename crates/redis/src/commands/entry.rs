@@ -234,6 +234,15 @@ impl Entry {
         }
     }
 
+    /// Number of expired fields that the value still stores.
+    pub(crate) fn expired_fields(&self) -> usize {
+        let is_expiring = self.raw().is_some_and(has_expiring_fields);
+        is_expiring
+            .then(|| self.hash().ok())
+            .flatten()
+            .map_or(0, |it| it.expired())
+    }
+
     pub const fn exists(&self) -> bool {
         self.content.is_some()
     }

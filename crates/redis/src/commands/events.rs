@@ -16,13 +16,21 @@ pub(super) fn noting(
     entries: &mut Entries<'_>,
     execute: impl FnOnce(&mut Entries<'_>) -> Reply,
 ) -> Reply {
-    let before = Vec::from_iter(
-        entries
-            .iter()
-            .map(|it| (it.exists(), it.changes(), it.events.len())),
-    );
+    let before = Vec::from_iter(entries.iter().map(|it| {
+        (
+            it.exists(),
+            it.changes(),
+            it.events.len(),
+            it.expired_fields(),
+        )
+    }));
     let (reply, name) = (execute(entries), lower(command.get(0)));
-    for (key, (existed, changes, noted)) in before.iter().copied().enumerate() {
+    let mut before = Vec::from_iter(before.into_iter().enumerate());
+    // A move reports the push before the pop.
+    if matches!(name.as_str(), "lmove" | "rpoplpush") {
+        before.reverse();
+    }
+    for (key, (existed, changes, noted, expired)) in before {
         let entry = &mut entries[key];
         let Some(events) =
             events_of(&name, command, key, entry).filter(|_| entry.changes() != changes)
@@ -34,6 +42,9 @@ pub(super) fn noting(
         let created = (!existed && entry.exists() && is_new("new")).then_some("new");
         let is_moved = events[0].is_some_and(|it| it.ends_with("_from"));
         let deleted = (existed && !entry.exists() && !is_moved).then_some("del");
+        // A change of a hash also removes its expired fields.
+        let freed = (entry.expired_fields() < expired && !is_moved && is_new("hexpired"))
+            .then_some("hexpired");
         let events = Vec::from_iter(
             events
                 .into_iter()
@@ -41,7 +52,7 @@ pub(super) fn noting(
                 .flatten()
                 .filter(|it| is_new(it)),
         );
-        entry.events.splice(noted..noted, created);
+        entry.events.splice(noted..noted, created.or(freed));
         entry.events.extend(events);
     }
     reply
@@ -77,7 +88,7 @@ fn events_of(
         "rename" | "renamenx" => Some(either(key == 0, "rename_to", "rename_from")),
         "move" => Some(either(key == 0, "move_to", "move_from")),
         "copy" => Some("copy_to"),
-        "restore" => stored("restore"),
+        "restore" | "restore-asking" => stored("restore"),
         "sort" => stored("sortstore"),
         "lpushx" => Some("lpush"),
         "rpushx" => Some("rpush"),

@@ -487,7 +487,11 @@ impl Coordinator {
     ///
     /// # Errors
     /// [`RequestError`]
-    pub async fn apply(&self, key: &Key, function: Arc<dyn Function>) -> Result<(), RequestError> {
+    pub async fn apply(
+        &self,
+        key: &Key,
+        function: Arc<dyn Function>,
+    ) -> Result<CommandResult, RequestError> {
         const TIMEOUT: Duration = Duration::from_secs(2);
         let (now, recorder) = (self.clock.monotonic(), Recorder::off(self));
         let (what, options) = (
@@ -496,7 +500,6 @@ impl Coordinator {
         );
         self.update(key, what, Ttl::Keep(None), options, &recorder)
             .await
-            .map(drop)
     }
 
     /// Applies new settings to requests that start from now on.

@@ -13,13 +13,16 @@ use shard_cache_proto::peer::notice::{EventSetting, Kind, Publication};
 use tokio::sync::Notify;
 
 use super::{
-    Notifications, Refusal, Topic, TopicKind, peer::OnReceipt, state::State, wire::encode_topic,
+    Notifications, Refusal, Topic, TopicKind,
+    peer::OnReceipt,
+    state::State,
+    wire::{encode_revision, encode_topic},
 };
 use crate::{
     event::{Event, EventFlags},
     key::{Database, Key},
     protocol::Feature,
-    store::End,
+    store::{End, Revision},
     sync::{Mutex, lock},
     version::Version,
 };
@@ -33,6 +36,8 @@ pub struct EndedValue {
     pub key: Key,
     pub version: Version,
     pub end: End,
+    /// The number under which barriers wait for its events.
+    write: u64,
 }
 
 impl EndedValue {
@@ -41,10 +46,11 @@ impl EndedValue {
     }
 }
 
-pub const fn event_of(end: End) -> Event {
+const fn events_of(end: End) -> &'static [Event] {
     match end {
-        End::Expired(_) => "expired",
-        End::Evicted => "evicted",
+        End::Expired(_) => &["expired"],
+        End::FieldsExpired(_) => &["hexpired", "del"],
+        End::Evicted => &["evicted"],
     }
 }
 
@@ -121,6 +127,16 @@ impl Notifications {
         Feature::Streams.is_supported_by_offline_members_too(&self.context.view.borrow())
     }
 
+    pub(super) fn supports_barriers(&self) -> bool {
+        Feature::Barriers.is_supported_by_offline_members_too(&self.context.view.borrow())
+    }
+
+    /// Whether the expiry of a value can cause a notification.
+    pub(super) fn reports_expiries(&self) -> bool {
+        let flags = self.event_flags();
+        flags.has_channel() && "xhg".chars().any(|class| flags.has(class))
+    }
+
     /// The notice that tells a new session of the setting. `None` while no client has changed it.
     pub(super) fn event_setting(&self, stamp: u64) -> Option<Kind> {
         (stamp > 0 && self.supports_events()).then(|| {
@@ -139,16 +155,39 @@ impl Notifications {
         if (stamp, flags) >= (state.events_stamp, self.event_flags().0) {
             state.events_stamp = stamp;
             self.events.flags.store(flags, Relaxed);
-            let reports_ends = ["expired", "evicted"]
-                .iter()
-                .any(|it| EventFlags(flags).includes(it));
+            let reports_ends = self.reports_expiries() || EventFlags(flags).includes("evicted");
             self.context.store.observer().set_reports_ends(reports_ends);
         }
     }
 
-    /// Publishes the events of a key that the flags include, without waiting for peers.
-    pub fn publish_events(&self, key: &Key, events: impl IntoIterator<Item = Event>) {
+    /// Publishes the events of a write that the flags include, without waiting for peers. Subscribers get them in the order
+    /// of the versions. The caller must hold the result of [`Self::begin_write`].
+    pub fn publish_events(
+        &self,
+        key: &Key,
+        version: Option<Version>,
+        events: impl IntoIterator<Item = Event>,
+    ) {
+        self.publish_revision(key, version.map(Revision::written), events);
+    }
+
+    /// Publishes the events of an ended value, unless it `is_outdated`.
+    pub fn publish_end(&self, value: EndedValue, is_outdated: bool) {
+        let _write = self.resume_write(value.write);
+        if !is_outdated {
+            let events = events_of(value.end).iter().copied();
+            self.publish_revision(&value.key, Some(Revision::ended(value.version)), events);
+        }
+    }
+
+    fn publish_revision(
+        &self,
+        key: &Key,
+        revision: Option<Revision>,
+        events: impl IntoIterator<Item = Event>,
+    ) {
         let flags = self.event_flags();
+        let revision = revision.filter(|_| flags.includes_writes() && self.supports_barriers());
         for (channel, message) in events
             .into_iter()
             .flat_map(|event| messages(flags, key, event))
@@ -159,6 +198,8 @@ impl Notifications {
             let notice = Kind::Publish(Publication {
                 channel: Some(encode_topic(&channel)),
                 message,
+                key_hash: revision.map_or(0, |_| key.hash()),
+                revision: revision.map(encode_revision),
             });
             for peer in state
                 .peers
@@ -192,23 +233,32 @@ impl Notifications {
             state.subscriptions.reach(&channel) > 0
                 || state.peers.values().any(|peer| peer.topics.wants(&channel))
         };
-        if first != Some(own) || !messages(self.event_flags(), &key, event_of(end)).any(is_wanted) {
+        let has_subscribers =
+            |event: &Event| messages(self.event_flags(), &key, event).any(is_wanted);
+        if first != Some(own) || !events_of(end).iter().any(has_subscribers) {
             return;
         }
-        let (value, (queue, bytes)) = (
-            EndedValue { key, version, end },
-            &mut *lock(&self.events.ended),
-        );
-        if *bytes + value.bytes() > ENDED_BYTES_MAX {
+        let (queue, bytes) = &mut *lock(&self.events.ended);
+        if *bytes >= ENDED_BYTES_MAX {
             self.context.metrics.messages_dropped.inc();
             return;
         }
+        let write = self
+            .state()
+            .barriers
+            .begin_write(self.context.clock.monotonic());
+        let value = EndedValue {
+            key,
+            version,
+            end,
+            write,
+        };
         *bytes += value.bytes();
         queue.push_back(value);
         self.events.has_ended.notify_one();
     }
 
-    /// Waits for ended values, and removes up to `count` of them. The caller publishes their events.
+    /// Waits for ended values, and removes up to `count` of them. The caller passes each to [`Self::publish_end`].
     pub async fn ended_values(&self, count: usize) -> Vec<EndedValue> {
         loop {
             {

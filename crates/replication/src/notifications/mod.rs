@@ -6,11 +6,13 @@
 //! - `topics`: the subscriptions of a node. No I/O. `publishing`: messages and counts across the cluster.
 //! - `keys`, `prefixes`: the keys and prefixes that this node watches for its clients. No I/O. `watching`: registers
 //!   them at the owners. `reporting`: the owner's side.
-//! - `events`: keyspace notifications.
+//! - `events`: keyspace notifications. `barriers`, `held`: their order.
 //! - `peer`: the queue of notices for one peer. `sessions`: sends and receives notices, and handles their loss.
 //! - `state`: everything behind the lock. `wire`: encoding.
 
+mod barriers;
 mod events;
+mod held;
 mod keys;
 mod peer;
 mod prefixes;
@@ -29,12 +31,13 @@ use std::{
 
 use shard_cache_proto::peer::notice::EventSetting;
 
-use self::{events::Events, reporting::Watchers, state::State};
 pub use self::{
-    events::{EndedValue, event_of},
+    barriers::OpenWrite,
+    events::EndedValue,
     keys::{Change, Listener},
     topics::{Delivery, Subscriber},
 };
+use self::{events::Events, reporting::Watchers, state::State};
 pub use crate::subscription::{Refusal, TooManyPrefixes, Topic, TopicKind};
 use crate::{
     context::NodeContext,

@@ -10,7 +10,7 @@ use shard_cache_proto::peer::{
 use tokio::sync::oneshot;
 
 use super::{
-    ClientId, Notifications, Topic,
+    ClientId, Notifications, Topic, TopicKind,
     peer::{OnReceipt, Peer},
     state::State,
     topics::{Announcement, Subscriber},
@@ -76,6 +76,7 @@ impl Notifications {
         let notice = Kind::Publish(Publication {
             channel: Some(encode_topic(channel)),
             message,
+            ..Publication::default()
         });
         self.count(notice, |peer| peer.topics.wants(channel), trace)
     }
@@ -99,9 +100,9 @@ impl Notifications {
         receipts.chain([own]).flat_map(|it| it.names).collect()
     }
 
-    /// The part of [`Self::topic_names`] that comes from the subscribers of this node.
-    pub fn own_topic_names(&self, filter: &Topic) -> Vec<Bytes> {
-        self.state().subscriptions.names(filter)
+    /// Number of topics of a kind that have subscribers on this node.
+    pub fn count_own_topics(&self, kind: TopicKind) -> usize {
+        self.state().subscriptions.count_of_kind(kind)
     }
 
     fn count<F: Fn(&Peer) -> bool>(

@@ -53,6 +53,7 @@ impl Notifications {
             let state = &mut *self.state();
             self.check_peers(state);
             self.check_watches(state);
+            self.check_barriers(state);
         }
     }
 
@@ -290,6 +291,8 @@ impl Notifications {
             self.peer(state, node).discard_notices();
             self.begin_session(state, node);
             self.peer(state, node).is_failing = true;
+            state.barriers.skip(node);
+            self.advance_barriers(state);
             return false;
         };
         let peer = self.peer(state, node);
@@ -353,6 +356,7 @@ impl Notifications {
     /// [`Refusal`]. No notice was handled.
     pub fn receive(&self, request: NotifyRequest) -> Result<NotifyResponse, Refusal> {
         self.check_supported()?;
+        self.expire_before(&request.notices);
         let (node, mut state) = (NodeId(request.sender), self.state());
         self.see_session(&mut state, node, request.session.unwrap_or_default())?;
         let session = Session {
@@ -368,6 +372,7 @@ impl Notifications {
             receipts.push(receipt.unwrap_or_default());
         }
         self.remove_ended(&mut state);
+        self.advance_barriers(&mut state);
         drop(state);
         for (place, key) in watched {
             receipts[place].revision = self.revision_of(key).map(encode_revision);
@@ -384,14 +389,9 @@ impl Notifications {
         let (subscriptions, peer) = (&state.subscriptions, state.peers.get_mut(&sender));
         let topics = peer.map(|peer| &mut peer.topics.0);
         match kind {
-            Kind::Publish(it) => {
-                let channel = decode_topic(it.channel.unwrap_or_default());
-                receipt.subscribers = subscriptions.deliver(&channel, &it.message);
-                self.context
-                    .metrics
-                    .messages_delivered
-                    .inc_by(receipt.subscribers);
-            }
+            Kind::Publish(it) => receipt.subscribers = self.accept(state, it),
+            Kind::Barrier(number) => state.barriers.receive(sender, number),
+            Kind::BarrierPassed(number) => state.barriers.note_passed(sender, number),
             Kind::Subscribe(topic) => {
                 if let Some(Some(topics)) = topics {
                     topics.insert(decode_topic(topic));

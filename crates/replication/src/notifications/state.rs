@@ -7,11 +7,15 @@ use std::{
 
 use shard_cache_membership::identity::NodeId;
 
-use super::{keys::WatchedKeys, peer::Peer, prefixes::WatchedPrefixes, topics::Subscriptions};
+use super::{
+    barriers::Barriers, keys::WatchedKeys, peer::Peer, prefixes::WatchedPrefixes,
+    topics::Subscriptions,
+};
 use crate::{context::NodeContext, ring::slot_snapshot::SlotSnapshot};
 
 pub(super) struct State {
     pub(super) subscriptions: Subscriptions,
+    pub(super) barriers: Barriers,
     pub(super) keys: WatchedKeys,
     pub(super) prefixes: WatchedPrefixes,
     /// The peers with which this node exchanges notices.
@@ -30,6 +34,7 @@ impl State {
     pub(super) fn new(context: &NodeContext, watched_keys_max: usize) -> Self {
         Self {
             subscriptions: Subscriptions::default(),
+            barriers: Barriers::default(),
             keys: WatchedKeys::new(watched_keys_max),
             prefixes: WatchedPrefixes::default(),
             peers: BTreeMap::new(),

@@ -8,7 +8,7 @@ use std::{
 use bytes::Bytes;
 
 use super::ClientId;
-use crate::subscription::Topic;
+use crate::subscription::{Topic, TopicKind};
 
 /// A node with more topics than this, or with longer names in all, asks its peers for all messages instead of listing
 /// the topics. It lists them again when both are below half of these limits.
@@ -48,6 +48,8 @@ type Subscribers = BTreeMap<ClientId, Arc<dyn Subscriber>>;
 #[derive(Default)]
 pub(super) struct Subscriptions {
     topics: BTreeMap<Topic, Subscribers>,
+    /// Number of topics of each kind.
+    kinds: [usize; 3],
     /// Total length of the topics' names.
     bytes: usize,
     /// Whether this node has too many topics to list them.
@@ -57,6 +59,10 @@ pub(super) struct Subscriptions {
 impl Subscriptions {
     pub(super) fn len(&self) -> usize {
         self.topics.len()
+    }
+
+    pub(super) const fn count_of_kind(&self, kind: TopicKind) -> usize {
+        self.kinds[kind as usize]
     }
 
     pub(super) fn add(
@@ -71,6 +77,7 @@ impl Subscriptions {
         if !is_new {
             return Announcement::Nothing;
         }
+        self.kinds[topic.kind as usize] += 1;
         self.bytes += topic.name.len();
         self.announcement()
     }
@@ -84,6 +91,7 @@ impl Subscriptions {
             return Announcement::Nothing;
         }
         self.topics.remove(topic);
+        self.kinds[topic.kind as usize] -= 1;
         self.bytes -= topic.name.len();
         self.announcement()
     }
@@ -179,7 +187,6 @@ mod tests {
     use std::sync::Mutex;
 
     use super::*;
-    use crate::subscription::TopicKind;
 
     #[derive(Default)]
     struct Inbox(Mutex<Vec<Bytes>>);

@@ -2,6 +2,7 @@
 
 pub mod explanation;
 pub mod history;
+pub mod usage;
 
 use serde_json::{Value, json};
 use shard_cache_proto::cluster::{Member, NodeReport, StatusResponse};

@@ -132,6 +132,10 @@ metrics! {
     notice_queue_bytes: Gauge,
     /// Published messages for another node that may not have arrived, because the call failed or the queue was full.
     messages_dropped: Counter,
+    /// Memory for keyspace events, and messages behind them, that wait until their order is known.
+    held_message_bytes: Gauge,
+    /// Times that keyspace events were delivered without knowing their order, because a node or a write was too slow.
+    event_barriers_abandoned: Counter,
     /// Times that a large request or response had to wait for memory (transit_bytes).
     transit_waits: Counter,
     /// Client reads that this node executed as the coordinator, by whether the key had a value.

@@ -30,19 +30,23 @@ figures! {
 static START_TIME_SECONDS: OnceLock<f64> = OnceLock::new();
 
 impl ProcessFigures {
-    /// Reads the current values. A value that cannot be read is 0.
+    /// Reads the current values except `open_fds`, in constant time. A value that cannot be read is 0.
     pub fn read() -> Self {
         let text = |path| fs::read_to_string(path).unwrap_or_default();
-        let mut figures = Self::parse(
+        let figures = Self::parse(
             &text("/proc/self/stat"),
             &text("/proc/self/status"),
             &text("/proc/self/limits"),
             &text("/proc/stat"),
         );
+        figures.with_start_time(&START_TIME_SECONDS)
+    }
+
+    /// Sets `open_fds`. The time grows with the number of connections.
+    pub fn count_open_files(&mut self) {
         // Listing the directory opens one descriptor itself.
         let listed = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
-        figures.open_fds = u64::try_from(listed.saturating_sub(1)).unwrap_or(u64::MAX);
-        figures.with_start_time(&START_TIME_SECONDS)
+        self.open_fds = u64::try_from(listed.saturating_sub(1)).unwrap_or(u64::MAX);
     }
 
     fn with_start_time(mut self, first: &OnceLock<f64>) -> Self {

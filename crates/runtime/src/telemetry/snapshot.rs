@@ -21,10 +21,6 @@ figures! {
 
         /// Entries in the store of this node that have not expired.
         pub entries: u64 => gauge,
-        /// Entries in the store of this node that have an expiry.
-        pub expiring_entries: u64,
-        /// Mean remaining time to live of the entries that have an expiry, in milliseconds.
-        pub mean_ttl_millis: u64,
         /// The setting `server.cache.eviction`, by its name in Redis.
         pub eviction: &'static str,
         /// Configured limit on the number of entries on this node. 0 if only memory limits them.

@@ -1,11 +1,13 @@
 //! The commands that inspect the node and its clients, and what they can see of this session.
 
-use super::Session;
+use bytes::Bytes;
+
+use super::{Queue, Session};
 use crate::{
     clock::Monotonic,
     resp::{
         clients::profile::Activity,
-        commands::command::{Filter, MonitoringCommand},
+        commands::command::{Filter, MonitoringCommand, ParsedCommand},
         monitoring::{client_list, latency, memory},
         wire::{
             parser::Arguments,
@@ -25,6 +27,27 @@ impl Session {
             queued: self.queue.as_ref().map(|it| it.commands.len()),
             is_tracking: self.tracking.is_some(),
         });
+    }
+
+    /// Chooses the key for which the reply to a transaction counts as traffic.
+    pub(super) fn note_executed(&mut self, queue: &Queue) {
+        let (count, key) = &mut self.executed;
+        *count = count.wrapping_add(1);
+        let keys = match queue.commands.get(*count % queue.commands.len().max(1)) {
+            Some((_, ParsedCommand::Call(call))) => call.keys(),
+            Some((_, ParsedCommand::Script(script))) => &script.keys,
+            _ => &[],
+        };
+        key.clear();
+        key.extend_from_slice(
+            keys.first()
+                .filter(|it| it.len() <= self.port.guard.limits.max_key_size)
+                .map_or(&[], |it| it),
+        );
+    }
+
+    pub(in crate::resp) fn executed_key(&self) -> Option<Bytes> {
+        Some(Bytes::copy_from_slice(&self.executed.1)).filter(|it| !it.is_empty())
     }
 
     /// Sends the command that was parsed last to the clients in MONITOR mode. Skips unknown commands, and those that
@@ -66,10 +89,11 @@ impl Session {
                 Reply::error(format!("ERR No such user '{user}'"))
             }
             MonitoringCommand::Kill(filter) => Reply::count(client_list::kill(
+                port,
                 &client_list::select(&filter, port, client, now),
             )),
             MonitoringCommand::KillAddress(filter) => {
-                match client_list::kill(&client_list::select(&filter, port, client, now)) {
+                match client_list::kill(port, &client_list::select(&filter, port, client, now)) {
                     0 => Reply::error("ERR No such client"),
                     _ => OK,
                 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::{answers::Answers, work::ScriptWork};
 use crate::{
+    event::Event,
     frontend::ApiError,
     key::{Database, Key},
     notifications::Topic,
@@ -49,6 +50,8 @@ pub(in crate::resp) struct TransactionState {
     /// The messages to publish after the changes are stored, and their size.
     pub(in crate::resp) messages: Vec<ChannelCommand>,
     pub(in crate::resp) message_bytes: usize,
+    /// The keyspace events of all transactions of the last run.
+    pub(in crate::resp) events: Vec<(Key, Event)>,
     /// The estimated run time of all scripts of the transaction, including repeated runs.
     pub(in crate::resp) work: ScriptWork,
     reservation: Reservation,
@@ -69,6 +72,7 @@ impl TransactionState {
             answers: Answers::default(),
             messages: Vec::new(),
             message_bytes: 0,
+            events: Vec::new(),
             work: ScriptWork::new(&context.caller),
             reservation: Reservation::default(),
         }

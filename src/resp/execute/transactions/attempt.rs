@@ -16,6 +16,7 @@ use crate::{
         Leases,
         transaction::{self, Locking, Need, TransactionOptions},
     },
+    event::Event,
     key::Key,
     resp::{
         execute::{requests::Requests, scripts::TransactionState},
@@ -139,13 +140,33 @@ impl<'a> Attempt<'a> {
             .workspace
             .set_time(route.guard.coordinator.now_millis());
         let renewal = self.transaction.renew_leases();
-        let (results, state) = tokio::select! {
+        let (results, mut state) = tokio::select! {
             biased;
             ended = self.run_until_complete(state, is_speculative) => ended?,
             never = renewal => match never {},
         };
+        let events = std::mem::take(&mut state.events);
+        let open = (!events.is_empty()).then(|| route.guard.notifications.begin_write());
         self.commit(state).await?;
+        if open.is_some() {
+            self.publish(events);
+        }
         Ok(results)
+    }
+
+    /// Publishes the events of all parts after the commit. Only this node knows their order and their versions.
+    #[cold]
+    fn publish(&self, events: Vec<(Key, Event)>) {
+        let versions = HashMap::<_, _>::from_iter(
+            self.transaction
+                .rewritten
+                .iter()
+                .map(|it| (&it.key, it.after)),
+        );
+        let notifications = &self.requests.route.guard.notifications;
+        for (key, event) in events {
+            notifications.publish_events(&key, versions.get(&key).copied(), [event]);
+        }
     }
 
     /// Runs the group until nothing is missing. `is_speculative` is whether the declared keys have no leases.

@@ -121,6 +121,7 @@ impl Group {
         let (mut all, mut records) = (Vec::with_capacity(self.parts.len()), Vec::new());
         let mut limit = ReplyLimit::of_transaction(self.first().caller);
         state.message_bytes = 0;
+        state.events.clear();
         for part in &self.parts {
             if let Some(outcome) = part.forward.and_then(|id| earlier_outcome(id, &mut state)) {
                 all.push(PartResults::Forward(outcome));
@@ -136,7 +137,10 @@ impl Group {
                     state,
                 );
                 match result {
-                    Ok(result) => results.push(result),
+                    Ok(mut result) => {
+                        state.events.append(&mut result.events);
+                        results.push(result);
+                    }
                     Err(fault) => return (Err(fault), state),
                 }
             }

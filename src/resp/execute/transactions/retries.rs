@@ -81,9 +81,13 @@ impl Requests {
                 Err(timeout) => Unfinished::Refused(timeout.into()).results(),
             },
         };
-        events
-            .into_iter()
-            .for_each(|(key, event)| self.route.guard.notifications.publish_events(&key, [event]));
+        // Only a sequencer of an older release returns events.
+        for (key, event) in events {
+            self.route
+                .guard
+                .notifications
+                .publish_events(&key, None, [event]);
+        }
         pubsub::execute_all(&self.route.guard, self.trace.as_deref(), messages).await;
         reply
     }

@@ -1,9 +1,6 @@
 //! The subscriptions of one client, and the messages that it receives.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, atomic::Ordering::Relaxed},
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 
@@ -86,7 +83,7 @@ pub(in crate::resp) async fn subscribe(
             )
         });
         let confirmations = confirmations.collect();
-        set_subscribed(client, true);
+        client.set_subscribed(true);
         confirmations
     };
     let subscriber = Arc::clone(client) as Arc<dyn Subscriber>;
@@ -125,7 +122,7 @@ pub(in crate::resp) fn unsubscribe(
         count -= usize::from(subscribed.remove(&topic));
         pushes.push(confirmation(client, verb, Reply::Bytes(topic.name), count));
     }
-    set_subscribed(client, !subscribed.is_empty());
+    client.set_subscribed(!subscribed.is_empty());
     Reply::Pushes(pushes)
 }
 
@@ -134,13 +131,7 @@ pub(in crate::resp) fn unsubscribe_all(guard: &RequestGuard, client: &Client) {
     if client.is_subscribed() {
         let topics = Vec::from_iter(std::mem::take(&mut *lock(&client.topics)));
         guard.notifications.unsubscribe(&topics, client.id);
-        set_subscribed(client, false);
-    }
-}
-
-fn set_subscribed(client: &Client, is_subscribed: bool) {
-    if client.is_subscribed.swap(is_subscribed, Relaxed) != is_subscribed {
-        client.set_waiting(is_subscribed);
+        client.set_subscribed(false);
     }
 }
 

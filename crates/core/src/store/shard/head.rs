@@ -30,6 +30,8 @@ pub(super) const UPDATED: u16 = 1 << 4;
 pub(super) const SEPARATE: u16 = 1 << 5;
 /// The ghost's value was removed on this node.
 pub(super) const OWN: u16 = 1 << 6;
+/// For a value: its key begins with the prefix byte of a database.
+pub(super) const PREFIXED: u16 = OWN;
 /// The value is an intent of a transaction.
 pub(super) const INTENT: u16 = 1 << 7;
 /// The value that an intent has replaced was in the main queue.

@@ -156,6 +156,11 @@ impl Pages {
         self.separate[number].tree.as_ref()
     }
 
+    /// The separate records. Unused ones have an empty key.
+    pub(super) fn separate(&self) -> &[Separate] {
+        &self.separate
+    }
+
     pub(super) const fn has_separate(&self) -> bool {
         self.separate.len() > self.free_separate.len()
     }

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::{
     Amount, Position, Probe, Separate, Shard, digest,
-    head::{DECISION, EXPIRING_FIELDS, GHOST, Head, INTENT, NEVER, SEPARATE, TOMBSTONE},
+    head::{DECISION, EXPIRING_FIELDS, GHOST, Head, INTENT, NEVER, PREFIXED, SEPARATE, TOMBSTONE},
     pages::{Location, Pages, Queue},
 };
 use crate::{
@@ -193,14 +193,17 @@ impl Shard {
         if head.has(TOMBSTONE) {
             self.tombstone_digests[span] ^= digest::term(position, head.version);
         }
-        if head.has(INTENT | DECISION | EXPIRING_FIELDS) {
+        if head.has(INTENT | DECISION | EXPIRING_FIELDS | PREFIXED) {
             if head.has(INTENT) {
                 self.intents
                     .account((head.version, position), span, is_added);
             } else if head.has(DECISION) {
                 return;
-            } else {
+            } else if head.has(EXPIRING_FIELDS) {
                 self.account_fields(stored, is_added);
+            }
+            if head.has(PREFIXED) && head.is_value() {
+                self.account_database(stored, cost, is_added);
             }
         }
         let queued = &mut self.queued[self.pages.queue(stored.location) as usize];

@@ -1,0 +1,83 @@
+//! What the values of a shard cost, by database and by key.
+
+use std::ops::Range;
+
+use super::{
+    Amount, DATABASES, Database, DatabaseTotals, Position, Shard,
+    head::{DECISION, SEPARATE},
+    records::Stored,
+};
+use crate::{store::ENTRY_OVERHEAD_BYTES, tree::Tree};
+
+impl Shard {
+    /// Adds a value whose key has a prefix byte to the totals of its database, or takes it out of them.
+    pub(super) fn account_database(&mut self, stored: &Stored, cost: Amount, is_added: bool) {
+        let key = self.probe_of(stored).bytes;
+        let index = usize::from(Database::of_stored(key).0.number());
+        if index > 0 || Database::is_internal(key) {
+            let expiry = stored.head.expires_at();
+            let value = DatabaseTotals {
+                keys: cost.entries,
+                memory_bytes: cost.bytes,
+                expiring: expiry.is_some().into(),
+                expiry_sum: expiry.unwrap_or(0).into(),
+            };
+            let totals = &mut self.other_databases.get_or_insert_default()[index];
+            *totals = if is_added {
+                totals.with(value)
+            } else {
+                totals.without(value)
+            };
+        }
+    }
+
+    /// The totals of each database, without internal values.
+    pub(in crate::store) fn databases(&self) -> [DatabaseTotals; DATABASES as usize] {
+        let (mut totals, (values, _)) = (
+            self.other_databases.as_deref().copied().unwrap_or_default(),
+            self.held(),
+        );
+        let all = DatabaseTotals {
+            keys: values.entries,
+            memory_bytes: values.bytes,
+            expiring: self.expiring.0,
+            expiry_sum: self.expiring.1,
+        };
+        totals[0] = totals.into_iter().fold(all, DatabaseTotals::without);
+        totals
+    }
+
+    /// Passes the keys and costs of the live values in the pages to `found`. Returns where to continue if the budget ends.
+    pub(in crate::store) fn small_sizes(
+        &self,
+        range: Range<Position>,
+        (now_millis, budget): (u64, &mut usize),
+        mut found: impl FnMut(&[u8], usize),
+    ) -> Option<Position> {
+        self.visit(range, budget, |stored| {
+            let probe = self.probe_of(&stored);
+            if !stored.head.has(SEPARATE | DECISION)
+                && stored.gone_as_of(self.floor(&probe), now_millis).is_none()
+            {
+                found(probe.bytes, self.cost(&stored).bytes);
+            }
+        })
+    }
+
+    /// Like [`Self::small_sizes`], for the separate values with these numbers. Includes those that wait for their removal.
+    /// Returns whether there are higher numbers.
+    pub(in crate::store) fn separate_sizes(
+        &self,
+        numbers: Range<usize>,
+        mut found: impl FnMut(&[u8], usize),
+    ) -> bool {
+        let all = self.pages.separate();
+        for it in all.iter().take(numbers.end).skip(numbers.start) {
+            let bytes = it.tree.as_ref().map_or(it.value.len(), Tree::memory_bytes);
+            if bytes > 0 {
+                found(&it.key, it.key.len() + bytes + ENTRY_OVERHEAD_BYTES);
+            }
+        }
+        all.len() > numbers.end
+    }
+}

@@ -1,0 +1,250 @@
+//! Orders the keyspace events of a key, which different nodes publish.
+//!
+//! The node of a subscriber holds events back, and sends a *barrier* to all nodes. A node *passes* it after it has published
+//! the events of all writes that it had begun. A write with a lower version than a held event began before that event was
+//! published, so its events have then arrived.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use shard_cache_membership::identity::NodeId;
+use shard_cache_proto::peer::{
+    Notice,
+    notice::{Kind, Publication},
+};
+
+use super::{
+    Notifications,
+    held::{HeldMessages, Message},
+    peer::OnReceipt,
+    state::State,
+    wire::{decode_revision, decode_topic},
+};
+use crate::clock::Monotonic;
+
+/// A barrier waits this long for a write or a node. The events of a slower one can arrive out of order.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// If the held messages exceed this size in bytes, the node delivers them without waiting.
+const HELD_BYTES_MAX: usize = 32 << 20;
+/// Before it passes a barrier, a node examines this many records for expiry.
+const EXPIRY_BUDGET: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct Barriers {
+    /// When each write began whose events this node has not published yet, by its number.
+    writes: BTreeMap<u64, Monotonic>,
+    next_write: u64,
+    /// For each node with a barrier that this node has not passed: its number, and that of the first later write.
+    received: BTreeMap<NodeId, (u64, u64)>,
+    held: HeldMessages,
+    sent: Option<Barrier>,
+    next_barrier: u64,
+}
+
+/// A barrier of this node.
+struct Barrier {
+    number: u64,
+    /// Number of messages that were held when it was sent.
+    covered: usize,
+    awaited: BTreeSet<NodeId>,
+    sent_at: Monotonic,
+}
+
+impl Barriers {
+    /// Returns the number of a new write.
+    pub(super) fn begin_write(&mut self, now: Monotonic) -> u64 {
+        self.next_write += 1;
+        self.writes.insert(self.next_write - 1, now);
+        self.next_write - 1
+    }
+
+    pub(super) fn receive(&mut self, sender: NodeId, number: u64) {
+        self.received.insert(sender, (number, self.next_write));
+    }
+
+    pub(super) fn note_passed(&mut self, node: NodeId, number: u64) {
+        if let Some(barrier) = self.sent.as_mut().filter(|it| it.number == number) {
+            barrier.awaited.remove(&node);
+        }
+    }
+
+    /// Stops waiting for a peer whose call has failed.
+    pub(super) fn skip(&mut self, node: NodeId) {
+        self.sent
+            .iter_mut()
+            .for_each(|it| _ = it.awaited.remove(&node));
+    }
+}
+
+/// A write whose events are not published yet. Barriers wait until it is dropped.
+pub struct OpenWrite<'a> {
+    notifications: &'a Notifications,
+    number: u64,
+}
+
+impl Drop for OpenWrite<'_> {
+    fn drop(&mut self) {
+        let state = &mut *self.notifications.state();
+        state.barriers.writes.remove(&self.number);
+        self.notifications.advance_barriers(state);
+    }
+}
+
+impl Notifications {
+    /// Call this before a write that may have events, and drop the result after they are published.
+    #[cold]
+    pub fn begin_write(&self) -> OpenWrite<'_> {
+        let number = self
+            .state()
+            .barriers
+            .begin_write(self.context.clock.monotonic());
+        self.resume_write(number)
+    }
+
+    pub(super) const fn resume_write(&self, number: u64) -> OpenWrite<'_> {
+        OpenWrite {
+            notifications: self,
+            number,
+        }
+    }
+
+    /// Removes expired values if a peer's notices begin a barrier. Their events must precede those of later writes, which this
+    /// owner may not have received yet. Call this without the lock.
+    pub(super) fn expire_before(&self, notices: &[Notice]) {
+        let begins_barrier = |notice: &Notice| match &notice.kind {
+            Some(Kind::Publish(it)) => it.revision.is_some(),
+            kind => matches!(kind, Some(Kind::Barrier(_))),
+        };
+        let context = &self.context;
+        if notices.iter().any(begins_barrier)
+            && self.reports_expiries()
+            && !context.wal.is_recovering()
+        {
+            let now_millis = context.hybrid.now(context.clock.wall_millis()).millis();
+            context.store.expire(now_millis, EXPIRY_BUDGET);
+        }
+    }
+
+    /// Delivers a message, or holds it back. Returns the number of its subscribers.
+    pub(super) fn accept(&self, state: &mut State, publication: Publication) -> u64 {
+        let message = Message {
+            channel: decode_topic(publication.channel.unwrap_or_default()),
+            payload: publication.message,
+            order: (publication.revision).map(|it| (publication.key_hash, decode_revision(it))),
+        };
+        // Other messages must not overtake the events of their publisher.
+        if message.order.is_none() && state.barriers.held.len() == 0 {
+            return self.deliver(state, &message);
+        }
+        let subscribers = state.subscriptions.reach(&message.channel);
+        if subscribers > 0 {
+            state.barriers.held.push(message);
+        }
+        if state.barriers.held.bytes() > HELD_BYTES_MAX {
+            self.abandon_barrier(state, usize::MAX);
+        }
+        subscribers
+    }
+
+    fn deliver(&self, state: &State, message: &Message) -> u64 {
+        let subscribers = state
+            .subscriptions
+            .deliver(&message.channel, &message.payload);
+        self.context.metrics.messages_delivered.inc_by(subscribers);
+        subscribers
+    }
+
+    /// Ends this node's barrier, and delivers the first `count` held messages.
+    fn release(&self, state: &mut State, count: usize) {
+        state.barriers.sent = None;
+        for message in state.barriers.held.release(count) {
+            self.deliver(state, &message);
+        }
+    }
+
+    fn abandon_barrier(&self, state: &mut State, count: usize) {
+        self.context.metrics.event_barriers_abandoned.inc();
+        self.release(state, count);
+    }
+
+    /// Passes the barriers of all nodes, and delivers this node's held messages, as far as possible.
+    pub(super) fn advance_barriers(&self, state: &mut State) {
+        loop {
+            self.pass_barriers(state);
+            match &state.barriers.sent {
+                Some(barrier) if barrier.awaited.is_empty() => self.release(state, barrier.covered),
+                None if state.barriers.held.len() > 0 => self.send_barrier(state),
+                _ => break,
+            }
+        }
+        self.context
+            .metrics
+            .held_message_bytes
+            .set(state.barriers.held.bytes() as i64);
+    }
+
+    fn pass_barriers(
+        &self,
+        State {
+            barriers, peers, ..
+        }: &mut State,
+    ) {
+        let oldest = barriers
+            .writes
+            .first_key_value()
+            .map_or(u64::MAX, |it| *it.0);
+        let passed = barriers
+            .received
+            .iter()
+            .filter(|(_, (_, later))| *later <= oldest);
+        for (node, number) in Vec::from_iter(passed.map(|(node, (number, _))| (*node, *number))) {
+            barriers.received.remove(&node);
+            match peers.get_mut(&node) {
+                Some(peer) => peer.send(Kind::BarrierPassed(number), OnReceipt::Ignore),
+                None => barriers.note_passed(node, number),
+            }
+        }
+    }
+
+    fn send_barrier(&self, state: &mut State) {
+        self.meet_members(state);
+        let (now, own, barriers) = (
+            self.context.clock.monotonic(),
+            self.context.own,
+            &mut state.barriers,
+        );
+        barriers.next_barrier += 1;
+        let (number, mut awaited) = (barriers.next_barrier, BTreeSet::from([own]));
+        for (node, peer) in state.peers.iter_mut().filter(|_| self.supports_barriers()) {
+            if peer.is_responsive(now, WAIT_MAX) && !self.is_down(*node) {
+                peer.send(Kind::Barrier(number), OnReceipt::Ignore);
+                awaited.insert(*node);
+            }
+        }
+        barriers.receive(own, number);
+        barriers.sent = Some(Barrier {
+            number,
+            covered: barriers.held.len(),
+            awaited,
+            sent_at: now,
+        });
+    }
+
+    /// Stops waiting for slow writes, and for slow or lost peers.
+    pub(super) fn check_barriers(&self, state: &mut State) {
+        let (now, barriers) = (self.context.clock.monotonic(), &mut state.barriers);
+        barriers.writes.retain(|_, began| now < *began + WAIT_MAX);
+        if let Some(barrier) = &mut barriers.sent {
+            barrier
+                .awaited
+                .retain(|it| *it == self.context.own || !self.is_down(*it));
+            if now >= barrier.sent_at + WAIT_MAX {
+                let covered = barrier.covered;
+                self.abandon_barrier(state, covered);
+            }
+        }
+        self.advance_barriers(state);
+    }
+}
