@@ -212,9 +212,10 @@ async fn only_admins_see_the_usage_and_it_names_users() {
         )
         .await;
     stored.expect("it is stored");
-    assert_eq!(
-        shop.cluster_usage().await.expect_err("it is denied").code(),
-        "PERMISSION_DENIED"
+    let denied = shop.cluster_usage().await.expect_err("it is denied");
+    assert!(
+        denied.to_string().contains("`admin` permission"),
+        "{denied}"
     );
     assert_eq!(
         root.cluster_usage().await.expect("an answer").users[0].user,

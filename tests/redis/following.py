@@ -86,7 +86,15 @@ def change_everything(source: servers.Address) -> None:
     # These cause no invalidation.
     send(source, "XREADGROUP GROUP workers second STREAMS stream:3 >", "XACK stream:3 workers 1-1",
          "XCLAIM stream:3 workers second 0 2-1")
-    wait("the expiry", lambda: (0, b"text:3") not in contents(source))
+    with connect(source) as connection:
+        wait("the expiry", lambda: not call(connection, "EXISTS", "text:3").number)
+
+
+def has_caught_up(target: Target, source: servers.Address) -> bool:
+    # `contents` fails if a key is deleted while it reads.
+    with contextlib.suppress(KeyError):
+        return contents(target.nodes[1]) == contents(source)
+    return False
 
 
 def all_kinds_of_changes(target: Target, server: servers.Redis) -> None:
@@ -95,7 +103,7 @@ def all_kinds_of_changes(target: Target, server: servers.Redis) -> None:
         with following(target, url(source)) as follower:
             follower.expect(IN_SYNC)
             change_everything(source)
-            wait("equal contents", lambda: contents(target.nodes[1]) == contents(source))
+            wait("equal contents", lambda: has_caught_up(target, source))
             for commands in (["SWAPDB 0 3"], ["FLUSHDB", "SET after 1"]):
                 send(source, *commands)
                 follower.expect("not in sync")
@@ -171,7 +179,7 @@ def a_sentinel_failover(target: Target, server: servers.Redis) -> None:
         follower = stack.enter_context(following(target, "redis+sentinel://{}:{}/main".format(*sentinel)))
         follower.expect(IN_SYNC)
         first.close()
-        wait("the failover", lambda: b"role:master" in call(connection, "INFO").data)
+        wait("the failover", lambda: str(replica[1]) in str(call(asked, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main")))
         change_everything(replica)
         follower.expect("not in sync")
         follower.stop()

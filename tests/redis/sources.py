@@ -214,10 +214,12 @@ def moving_slots(target: Target, server: servers.Redis) -> None:
         for shard in shards:
             populate(shard, 100_000)
         move_slot(shards, 0, 0, 3, finishes=False)
-        # Keys move in both directions, so some go to a node that was already read.
-        moves = iter([move for it in range(1, 5000) for move in ((it, 0, 2), (HASH_SLOTS - it, 2, 0))])
-        with meanwhile(lambda: move_slot(shards, *next(moves)), 0.005):
+        # The import reads the highest address first, so these keys go to a node that it has already read.
+        last, _, first = sorted(range(3), key=lambda it: url(shards[it]))
+        slots = iter(range(last * HASH_SLOTS // 3 + 1, (last + 1) * HASH_SLOTS // 3))
+        with meanwhile(lambda: move_slot(shards, next(slots), last, first), 0.005):
             assert "read again" in target.run("import", url(shards[1]))
+        equal(sum(int(server.output(server.programs["redis-cli"], "-p", str(it[1]), "dbsize")) for it in shards), 100_000)
     check_populated(target, 100_000)
 
 

@@ -50,8 +50,8 @@ async fn each_kind_of_write_publishes_its_events_once() {
                 "new rpush lpop del",
             ),
             (
-                "RPUSH k a\nLMOVE k k LEFT RIGHT\nDEL k",
-                ":1 $1 a :1",
+                "RPUSH k a b\nLMOVE k k LEFT RIGHT\nDEL k",
+                ":2 $1 a :1",
                 "new rpush rpush lpop del",
             ),
             (

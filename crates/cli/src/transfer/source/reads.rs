@@ -24,11 +24,12 @@ const REQUESTED_KEYS_MAX: usize = 1000;
 const FORWARDED_BYTES_MAX: usize = WHOLE_BYTES_MAX / 16;
 /// A read that is redirected more often counts as a failure of the source.
 const REDIRECTIONS_MAX: u8 = 5;
+const SKEW_SECONDS_MAX: u64 = 1;
 
 /// What to read of a key.
 #[derive(Clone, Copy)]
 pub(in crate::transfer) enum Query {
-    /// DUMP and PTTL. They are no transaction, because a server without free memory refuses those.
+    /// DUMP and the expiry. They are no transaction, because a server without free memory refuses those.
     Value,
     /// PTTL.
     Expiry,
@@ -37,8 +38,9 @@ pub(in crate::transfer) enum Query {
 }
 
 impl Query {
-    const fn commands(self) -> &'static [&'static [&'static [u8]]] {
+    const fn commands(self, has_absolute_times: bool) -> &'static [&'static [&'static [u8]]] {
         match self {
+            Self::Value if has_absolute_times => &[&[b"DUMP"], &[b"PEXPIRETIME"]],
             Self::Value => &[&[b"DUMP"], &[b"PTTL"]],
             Self::Expiry => &[&[b"PTTL"]],
             Self::Stream => &[&[b"XINFO", b"GROUPS"], &[b"XINFO", b"STREAM"]],
@@ -71,6 +73,8 @@ pub(super) struct Reads {
     sent_at_millis: i64,
     /// The size of the largest recent reply. `None` before the first one.
     recent_bytes: Option<usize>,
+    /// Whether expiries are read with PEXPIRETIME, which is exact. Otherwise they are as early as the read is slow.
+    has_absolute_times: bool,
 }
 
 impl Reads {
@@ -84,6 +88,23 @@ impl Reads {
 }
 
 impl Server {
+    /// Chooses PEXPIRETIME if the source has it, unless its clock is known to differ from this machine's.
+    pub(super) async fn choose_expiry_command(&mut self) -> Result<(), Setback> {
+        let probes = [command(&["PEXPIRETIME", ""]), command(&["TIME"])];
+        let replies = self
+            .call(&self.topology.shards[0].address.clone(), &probes)
+            .await?;
+        let seconds = replies[1]
+            .items()
+            .first()
+            .and_then(|it| it.string().parse::<u64>().ok());
+        let is_skewed = seconds
+            .is_some_and(|it| it.abs_diff(self.clock.system_millis() / 1000) > SKEW_SECONDS_MAX);
+        self.reads.has_absolute_times =
+            !is_skewed && !replies[0].error().is_some_and(|it| it.contains("command"));
+        Ok(())
+    }
+
     /// Queues reads. Take all their answers before any other use of the server.
     pub(in crate::transfer) fn request(
         &mut self,
@@ -127,10 +148,15 @@ impl Server {
         else {
             return Ok(None);
         };
+        let base_millis = if self.reads.has_absolute_times {
+            0
+        } else {
+            self.reads.sent_at_millis
+        };
         let (expires_at, body) = match &replies[..] {
             [Reply::Null, _] | [_, Reply::Integer(-2)] => (None, Ok(Body::Absent)),
             [Reply::Text(payload), Reply::Integer(millis)] => (
-                (*millis >= 0).then(|| self.reads.sent_at_millis.saturating_add(*millis)),
+                (*millis >= 0).then(|| base_millis.saturating_add(*millis)),
                 body_of_payload(payload),
             ),
             _ => (
@@ -188,7 +214,7 @@ impl Server {
                 .is_some_and(|it| it.database == database && is_at(it, &address))
             && let Some(read) = reads.waiting.pop_front()
         {
-            for words in read.query.commands() {
+            for words in read.query.commands(reads.has_absolute_times) {
                 commands.extend(read.redirected_to.as_ref().map(|_| command(&["ASKING"])));
                 commands.push(command(&[words, &[&read.key[..]][..]].concat()));
             }
@@ -215,7 +241,7 @@ impl Server {
     async fn receive_answer(&mut self) -> Result<Option<Answer>, Setback> {
         let (from, read) = (self.reads.address.clone(), &self.reads.sent[0]);
         let (commands, is_redirected, mut replies) = (
-            read.query.commands(),
+            read.query.commands(self.reads.has_absolute_times),
             read.redirected_to.is_some(),
             Vec::new(),
         );

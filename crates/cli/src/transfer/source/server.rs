@@ -102,6 +102,7 @@ impl Server {
         };
         let found = async {
             server.discover().await?;
+            server.choose_expiry_command().await?;
             server.find_databases().await
         };
         match found.await {
