@@ -14,6 +14,8 @@ SET: Command = ("SET", f"string:{RANDOM}", "x" * 100)
 GET: Command = ("GET", f"string:{RANDOM}")
 HSET: Command = ("HSET", f"hash:{RANDOM}", "field", RANDOM)
 INCR: Command = ("INCR", f"counter:{RANDOM}")
+PFADD: Command = ("PFADD", "visitors", RANDOM)
+PFCOUNT: Command = ("PFCOUNT", "visitors")
 
 
 def rate(port: int, command: Command, requests: int, keys: int) -> float:

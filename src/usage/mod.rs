@@ -1,9 +1,10 @@
 //! Which keys and clients use the memory and the network. `docs/usage.md` explains the estimates.
 //!
 //! - `memory`: the values of this node by database and prefix, and the largest ones.
-//! - `traffic`: samples of requests and responses. `sketch`: their sums for the heaviest keys, clients and users.
+//! - `traffic`: samples of requests and responses. `amounts`: what they stand for. `sketch`: their sums for the heaviest keys, clients and users.
 //! - `merge`: combines the reports of the nodes.
 
+pub(crate) mod amounts;
 pub(crate) mod memory;
 pub(crate) mod merge;
 mod sketch;

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
-use super::{NODE_ROWS, traffic::Amounts};
+use super::{NODE_ROWS, amounts::Amounts};
 
 /// The sketch has every name with more than one in this many bytes.
 const NAMES_MAX: usize = 128;

@@ -17,7 +17,10 @@ use bytes::Bytes;
 use shard_cache_proto::cluster as pb;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::sketch::{Entry, Sketch};
+use super::{
+    amounts::Amounts,
+    sketch::{Entry, Sketch},
+};
 use crate::{
     clock::{Clock, Monotonic},
     key::Database,
@@ -37,45 +40,6 @@ const DECAY_SECONDS: f64 = 30.0;
 const KEY_SAMPLES_MIN: u32 = 3;
 /// Longer names of clients are cut.
 const NAME_CHARACTERS_MAX: usize = 256;
-
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Amounts {
-    pub(crate) requests: f64,
-    pub(crate) received_bytes: f64,
-    pub(crate) sent_bytes: f64,
-}
-
-impl Amounts {
-    /// What a request stands for, given the weight of its sample, and its received and sent bytes.
-    pub(crate) fn of_sample(weight: u64, (received, sent): (usize, usize)) -> Self {
-        let one = Self {
-            requests: 1.0,
-            received_bytes: received as f64,
-            sent_bytes: sent as f64,
-        };
-        one.times(weight as f64 / one.bytes().max(1.0))
-    }
-
-    pub(super) fn bytes(self) -> f64 {
-        self.received_bytes + self.sent_bytes
-    }
-
-    pub(super) fn with(self, other: Self) -> Self {
-        Self {
-            requests: self.requests + other.requests,
-            received_bytes: self.received_bytes + other.received_bytes,
-            sent_bytes: self.sent_bytes + other.sent_bytes,
-        }
-    }
-
-    pub(super) fn times(self, factor: f64) -> Self {
-        Self {
-            requests: self.requests * factor,
-            received_bytes: self.received_bytes * factor,
-            sent_bytes: self.sent_bytes * factor,
-        }
-    }
-}
 
 /// All connections with the same values count as one client.
 #[derive(Clone, Copy)]

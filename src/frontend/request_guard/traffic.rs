@@ -9,7 +9,10 @@ use crate::{
     security::Access,
     telemetry::Api,
     update::Change,
-    usage::traffic::{Amounts, ClientName, Sampler},
+    usage::{
+        amounts::Amounts,
+        traffic::{ClientName, Sampler},
+    },
 };
 
 /// The connection from which requests come.

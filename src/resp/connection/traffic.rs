@@ -12,7 +12,7 @@ use crate::{
         wire::parser::Arguments,
     },
     telemetry::Api,
-    usage::traffic::{Amounts, ClientName},
+    usage::{amounts::Amounts, traffic::ClientName},
 };
 
 /// The key of a command. Of several, `choice` selects one.

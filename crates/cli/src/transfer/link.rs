@@ -9,7 +9,7 @@ use tokio::{
     net::UnixStream,
 };
 
-use super::source::Tls;
+use super::tls::Tls;
 use crate::clock::{Clock as _, SystemClock};
 
 /// A server may be silent for this long, or for `--timeout` if that is longer. Large values take seconds to encode.

@@ -1,6 +1,6 @@
 //! `shard-cache import` and `backup`, which move all keys over the Redis protocol.
 //!
-//! - `link`: a connection. `cluster`: connections to the cluster, with retries and failover.
+//! - `link`: a connection. `tls`: its encryption. `cluster`: connections to the cluster, with retries and failover.
 //! - `source`: Redis servers and snapshots.
 //! - `import`: the steps of an import. `room`: checks that the keys fit. `importer`: writes them in batches, and verifies that
 //!   they have arrived. `writes`: the commands for one key. `large`: a key in parts. `ledger`: the names of the written keys.
@@ -19,6 +19,7 @@ mod room;
 mod signals;
 mod source;
 mod tally;
+mod tls;
 mod writes;
 
 pub use self::{

@@ -89,7 +89,11 @@ impl<F: Read + Write + Seek> Writer<F> {
         if !has_stream(payload) && !has_field_expiries(payload) {
             return self.add_body(key, expires_at, [body]).map(|()| None);
         }
-        let Contents::Value(value) = read_body(body, version, Settings::VERBATIM)? else {
+        let unlimited = Settings {
+            bytes_max: usize::MAX,
+            ..Settings::VERBATIM
+        };
+        let Contents::Value(value) = read_body(body, version, unlimited)? else {
             return Err(Error::Malformed("a payload"));
         };
         let dump = Dump::new(&value, Settings::VERBATIM);

@@ -88,7 +88,7 @@ fn events_of(
         "rename" | "renamenx" => Some(either(key == 0, "rename_to", "rename_from")),
         "move" => Some(either(key == 0, "move_to", "move_from")),
         "copy" => Some("copy_to"),
-        "restore" | "restore-asking" => stored("restore"),
+        "restore" => stored("restore"),
         "sort" => stored("sortstore"),
         "lpushx" => Some("lpush"),
         "rpushx" => Some("rpush"),

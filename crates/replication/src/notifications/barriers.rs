@@ -4,12 +4,8 @@
 //! the events of all writes that it had begun. A write with a lower version than a held event began before that event was
 //! published, so its events have then arrived.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
-use shard_cache_membership::identity::NodeId;
 use shard_cache_proto::peer::{
     Notice,
     notice::{Kind, Publication},
@@ -17,12 +13,12 @@ use shard_cache_proto::peer::{
 
 use super::{
     Notifications,
-    held::{HeldMessages, Message},
+    barrier_state::Barrier,
+    held::Message,
     peer::OnReceipt,
     state::State,
     wire::{decode_revision, decode_topic},
 };
-use crate::clock::Monotonic;
 
 /// A barrier waits this long for a write or a node. The events of a slower one can arrive out of order.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -30,53 +26,6 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const HELD_BYTES_MAX: usize = 32 << 20;
 /// Before it passes a barrier, a node examines this many records for expiry.
 const EXPIRY_BUDGET: usize = 1024;
-
-#[derive(Default)]
-pub(super) struct Barriers {
-    /// When each write began whose events this node has not published yet, by its number.
-    writes: BTreeMap<u64, Monotonic>,
-    next_write: u64,
-    /// For each node with a barrier that this node has not passed: its number, and that of the first later write.
-    received: BTreeMap<NodeId, (u64, u64)>,
-    held: HeldMessages,
-    sent: Option<Barrier>,
-    next_barrier: u64,
-}
-
-/// A barrier of this node.
-struct Barrier {
-    number: u64,
-    /// Number of messages that were held when it was sent.
-    covered: usize,
-    awaited: BTreeSet<NodeId>,
-    sent_at: Monotonic,
-}
-
-impl Barriers {
-    /// Returns the number of a new write.
-    pub(super) fn begin_write(&mut self, now: Monotonic) -> u64 {
-        self.next_write += 1;
-        self.writes.insert(self.next_write - 1, now);
-        self.next_write - 1
-    }
-
-    pub(super) fn receive(&mut self, sender: NodeId, number: u64) {
-        self.received.insert(sender, (number, self.next_write));
-    }
-
-    pub(super) fn note_passed(&mut self, node: NodeId, number: u64) {
-        if let Some(barrier) = self.sent.as_mut().filter(|it| it.number == number) {
-            barrier.awaited.remove(&node);
-        }
-    }
-
-    /// Stops waiting for a peer whose call has failed.
-    pub(super) fn skip(&mut self, node: NodeId) {
-        self.sent
-            .iter_mut()
-            .for_each(|it| _ = it.awaited.remove(&node));
-    }
-}
 
 /// A write whose events are not published yet. Barriers wait until it is dropped.
 pub struct OpenWrite<'a> {

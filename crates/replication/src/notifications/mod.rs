@@ -6,10 +6,11 @@
 //! - `topics`: the subscriptions of a node. No I/O. `publishing`: messages and counts across the cluster.
 //! - `keys`, `prefixes`: the keys and prefixes that this node watches for its clients. No I/O. `watching`: registers
 //!   them at the owners. `reporting`: the owner's side.
-//! - `events`: keyspace notifications. `barriers`, `held`: their order.
+//! - `events`: keyspace notifications. `barriers`, `barrier_state`, `held`: their order.
 //! - `peer`: the queue of notices for one peer. `sessions`: sends and receives notices, and handles their loss.
 //! - `state`: everything behind the lock. `wire`: encoding.
 
+mod barrier_state;
 mod barriers;
 mod events;
 mod held;

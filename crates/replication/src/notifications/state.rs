@@ -8,7 +8,7 @@ use std::{
 use shard_cache_membership::identity::NodeId;
 
 use super::{
-    barriers::Barriers, keys::WatchedKeys, peer::Peer, prefixes::WatchedPrefixes,
+    barrier_state::Barriers, keys::WatchedKeys, peer::Peer, prefixes::WatchedPrefixes,
     topics::Subscriptions,
 };
 use crate::{context::NodeContext, ring::slot_snapshot::SlotSnapshot};

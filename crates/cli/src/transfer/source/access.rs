@@ -5,11 +5,14 @@ use std::{fs, path::PathBuf, time::Duration};
 use clap::Args;
 use shard_cache_client::raw::Dialer;
 
-use super::{location::Url, tls::Tls};
+use super::location::Url;
 use crate::{
     connection::read,
     exit::Failure,
-    transfer::link::{Access, host_of},
+    transfer::{
+        link::{Access, host_of},
+        tls::Tls,
+    },
 };
 
 /// Where distributions keep the public CAs.

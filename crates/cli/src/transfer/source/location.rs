@@ -8,10 +8,9 @@ use std::{
 
 use percent_encoding::percent_decode_str;
 
-use super::tls::Verification;
 use crate::{
     exit::{Exit, Failure},
-    transfer::link::address,
+    transfer::{link::address, tls::Verification},
 };
 
 const PORT: u16 = 6379;

@@ -5,7 +5,10 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 
-use super::server::{Server, Setback, is_transient};
+use super::{
+    Server,
+    setback::{Setback, is_transient},
+};
 use crate::{
     clock::Clock as _,
     exit::Failure,

@@ -3,10 +3,7 @@
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 
-use super::{
-    Query,
-    server::{Server, Setback},
-};
+use super::{Query, Server, setback::Setback};
 use crate::{
     exit::Failure,
     transfer::{

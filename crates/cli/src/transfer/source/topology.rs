@@ -2,10 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::{
-    access::credentials,
-    server::{Server, Setback},
-};
+use super::{Server, access::credentials, setback::Setback};
 use crate::{
     exit::Failure,
     key::{DATABASES, hash_slot},

@@ -11,23 +11,32 @@ use crate::{store::ENTRY_OVERHEAD_BYTES, tree::Tree};
 
 impl Shard {
     /// Adds a value whose key has a prefix byte to the totals of its database, or takes it out of them.
+    #[inline(always)]
     pub(super) fn account_database(&mut self, stored: &Stored, cost: Amount, is_added: bool) {
         let key = self.probe_of(stored).bytes;
         let index = usize::from(Database::of_stored(key).0.number());
-        if index > 0 || Database::is_internal(key) {
-            let expiry = stored.head.expires_at();
-            let value = DatabaseTotals {
-                keys: cost.entries,
-                memory_bytes: cost.bytes,
-                expiring: expiry.is_some().into(),
-                expiry_sum: expiry.unwrap_or(0).into(),
-            };
-            let totals = &mut self.other_databases.get_or_insert_default()[index];
+        if index == 0 && !Database::is_internal(key) {
+            return;
+        }
+        let totals = &mut self.other_databases.get_or_insert_default()[index];
+        let mut add = |part| {
             *totals = if is_added {
-                totals.with(value)
+                totals.with(part)
             } else {
-                totals.without(value)
-            };
+                totals.without(part)
+            }
+        };
+        add(DatabaseTotals {
+            keys: 1,
+            memory_bytes: cost.bytes,
+            ..DatabaseTotals::default()
+        });
+        if let Some(at) = stored.head.expires_at() {
+            add(DatabaseTotals {
+                expiring: 1,
+                expiry_sum: at.into(),
+                ..DatabaseTotals::default()
+            });
         }
     }
 

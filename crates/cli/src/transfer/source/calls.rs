@@ -1,86 +1,26 @@
-//! A running Redis or Valkey, alone, behind Sentinels or as a cluster. After a failure, it finds its servers again.
+//! Sends commands to the shards of a source. After a failure, it finds them again.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     time::Duration,
 };
 
-use super::{SourceArguments, location::Url, reads::Reads, topology::Topology};
+use super::{
+    Server, SourceArguments,
+    location::Url,
+    reads::Reads,
+    setback::{Setback, is_transient},
+    topology::Topology,
+};
 use crate::{
-    clock::{Clock as _, Monotonic, SystemClock},
+    clock::{Clock as _, SystemClock},
     exit::{Exit, Failure},
     output,
     transfer::{
         cluster::{RETRY_PAUSE, RETRY_TIME},
-        link::{Access, Link, Refusal, Reply, command},
+        link::{Link, Reply, command},
     },
 };
-
-/// Errors after which the same command may succeed.
-const TRANSIENT: [&str; 5] = ["LOADING", "BUSY ", "TRYAGAIN", "CLUSTERDOWN", "MASTERDOWN"];
-
-/// Why an attempt has failed.
-pub(super) enum Setback {
-    Transient(String),
-    Fatal(Failure),
-}
-
-impl From<Failure> for Setback {
-    fn from(failure: Failure) -> Self {
-        Self::Fatal(failure)
-    }
-}
-
-impl Setback {
-    /// For an error reply to a command that the import needs.
-    pub(super) fn of_error(address: &str, name: &str, error: &str) -> Self {
-        if is_transient(error) {
-            return Self::Transient(format!("{address}: {error}"));
-        }
-        let failure = Failure::failed(format!("{address} has refused {name}: {error}"));
-        Self::Fatal(match error.starts_with("NOPERM") {
-            true => failure
-                .with_hint("the user needs +@read +@connection, and in a cluster +cluster|slots"),
-            false => failure,
-        })
-    }
-
-    pub(super) fn of_refusal(address: &str, refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Unreachable(error) => {
-                Self::Transient(format!("cannot connect to {address}: {error}"))
-            }
-            Refusal::Denied(error) if is_transient(&error) => {
-                Self::Transient(format!("{address} has replied: {error}"))
-            }
-            Refusal::Denied(error) => Self::Fatal(
-                Failure::failed(format!("{address} has replied: {error}"))
-                    .with_hint("put the credentials into the URL, or use --source-password-file"),
-            ),
-        }
-    }
-}
-
-pub(super) fn is_transient(error: &str) -> bool {
-    TRANSIENT.iter().any(|it| error.starts_with(it))
-}
-
-pub(in crate::transfer) struct Server {
-    pub(super) url: Url,
-    pub(in crate::transfer) access: Access,
-    pub(in crate::transfer) topology: Topology,
-    /// The databases to copy.
-    pub(in crate::transfer) databases: BTreeSet<u64>,
-    /// Number of events that can make a scan miss keys.
-    pub(super) disturbances: u64,
-    /// The servers at which a scan has found keys, with their run ids.
-    pub(super) filled: BTreeMap<String, Option<String>>,
-    pub(super) links: HashMap<String, Link>,
-    pub(super) reads: Reads,
-    /// Since when all attempts have failed.
-    pub(super) failing_since: Option<Monotonic>,
-    pub(super) clock: SystemClock,
-}
 
 impl Server {
     pub(in crate::transfer) async fn connect(

@@ -26,7 +26,7 @@ pub(super) enum Verification {
 }
 
 #[derive(Clone)]
-pub(in crate::transfer) struct Tls(TlsConnector);
+pub(super) struct Tls(TlsConnector);
 
 #[derive(Debug)]
 struct Verifier {
@@ -88,7 +88,7 @@ impl Tls {
         Ok(Self(Arc::new(config).into()))
     }
 
-    pub(in crate::transfer) async fn connect(
+    pub(super) async fn connect(
         &self,
         host: &str,
         stream: Box<dyn Connection>,
