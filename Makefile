@@ -28,9 +28,9 @@ endif
 PROFILE := $(CURDIR)/bench/pgo/rustc-$(shell rustc -vV | sed -n 's/^release: //p')-$(HOST).profdata
 RELEASE_RUSTFLAGS = $(LINKED_RUSTFLAGS)$(if $(wildcard $(PROFILE)), -C profile-use=$(PROFILE) -C llvm-args=-no-pgo-warn-mismatch)
 # If the toolchain includes its linker LLD, as those of rustup do, LLD does the link-time optimisation (LTO). Unlike rustc, it
-# caches the machine code of the crates that an edit has not affected.
+# caches the machine code of the crates that an edit has not affected. It also merges identical functions.
 LLD = $(shell rustc --print sysroot)/lib/rustlib/$(HOST)/bin/gcc-ld
-CACHED_LTO = -C linker-plugin-lto -C link-arg=-B$(LLD) -C link-arg=-fuse-ld=lld \
+CACHED_LTO = -C linker-plugin-lto -C link-arg=-B$(LLD) -C link-arg=-fuse-ld=lld -C link-arg=-Wl,--icf=safe \
 	-C "link-arg=-Wl,--thinlto-cache-dir=$${CARGO_TARGET_DIR:-target}/lto,--thinlto-cache-policy=cache_size_bytes=1g,--thinlto-jobs=all"
 # rustc runs faster if its allocator uses huge pages.
 ifneq ($(filter %-linux-gnu,$(HOST)),)

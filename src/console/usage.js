@@ -30,6 +30,9 @@ function prefixLink({ database, prefix_base64: base64 }) {
   return prefix ? element('a', { class: 'key', href: address({ in: database, prefix }, 'keys') }, prefix) : '(other keys)';
 }
 
+/** A number with its unit, on one line. */
+const figure = (text) => text.replace(' ', '\u00a0');
+
 function section(name, title, titles, cells, remark) {
   const rows = usage[name].map(cells);
   const isEstimate = usage.estimates.includes(name);
@@ -38,12 +41,13 @@ function section(name, title, titles, cells, remark) {
 
 function memorySection(name, title, titles, cells, remark) {
   const total = usage.databases.reduce((sum, it) => sum + it.memory_bytes, 0) || 1;
-  const row = (it) => [String(it.database), ...cells(it), format.size(it.memory_bytes), format.percent(it.memory_bytes / total)];
+  const figures = (bytes) => [format.size(bytes), `${((100 * bytes) / total).toFixed(1)} %`].map(figure);
+  const row = (it) => [String(it.database), ...cells(it), ...figures(it.memory_bytes)];
   return section(name, title, ['Database', ...titles, 'Memory', 'Share'], row, remark);
 }
 
 function trafficSection(name, subject, titles, cells) {
-  const bytes = (rate) => `${format.size(Math.round(rate))}/s`;
+  const bytes = (rate) => figure(`${format.size(Math.round(rate))}/s`);
   const row = (it) => [...cells(it), format.rate(it.requests_per_second), bytes(it.received_bytes_per_second), bytes(it.sent_bytes_per_second)];
   return section(name, `${subject} with the most traffic`, [...titles, 'Requests', 'In', 'Out'], row);
 }

@@ -104,14 +104,19 @@ impl CredentialArguments {
 impl QueryArguments {
     /// Connects to the first reachable node.
     pub async fn connect(&self) -> Result<Client, Failure> {
+        self.connect_to(&self.endpoints).await
+    }
+
+    /// Like [`Self::connect`], with other endpoints.
+    pub(crate) async fn connect_to(&self, endpoints: &[String]) -> Result<Client, Failure> {
         let options = ClientOptions {
             connect_timeout: self.timeout,
             timeout: self.timeout,
             ..ClientOptions::default()
         };
         let client = match self.credentials.tls()? {
-            Some(tls) => Client::connect_secured(&self.endpoints, options, &tls).await?,
-            None => Client::connect_any(&self.endpoints, options).await?,
+            Some(tls) => Client::connect_secured(endpoints, options, &tls).await?,
+            None => Client::connect_any(endpoints, options).await?,
         };
         if let Some(token) = self.credentials.token()? {
             client.authorize(&token)?;

@@ -192,6 +192,11 @@ impl Cluster {
         }
     }
 
+    /// The address of the node in use.
+    pub(super) fn address(&self) -> String {
+        self.addresses.borrow()[self.preferred.get()].clone()
+    }
+
     fn prefer_after(&self, failed: usize) {
         self.preferred
             .set((failed + 1) % self.addresses.borrow().len());

@@ -20,8 +20,9 @@ use super::{
     wire::{decode_revision, decode_topic},
 };
 
-/// A barrier waits this long for a write or a node. The events of a slower one can arrive out of order.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+/// A barrier waits for a write or a node this many times `server.limits.request_timeout`, like the deadline of an update. The
+/// events of a slower one can arrive out of order.
+const WAIT_FACTOR: u32 = 4;
 /// If the held messages exceed this size in bytes, the node delivers them without waiting.
 const HELD_BYTES_MAX: usize = 32 << 20;
 /// Before it passes a barrier, a node examines this many records for expiry.
@@ -157,6 +158,10 @@ impl Notifications {
         }
     }
 
+    fn barrier_wait(&self) -> Duration {
+        self.settings.peer_wait.saturating_mul(WAIT_FACTOR)
+    }
+
     fn send_barrier(&self, state: &mut State) {
         self.meet_members(state);
         let (now, own, barriers) = (
@@ -167,7 +172,7 @@ impl Notifications {
         barriers.next_barrier += 1;
         let (number, mut awaited) = (barriers.next_barrier, BTreeSet::from([own]));
         for (node, peer) in state.peers.iter_mut().filter(|_| self.supports_barriers()) {
-            if peer.is_responsive(now, WAIT_MAX) && !self.is_down(*node) {
+            if peer.is_responsive(now, self.barrier_wait()) && !self.is_down(*node) {
                 peer.send(Kind::Barrier(number), OnReceipt::Ignore);
                 awaited.insert(*node);
             }
@@ -184,12 +189,14 @@ impl Notifications {
     /// Stops waiting for slow writes, and for slow or lost peers.
     pub(super) fn check_barriers(&self, state: &mut State) {
         let (now, barriers) = (self.context.clock.monotonic(), &mut state.barriers);
-        barriers.writes.retain(|_, began| now < *began + WAIT_MAX);
+        barriers
+            .writes
+            .retain(|_, began| now < *began + self.barrier_wait());
         if let Some(barrier) = &mut barriers.sent {
             barrier
                 .awaited
                 .retain(|it| *it == self.context.own || !self.is_down(*it));
-            if now >= barrier.sent_at + WAIT_MAX {
+            if now >= barrier.sent_at + self.barrier_wait() {
                 let covered = barrier.covered;
                 self.abandon_barrier(state, covered);
             }

@@ -254,7 +254,11 @@ impl Follower<'_> {
     async fn has_evicted(&mut self) -> Option<bool> {
         let client = match self.client.take() {
             Some(client) => client,
-            None => self.query.connect().await.ok()?,
+            None => self
+                .query
+                .connect_to(&[self.importer.cluster.address()])
+                .await
+                .ok()?,
         };
         let status = client.cluster_status().await.ok()?;
         self.client = Some(client);
