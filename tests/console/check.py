@@ -221,9 +221,11 @@ def usage_names_the_largest_and_busiest_key(visitor: Visitor, cluster: Cluster) 
         cluster.request("GET", key)
     with visitor.page(cluster.url(1)) as page:
         page.get_by_role("link", name="Usage").click()
-        first_rows = {title: page.locator("section", has=page.get_by_role("heading", name=title, exact=True)).get_by_role("row").nth(1)
-                      for title in ("Memory by prefix", "Largest keys", "Keys with the most traffic (estimate)",
-                                    "Clients with the most traffic (estimate)")}
+        first_rows = {
+            title: page.locator("section", has=page.get_by_role("heading", name=title, exact=True)).get_by_role("row").nth(1)
+            for title in ("Memory by prefix", "Largest keys", "Keys with the most traffic (estimate)",
+                          "Clients with the most traffic (estimate)")
+        }
         for row, text in zip(first_rows.values(), ("report:", key, key, "127.0.0.1http"), strict=True):
             expect(row).to_contain_text(text)
         assert page.locator("img, body script").count() == 0

@@ -159,8 +159,8 @@ def a_source_that_restarts_empty(target: Target, server: servers.Redis) -> None:
             populate(source, 100)
             follower = stack.enter_context(following(target, url(source)))
             follower.expect(IN_SYNC)
-        process = subprocess.Popen([server.programs["redis-server"], "--port", str(source[1]), "--bind", source[0], "--save", "",
-                                    "--dbfilename", "none.rdb"], cwd=target.folder, stdout=subprocess.DEVNULL)
+        process = subprocess.Popen([server.programs["redis-server"], "--port", str(source[1]), "--bind", source[0],
+                                    "--save", "", "--dbfilename", "none.rdb"], cwd=target.folder, stdout=subprocess.DEVNULL)
         stack.callback(servers.end, process)
         assert "without its keys" in follower.ends(1)
     check_populated(target, 100)
@@ -233,16 +233,17 @@ def under_load(target: Target, server: servers.Redis, keys: int, rate: int) -> N
             output = follower.stop()
             stop_seconds = time.monotonic() - stopped
         lags = [float(it) for it in re.findall(r"lag ([\d.]+) s", output[output.index("in sync"):])]
-        print(f"        {keys} keys under {written / (stopped - began):.0f} writes/s: in sync after {copy_seconds:.1f} s, then a lag of "
-              f"{statistics.median(lags)} s (at most {max(lags)}); stopped in {stop_seconds:.1f} s; peak memory {int(peak) >> 10} MiB")
+        print(f"        {keys} keys under {written / (stopped - began):.0f} writes/s: in sync after {copy_seconds:.1f} s, "
+              f"then a lag of {statistics.median(lags)} s (at most {max(lags)}); "
+              f"stopped in {stop_seconds:.1f} s; peak memory {int(peak) >> 10} MiB")
         assert all(one == other for one, other in zip(strings(source, keys), strings(target.nodes[1], keys), strict=True))
 
 
 def checks(target: Target, peers: dict[str, servers.Redis], keys: int, rate: int) -> Checks:
     for name, server in peers.items():
         yield f"all kinds of changes in {name}", functools.partial(all_kinds_of_changes, target, server)
-    for check in (changes_during_a_broken_connection, without_tracking, keys_of_an_earlier_import, a_source_that_restarts_empty,
-                  a_sentinel_failover, a_cluster_that_moves_slots):
+    for check in (changes_during_a_broken_connection, without_tracking, keys_of_an_earlier_import,
+                  a_source_that_restarts_empty, a_sentinel_failover, a_cluster_that_moves_slots):
         yield check.__name__.replace("_", " "), functools.partial(check, target, peers["redis-8"])
     yield "under load", functools.partial(under_load, target, peers["redis"], keys, rate)
 

@@ -133,7 +133,8 @@ class Target:
         return [self.binary, *words, "--endpoint", "{}:{}".format(*self.nodes[0])]
 
     def run(self, *words: str | pathlib.Path, code: int = 0, stdin: bytes = b"") -> str:
-        done = subprocess.run(self.command(*words), check=False, capture_output=True, input=stdin, timeout=servers.COMMAND_SECONDS)
+        done = subprocess.run(self.command(*words), check=False, capture_output=True, input=stdin,
+                              timeout=servers.COMMAND_SECONDS)
         output = (done.stdout + done.stderr).decode()
         assert done.returncode == code, f"exit code {done.returncode}: {output}"
         return output

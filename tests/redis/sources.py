@@ -81,7 +81,8 @@ def redis_cluster(server: servers.Redis, flags: Callable[[], Sequence[str]] = tu
                 call(connection, "CLUSTER", "ADDSLOTSRANGE", number * HASH_SLOTS // 3, (number + 1) * HASH_SLOTS // 3 - 1)
             call(connection, "CLUSTER", "MEET", *shards[0], buses[0])
         wait("the Redis Cluster", lambda: all(b"cluster_state:ok" in call(it, "CLUSTER", "INFO").data
-                                              and call(it, "CLUSTER", "NODES").data.count(b"master") == 4 for it in connections))
+                                              and call(it, "CLUSTER", "NODES").data.count(b"master") == 4
+                                              for it in connections))
         yield shards
 
 
@@ -106,14 +107,16 @@ def self_signed(folder: pathlib.Path, name: str, *extensions: str) -> tuple[path
 
 
 def tls_flags(port: int, certificate: pathlib.Path, key: pathlib.Path) -> list[str]:
-    return ["--tls-port", str(port), "--tls-cert-file", str(certificate), "--tls-key-file", str(key), "--tls-auth-clients", "no"]
+    return ["--tls-port", str(port), "--tls-cert-file", str(certificate), "--tls-key-file", str(key),
+            "--tls-auth-clients", "no"]
 
 
 def files(target: Target, server: servers.Redis) -> None:
     with server.running("--repl-diskless-sync-delay", "0") as source, server.running() as shard:
         fill(source, databases=[0], sizes=[3])
         fill(shard, databases=[3], sizes=[3])
-        piped = subprocess.run([server.programs["redis-cli"], "-p", str(source[1]), "--rdb", "-"], check=True, capture_output=True)
+        piped = subprocess.run([server.programs["redis-cli"], "-p", str(source[1]), "--rdb", "-"],
+                               check=True, capture_output=True)
         packed = target.folder / "shard.rdb.gz"
         packed.write_bytes(gzip.compress(save(shard).read_bytes() + bytes(512)) + bytes(512))
         target.run("import", "-", packed, stdin=piped.stdout)
@@ -127,7 +130,7 @@ def append_only_files(target: Target, server: servers.Redis) -> None:
         fill(source, sizes=[3])
         folder = save(source).parent / "appendonlydir"
         renamed = next(folder.glob("*.base.rdb")).read_bytes()
-        for path in (folder, *folder.iterdir(), "-"):
+        for path in (*map(str, (folder, *folder.iterdir())), "-"):
             assert "--appendonly yes" in target.run("import", path, stdin=renamed, code=1), path
 
 
@@ -151,7 +154,8 @@ def self_signed_certificate(target: Target, server: servers.Redis) -> None:
     with server.running(*tls_flags(port, certificate, key)) as source:
         fill(source, sizes=[3])
         address = f"rediss://127.0.0.1:{port}"
-        assert "ssl_cert_reqs" in target.run("import", address, "--source-ca-file", self_signed(target.folder, "other")[0], code=4)
+        other, _ = self_signed(target.folder, "other")
+        assert "ssl_cert_reqs" in target.run("import", address, "--source-ca-file", other, code=4)
         for words in ([address, "--source-ca-file", str(certificate)], [f"{address}?ssl_cert_reqs=none"]):
             target.run("import", *words)
             target.has(contents(source))
