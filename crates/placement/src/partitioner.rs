@@ -13,7 +13,7 @@ pub enum KeyHash {
     /// [`key_hash`] of the whole key.
     #[default]
     Xxh3,
-    /// The key's [`hash_slot`]. Each slot is a range of hash slots.
+    /// The key's [`hash_slot()`]. Each slot is a range of hash slots.
     Redis,
 }
 
