@@ -66,6 +66,7 @@ impl Shard {
         };
         let Stored { location, head, .. } = stored;
         self.account(&stored, false);
+        self.account_database(Some(&stored), None);
         let mut changes = None;
         if let Some(mut tree) = self.pages.replace_tree(location, None) {
             tree.begin_recording();
@@ -95,6 +96,7 @@ impl Shard {
             self.note_change(probe, Revision::written(version));
         }
         self.account(&stored, true);
+        self.account_database(None, Some(&stored));
         let cost = self.cost(&stored);
         self.access(stored);
         self.compact();

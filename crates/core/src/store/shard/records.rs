@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::{
     Amount, Position, Probe, Separate, Shard, digest,
-    head::{DECISION, EXPIRING_FIELDS, GHOST, Head, INTENT, NEVER, PREFIXED, SEPARATE, TOMBSTONE},
+    head::{DECISION, EXPIRING_FIELDS, GHOST, Head, INTENT, NEVER, SEPARATE, TOMBSTONE},
     pages::{Location, Pages, Queue},
 };
 use crate::{
@@ -193,7 +193,7 @@ impl Shard {
         if head.has(TOMBSTONE) {
             self.tombstone_digests[span] ^= digest::term(position, head.version);
         }
-        if head.has(INTENT | DECISION | EXPIRING_FIELDS | PREFIXED) {
+        if head.has(INTENT | DECISION | EXPIRING_FIELDS) {
             if head.has(INTENT) {
                 self.intents
                     .account((head.version, position), span, is_added);
@@ -201,9 +201,6 @@ impl Shard {
                 return;
             } else if head.has(EXPIRING_FIELDS) {
                 self.account_fields(stored, is_added);
-            }
-            if head.has(PREFIXED) && head.is_value() {
-                self.account_database(stored, cost, is_added);
             }
         }
         let queued = &mut self.queued[self.pages.queue(stored.location) as usize];
@@ -231,6 +228,8 @@ impl Shard {
     ) {
         let partitioner = self.limits.partitioner();
         let location = self.pages.push(queue, head, contents, separate);
+        let new = Stored::new(position, location, self.pages.head(location));
+        self.account_database(old.as_ref(), Some(&new));
         if let Some(old) = old {
             self.index.replace(position, old.location, location);
             self.account(&old, false);
@@ -239,20 +238,22 @@ impl Shard {
             let is_later = |other| Stored::at(other, &self.pages, partitioner).position > position;
             self.index.add(position, location, is_later);
         }
-        let head = self.pages.head(location);
-        self.account(&Stored::new(position, location, head), true);
+        self.account(&new, true);
     }
 
     /// Replaces a value in place by one of the same size. Neither may be separate.
     #[inline]
     pub(super) fn overwrite(&mut self, old: Stored, head: Head, value: &[u8]) {
+        let new = Stored { head, ..old };
         self.account(&old, false);
         self.pages.overwrite(old.location, head, value);
-        self.account(&Stored { head, ..old }, true);
+        self.account(&new, true);
+        self.account_database(Some(&old), Some(&new));
     }
 
     pub(super) fn remove(&mut self, stored: Stored) {
         self.account(&stored, false);
+        self.account_database(Some(&stored), None);
         self.index.remove(stored.position, stored.location);
         self.pages.remove(stored.location, stored.head);
     }

@@ -3,40 +3,43 @@
 use std::ops::Range;
 
 use super::{
-    Amount, DATABASES, Database, DatabaseTotals, Position, Shard,
-    head::{DECISION, SEPARATE},
+    DATABASES, Database, DatabaseTotals, Position, Shard,
+    head::{DECISION, GHOST, PREFIXED, SEPARATE, TOMBSTONE},
     records::Stored,
 };
 use crate::{store::ENTRY_OVERHEAD_BYTES, tree::Tree};
 
 impl Shard {
-    /// Adds a value whose key has a prefix byte to the totals of its database, or takes it out of them.
+    /// Replaces `old` by `new` in the totals of their key's database. Both must be in the pages. Database 0 has no totals of its
+    /// own, so a key without a prefix byte costs nothing.
     #[inline(always)]
-    pub(super) fn account_database(&mut self, stored: &Stored, cost: Amount, is_added: bool) {
-        let key = self.probe_of(stored).bytes;
+    pub(super) fn account_database(&mut self, old: Option<&Stored>, new: Option<&Stored>) {
+        let counts =
+            |it: &&Stored| it.head.flags & (PREFIXED | TOMBSTONE | GHOST | DECISION) == PREFIXED;
+        let (old, new) = (old.filter(counts), new.filter(counts));
+        let Some(key) = new.or(old).map(|it| self.probe_of(it).bytes) else {
+            return;
+        };
         let index = usize::from(Database::of_stored(key).0.number());
         if index == 0 && !Database::is_internal(key) {
             return;
         }
+        let (removed, added) = (self.totals_of(old), self.totals_of(new));
         let totals = &mut self.other_databases.get_or_insert_default()[index];
-        let mut add = |part| {
-            *totals = if is_added {
-                totals.with(part)
-            } else {
-                totals.without(part)
-            }
+        *totals = totals.with(added).without(removed);
+    }
+
+    #[inline(always)]
+    fn totals_of(&self, value: Option<&Stored>) -> DatabaseTotals {
+        let Some(value) = value else {
+            return DatabaseTotals::default();
         };
-        add(DatabaseTotals {
+        let expiry = value.head.expires_at();
+        DatabaseTotals {
             keys: 1,
-            memory_bytes: cost.bytes,
-            ..DatabaseTotals::default()
-        });
-        if let Some(at) = stored.head.expires_at() {
-            add(DatabaseTotals {
-                expiring: 1,
-                expiry_sum: at.into(),
-                ..DatabaseTotals::default()
-            });
+            memory_bytes: self.cost(value).bytes,
+            expiring: expiry.is_some().into(),
+            expiry_sum: expiry.unwrap_or(0).into(),
         }
     }
 
