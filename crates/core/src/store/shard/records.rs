@@ -142,6 +142,7 @@ impl Shard {
     }
 
     /// The key of a value or a tombstone.
+    #[inline(always)]
     pub(super) fn probe_of(&self, stored: &Stored) -> Probe<'_> {
         let position = stored.position;
         let (bytes, _) = self.pages.contents(stored.location, &stored.head);
@@ -160,7 +161,7 @@ impl Shard {
     }
 
     /// What a record counts towards the limits of the store.
-    #[inline]
+    #[inline(always)]
     pub(super) fn cost(&self, Stored { location, head, .. }: &Stored) -> Amount {
         if head.has(GHOST | DECISION) {
             return Amount {

@@ -17,9 +17,14 @@ impl Shard {
         let counts =
             |it: &&Stored| it.head.flags & (PREFIXED | TOMBSTONE | GHOST | DECISION) == PREFIXED;
         let (old, new) = (old.filter(counts), new.filter(counts));
-        let Some(key) = new.or(old).map(|it| self.probe_of(it).bytes) else {
+        let Some(stored) = new.or(old) else {
             return;
         };
+        let shape = |it: &Stored| (self.cost(it).bytes, it.head.expiry);
+        if old.map(shape) == new.map(shape) {
+            return;
+        }
+        let key = self.probe_of(stored).bytes;
         let index = usize::from(Database::of_stored(key).0.number());
         if index == 0 && !Database::is_internal(key) {
             return;
