@@ -105,7 +105,9 @@ def all_kinds_of_changes(target: Target, server: servers.Redis) -> None:
             change_everything(source)
             wait("equal contents", lambda: has_caught_up(target, source))
             for commands in (["SWAPDB 0 3"], ["FLUSHDB", "SET after 1"]):
-                send(source, *commands)
+                # The copy must begin after the last command. A later change may arrive after "in sync", within the lag.
+                with follower.paused():
+                    send(source, *commands)
                 follower.expect("not in sync")
                 follower.expect(IN_SYNC)
                 compare(contents(target.nodes[1]), contents(source))
