@@ -60,7 +60,7 @@ impl CacheApi {
         }
     }
 
-    /// The same service for the client of a call.
+    /// Returns a copy that uses the permissions of the calling client, and counts its traffic.
     pub(super) fn for_caller<B>(&self, call: &Call<B>) -> Self {
         Self {
             guard: Arc::clone(&self.guard),
