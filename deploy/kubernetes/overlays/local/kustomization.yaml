@@ -5,7 +5,7 @@ resources:
   - ../../base
 images:
   - name: shard-cache
-    newTag: "0.1.0"
+    newTag: "1.0.0"
 configMapGenerator:
   - name: shard-cache
     behavior: replace

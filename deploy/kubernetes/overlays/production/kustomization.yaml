@@ -11,7 +11,7 @@ resources:
 images:
   - name: shard-cache
     newName: registry.example.com/shard-cache
-    newTag: "0.1.0"
+    newTag: "1.0.0"
 replicas:
   - name: shard-cache
     count: 5
