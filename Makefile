@@ -248,9 +248,7 @@ LOAD ?=
 # Accepts exit code 1, which means that a goal is missed. Keeps other exit codes.
 OR_MISSED = || { code=$$?; [ $$code = 1 ] || (exit $$code); }
 bench-load: build ## Compare clusters with Redis, Valkey, memcached, etcd and a minimal server, and write bench/RESULTS.md (LOAD="--quick")
-	$(CARGO) run --release --locked --package shard-cache-bench-load --bin shard-cache-bench-load -- \
-		$$(before=$$(bench/before) && echo "--before $$before") \
-		$$(released=$$(bench/before 21aaf0c5) && echo "--released $$released") $(LOAD)
+	$(CARGO) run --release --locked --package shard-cache-bench-load --bin shard-cache-bench-load -- $(LOAD)
 	$(if $(findstring --only,$(LOAD)),,{ $(PYTHON) bench/cluster $(or $(filter --quick,$(LOAD)),--write) $(OR_MISSED); } $(OR_SKIPPED))
 
 CLUSTER ?= --write
@@ -281,14 +279,12 @@ model: ## Model-check the reconfiguration of one slot and the writes of one key,
 	$(MODEL) --mutants --seeds 400000
 	$(WRITE_MODEL)
 
-bench: ## Run microbenchmarks of the hot path (criterion), and measure the bytes per entry
+bench: ## Run microbenchmarks of the store and the rest of the hot path (criterion)
 	$(CARGO) bench --locked --package shard-cache --features criterion --bench hot_path
-	$(CARGO) bench --locked --package shard-cache --bench entry_bytes
 
-bench-memory: build ## Check memory per entry, the store's CPU time, and resident memory in ten minutes of churn (MINUTES=2)
+bench-memory: build ## Check memory per entry, and resident memory in ten minutes of churn (MINUTES=2)
 	@failed=0; \
 	$(PYTHON) bench/entry-memory $(OR_SKIPPED) || failed=1; \
-	CARGO="$(CARGO)" $(PYTHON) bench/store-cpu $(OR_SKIPPED) || failed=1; \
 	$(PYTHON) bench/churn --minutes $(or $(MINUTES),10) || failed=1; \
 	exit $$failed
 
