@@ -23,13 +23,14 @@ sys.dont_write_bytecode = True
 import run  # noqa: E402
 
 PROGRAM = run.ROOT / "client" / "examples" / "greeting.rs"
+# `cargo add --git` has written this version requirement into the manifests of users, so the client must keep matching it.
 MANIFEST = """\
 [package]
 name = "greeting"
 edition = "2024"
 
 [dependencies]
-shard-cache-client = {{ git = "{url}" }}
+shard-cache-client = {{ git = "{url}", version = "0.1.0" }}
 tokio = {{ version = "1", features = ["macros", "rt"] }}
 """
 UNOPTIMISED = {"CARGO_PROFILE_RELEASE_OPT_LEVEL": "0", "CARGO_PROFILE_RELEASE_LTO": "off",
