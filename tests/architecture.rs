@@ -132,7 +132,7 @@ const SHELL_CRATES: &[&str] = &["tokio", "tonic", "axum", "hyper_util", "http", 
 /// The pure modules outside the crate `core`, by the beginning of their paths.
 const PURE: &[&str] = &[
     "crates/replication/src/coordinator/explanation.rs",
-    "crates/replication/src/coordinator/pending.rs",
+    "crates/replication/src/coordinator/exchange/pending.rs",
     "crates/replication/src/coordinator/request.rs",
     "crates/replication/src/hints/store",
     "crates/replication/src/notifications/held.rs",

@@ -7,68 +7,36 @@
 //! Replies to a write that arrive after the client has its answer are still counted. For each owner that has not stored
 //! the record, the coordinator keeps a *hint*, which is a copy of the record that it delivers later.
 //!
+//! Each folder imports only the folders before it in this list. A request can still continue in a later one through a method
+//! of [`Coordinator`], for example if a read finds an unfinished update.
+//!
+//! 1. `exchange`: operations in flight, and their replies.
+//! 2. `plain`: reads and plain writes.
+//! 3. `update`: atomic updates of one key.
+//! 4. `transaction`: atomic changes of several keys.
+//! 5. `single_owner`: requests for keys that only this node owns, and local reads.
+//! 6. `mixed_cluster`: what is only needed while a member runs an older release.
+//!
+//! The files beside them import no folder:
+//!
 //! - `request`: requests and their results, independent of the client protocol.
-//! - `pending`: the table of pending exchanges. No I/O.
-//! - `in_flight`: matches replies to exchanges, and keeps hints for owners that missed a write.
-//! - `exchange`: the states of exchanges.
-//! - `write`, `read`: the two kinds of request. `preference`: the order in which they contact owners. `hedge`: the
-//!   delay and the limit of hedged reads.
-//! - `single_owner`: reads and writes of keys that only this node owns.
-//! - `batch`: several reads, Sets or updates that share one exchange.
-//! - `update_queue`: queues the atomic updates of each key. `rounds`: executes them with CASPaxos.
-//!   `proposals`: saves the prepare round. `accept`: what a round stores.
-//!   `update_request`: decides by receipts which of them to apply. No I/O. `forwarding`: lets another node execute them.
-//! - `plain_write`: Sets and Deletes that take effect once. `notes`: decides a proposal that a peer has not answered.
-//! - `fences`: orders a write with an unknown outcome before this node's later requests.
-//! - `transaction`: atomic changes of several keys. `decisions`: their decision records. `intents`: requests that find an
-//!   intent. `sequencer`: forwards transactions on contended keys to one node.
-//! - `contention`: the keys that have recently had conflicts. `executors`: which node executes their requests.
-//! - `leases`: transactions that store their keys one by one, while a member runs an older release.
-//! - `large_values`: patches, references and fetches instead of whole values.
-//! - `out_of_memory`: writes that owners reject because they may not evict.
-//! - `restore`: copies a popular value to an owner that has evicted it.
-//! - `recorder`: receives the events of a request, for metrics, spans and explanations.
 //! - `explanation`: a report on how a request was executed, for clients that ask for one.
+//! - `contention`: the keys that have recently had conflicts. `executors`: which node executes their requests.
 //! - `hot_keys`: the most frequently requested keys.
 
-mod accept;
-mod batch;
 mod contention;
-mod decisions;
 mod exchange;
 mod executors;
 pub mod explanation;
-mod fences;
-mod forwarding;
-mod hedge;
 mod hot_keys;
-mod in_flight;
-mod intents;
-mod large_values;
-mod leases;
-mod local_reads;
-mod notes;
-mod out_of_memory;
-pub mod pending;
-mod plain_write;
-mod preference;
-mod proposals;
-mod read;
-mod read_batch;
-mod recorder;
-mod replica_requests;
+mod mixed_cluster;
+mod plain;
 mod request;
-mod restore;
-mod rounds;
-mod sequencer;
 mod single_owner;
 #[cfg(test)]
 mod tests;
 pub mod transaction;
-
-mod update_queue;
-mod update_request;
-mod write;
+mod update;
 
 use std::{
     sync::{
@@ -83,18 +51,18 @@ use shard_cache_membership::{identity::NodeId, view::View};
 use tokio::sync::{Semaphore, watch};
 
 pub use crate::operation::BATCH_KEYS_MAX;
-pub use batch::{BatchedRead, Set};
+pub use exchange::{in_flight::InFlightRequests, pending};
 pub use explanation::Explanation;
 pub use hot_keys::HotKey;
-pub use in_flight::InFlightRequests;
-pub use leases::Leases;
+pub use mixed_cluster::per_key::Leases;
+pub use plain::batch::{BatchedRead, Set};
 pub use request::{
     Command, CommandResult, Consistency, Degrade, Detail, Hit, Outcome, Request, RequestError,
     RequestOptions, Ttl, Unavailable, UpdateReply,
 };
-pub use sequencer::{ForwardOutcome, ReceivedForward, SEQUENCED_FOR};
 pub use single_owner::SingleOwner;
-pub use update_queue::UpdateLimits;
+pub use transaction::sequencer::{ForwardOutcome, ReceivedForward, SEQUENCED_FOR};
+pub use update::queue::UpdateLimits;
 
 use crate::{
     clock::{Clock, Monotonic},
@@ -103,18 +71,14 @@ use crate::{
     context::NodeContext,
     coordinator::{
         contention::RecentKeys,
-        decisions::DecisionRecords,
+        exchange::recorder::Recorder,
         explanation::{Event, Stage},
-        fences::Fences,
-        hedge::HedgeBudget,
         hot_keys::HotKeys,
+        plain::{fences::Fences, hedge::HedgeBudget, read::ReadPlan},
         quorum::{OwnerSet, QuorumRequirement, QuorumRule},
-        read::ReadPlan,
-        recorder::Recorder,
         request::Execution,
-        sequencer::Sequencing,
-        transaction::Resolutions,
-        update_queue::UpdateQueues,
+        transaction::{Resolutions, decisions::DecisionRecords, sequencer::Sequencing},
+        update::queue::UpdateQueues,
     },
     key::{Key, Slot},
     operation::{Lease, Projection, Substitute},
@@ -124,8 +88,7 @@ use crate::{
         slot_snapshot::Newcomers,
     },
     staging::Staging,
-    store::Base,
-    store::{Body, Record, Store},
+    store::{Base, Body, Record, Store},
     telemetry::{Lookup, Metrics, Op, OperationOutcome, PeerRequests, traces::Tracer},
     transport::{LinkState, PeerTransport},
     update::{Change, Condition, Function},
@@ -141,6 +104,8 @@ const RECONFIGURE_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// How long a request that can reach too few owners waits for links to reconnect. It checks every `LINK_PAUSE`.
 const LINK_WAIT_MAX: Duration = Duration::from_millis(500);
 const LINK_PAUSE: Duration = Duration::from_millis(5);
+/// Timeout of settling a key in the background.
+const SETTLE_TIMEOUT: Monotonic = Monotonic::from_millis(500);
 /// Largest value in bytes that an owner includes in its first reply to a read. For a larger value, the owner returns
 /// only the version, and the coordinator fetches the record with a second request.
 ///
@@ -227,7 +192,7 @@ pub struct Coordinator {
     draining: AtomicBool,
     queues: UpdateQueues,
     fences: Fences,
-    readable: arc_swap::ArcSwapOption<local_reads::Readable>,
+    readable: arc_swap::ArcSwapOption<single_owner::local_reads::Readable>,
     decision_records: DecisionRecords,
     /// The keys whose updates this node forwards to their executor.
     contended: RecentKeys,
@@ -568,31 +533,6 @@ impl Coordinator {
             .unwrap_or(system - before);
         self.system_offset.store(offset, Ordering::Relaxed);
         offset
-    }
-
-    /// Whether all members, including offline ones, support streams, expiring fields and keyspace notifications.
-    #[must_use]
-    pub fn supports_streams(&self) -> bool {
-        crate::protocol::Feature::Streams.is_supported_by_offline_members_too(&self.view.borrow())
-    }
-
-    /// Whether all members support protocol version 16, including those that are offline.
-    #[must_use]
-    pub fn supports_large_elements(&self) -> bool {
-        crate::protocol::Feature::FullCaches
-            .is_supported_by_offline_members_too(&self.view.borrow())
-    }
-
-    /// Whether all members support receipts, including those that are offline.
-    #[must_use]
-    pub fn supports_receipts(&self) -> bool {
-        crate::protocol::Feature::Receipts.is_supported_by_offline_members_too(&self.view.borrow())
-    }
-
-    /// Whether all members support proposals, locks and the sequencer, including those that are offline.
-    #[must_use]
-    pub fn supports_proposals(&self) -> bool {
-        crate::protocol::Feature::Proposals.is_supported_by_offline_members_too(&self.view.borrow())
     }
 
     /// Whether this node's rounds on a key have receipt lists. It needs none if it is the only owner.

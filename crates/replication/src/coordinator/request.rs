@@ -13,9 +13,15 @@ use crate::{
     operation::Projection,
     store::{Body, Value},
     telemetry::{Op, traces::SpanScope},
-    update::{Change, Condition, Function, NotUpdated, UnchangedReason},
+    update::{Change, Condition, Function, NotUpdated, UnchangedReason, UpdateError},
     version::Version,
 };
+
+pub(super) const UNKNOWN: UpdateError = UpdateError::Unknown {
+    stored: 0,
+    needed: 1,
+};
+pub(super) const OUT_OF_MEMORY: UpdateError = UpdateError::NotApplied(NotUpdated::OutOfMemory);
 
 /// How many owners must take part in a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

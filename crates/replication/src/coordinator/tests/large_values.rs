@@ -1,7 +1,7 @@
 //! Tests of requests that fetch a large value. The tests take the place of the task that fetches.
 
 use super::*;
-use crate::{coordinator::recorder::Recorder, staging::NotFetched, test_nodes::record};
+use crate::{coordinator::exchange::recorder::Recorder, staging::NotFetched, test_nodes::record};
 
 #[tokio::test]
 async fn a_transfer_continues_at_another_owner_if_its_source_fails_after_the_deadline() {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    coordinator::{rounds::Tries, update_request::UpdateRequest},
+    coordinator::update::{request::UpdateRequest, rounds::Tries},
     operation::Origin,
     protocol,
     store::Applied,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures_util::future::{join, join3};
 
 use super::{
-    Dependency, KeyChange, Observed, PROMISED_KEYS_MAX, Setback, Transaction, TransactionKey,
-    all_of,
+    Dependency, KeyChange, Observed, PROMISED_KEYS_MAX, Rewritten, Setback, Transaction,
+    TransactionKey, all_of,
     changed::Changed,
     in_waves,
     key_rounds::{Promise, Round},
@@ -14,7 +14,7 @@ use super::{
 use crate::{
     coordinator::{
         PROMPT_RECORD, RequestError, Unavailable,
-        decisions::{Claim, RECORD_LIFE},
+        transaction::decisions::{Claim, RECORD_LIFE},
     },
     intent::{Decision, Intent, Outcome, TransactionId},
     key::Key,
@@ -49,6 +49,24 @@ impl Transaction<'_> {
             Err(Setback::Leased | Setback::Conflict) => {}
         }
         result
+    }
+
+    /// Commits without rounds and intents, if this node is the only owner of all keys.
+    fn commit_locally(&mut self, keys: &[TransactionKey]) -> Result<(), NotCommitted> {
+        let first = keys.first().ok_or(NotCommitted::NeedsRounds)?;
+        let owner = self
+            .coordinator
+            .single_owner(&first.key, self.round_options());
+        let after =
+            (owner.ok_or(NotCommitted::NeedsRounds)?).commit(keys, Some(self.lease.holder.id))?;
+        let changed = keys.iter().filter(|it| it.change.is_some());
+        let rewritten = changed.map(|it| Rewritten {
+            key: it.key.clone(),
+            before: it.observed.version,
+            after,
+        });
+        self.rewritten = rewritten.collect();
+        Ok(())
     }
 
     /// Passes the changed keys of a commit to the backlog.

@@ -6,8 +6,9 @@ use super::{Setback, Transaction};
 use crate::{
     coordinator::{
         Attempt, PROMPT_RECORD, Placement, RequestOptions, Unavailable,
+        plain::pauses::LEASE_PAUSE,
         quorum::{Newest, OnNewer, WriteOutcome},
-        rounds::{LEASE_PAUSE, PrepareResult},
+        update::rounds::PrepareResult,
     },
     intent::{Intent, Outcome, Outline, TransactionId},
     key::Key,
@@ -34,7 +35,7 @@ pub(super) enum Round {
 
 /// What the owners have answered in a round.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(in crate::coordinator) struct Answer {
     /// The promised version. Only a prepare round has promises.
     pub(super) ballot: Version,
     pub(super) placement: Placement,

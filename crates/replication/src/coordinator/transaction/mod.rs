@@ -7,16 +7,19 @@
 //! - `commit`: locks the keys, stores intents, checks the other keys, and decides. `proposal`: combines the first steps.
 //! - `changed`: a key that the transaction changes. `resolve`: replaces the intents by their values.
 //! - `key_rounds`: the rounds on one key.
-//! - `local`: transactions whose keys only this node owns.
+//! - `decisions`: the records that hold the outcomes. `intents`: resolves the intents of a failed coordinator.
+//! - `sequencer`: forwards transactions on contended keys to one node.
 
 mod changed;
 mod commit;
+pub(super) mod decisions;
+mod intents;
 mod key_rounds;
-mod local;
 mod own_copies;
 mod proposal;
 mod read;
 mod resolve;
+pub(super) mod sequencer;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -26,7 +29,9 @@ use self::key_rounds::Promise;
 pub use self::own_copies::OwnCopies;
 pub(super) use self::resolve::Resolutions;
 use crate::{
-    coordinator::{Coordinator, Degrade, Hit, RequestError, RequestOptions, recorder::Recorder},
+    coordinator::{
+        Coordinator, Degrade, Hit, RequestError, RequestOptions, exchange::recorder::Recorder,
+    },
     intent::Content,
     key::Key,
     operation::Lease,
@@ -116,13 +121,13 @@ pub struct Observed {
     /// The time of a mark that can have replaced a version of the key, or 0.
     pub mark_millis: u64,
     /// Whether a write quorum holds the version, so that no later read returns an older one.
-    is_on_quorum: bool,
-    is_leased: bool,
+    pub(super) is_on_quorum: bool,
+    pub(super) is_leased: bool,
     /// The record, if the read has returned it with its exact expiry.
-    record: Option<Box<Record>>,
-    promise: Option<Box<Promise>>,
+    pub(super) record: Option<Box<Record>>,
+    pub(super) promise: Option<Box<Promise>>,
     /// Set if only this node's copy was read.
-    copy: Option<Box<OwnCopy>>,
+    pub(super) copy: Option<Box<OwnCopy>>,
 }
 
 impl Observed {

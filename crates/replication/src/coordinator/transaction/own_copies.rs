@@ -8,7 +8,7 @@ use super::{
 use crate::{
     coordinator::{
         BATCH_KEYS_MAX, CommandResult, Coordinator, Hit,
-        read::{ReadPlan, SettlePolicy},
+        plain::read::{ReadPlan, SettlePolicy},
     },
     key::Key,
     operation::Projection,

@@ -12,8 +12,8 @@ use crate::{
     coordinator::{
         Attempt, Placement,
         exchange::Hinting,
+        plain::write::AttemptResult,
         quorum::{OnNewer, WriteOutcome},
-        write::AttemptResult,
     },
     intent::{Intent, TransactionId},
     key::Key,

@@ -10,8 +10,8 @@ use crate::{
     clock::Monotonic,
     coordinator::{
         BATCH_KEYS_MAX, CommandResult, Coordinator, PROMPT_RECORD, RequestError, RequestOptions,
-        read::{ReadPlan, SettlePolicy, UNSETTLED},
-        recorder::Recorder,
+        exchange::recorder::Recorder,
+        plain::read::{ReadPlan, SettlePolicy, UNSETTLED},
     },
     key::Key,
     operation::Projection,

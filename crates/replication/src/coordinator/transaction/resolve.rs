@@ -23,9 +23,9 @@ use super::{
 use crate::{
     coordinator::{
         Attempt, BATCH_KEYS_MAX, Coordinator,
-        accept::Accept,
-        decisions::Claim,
         quorum::{OnNewer, WriteOutcome},
+        transaction::decisions::Claim,
+        update::accept::Accept,
     },
     intent::{Outcome, TransactionId},
     operation::{Projection, Substitute},

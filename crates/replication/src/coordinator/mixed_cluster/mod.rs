@@ -1,0 +1,9 @@
+//! What only *mixed clusters* need: clusters in which a member runs an older release, as during a rolling upgrade.
+//!
+//! - `features`: whether all members support a feature.
+//! - `replies`: replies in forms that older members can decode.
+//! - `per_key`: transactions that store their keys one by one.
+
+mod features;
+pub(super) mod per_key;
+mod replies;

@@ -1,0 +1,358 @@
+//! Batches of reads. Each key has the tally of a single read, so the same rules decide which owners to ask, when to hedge,
+//! and which answers suffice.
+
+use smallvec::SmallVec;
+
+use super::{Dispatch, owner_reads::OwnerReads};
+use crate::{
+    coordinator::{
+        Coordinator, PROMPT_RECORD, Placement,
+        exchange::{
+            Exchange,
+            in_flight::ExchangeHandle,
+            pending::{Schedule, WakeReason},
+            read_batch::ReadBatch,
+        },
+        plain::{
+            hedge,
+            preference::Preference,
+            read::{ReadSummary, at_deadline, first_requests, first_tally},
+        },
+        quorum::{QuorumRequirement, ReadOutcome, ReadTally},
+        request::{CommandResult, Detail, RequestError, RequestOptions},
+    },
+    key::{Key, Slot},
+    operation::{BATCH_KEYS_MAX, KeyRead, Projection},
+    ring::SlotConfiguration,
+    telemetry::{HedgeOutcome, Lookup, Op, OperationOutcome},
+};
+
+/// The result of a read in a batch. `None` if the caller must execute the read on its own, because it needs a write-back, the
+/// fetch of a large value or a retry.
+pub type BatchedRead = Option<Result<CommandResult, RequestError>>;
+
+/// The initial capacity for plans. Three nodes have this many orders of owners.
+const PLANS_USUAL: usize = 6;
+
+/// What a batch asks of the owners.
+#[derive(Clone, Copy)]
+struct Query<'a> {
+    keys: &'a [Key],
+    projection: Projection,
+    options: RequestOptions,
+    avoids_transactions: bool,
+}
+
+impl Query<'_> {
+    /// Whether the batch avoids transactions, and an owner has reported one.
+    fn is_refused(&self, batch: &ReadBatch) -> bool {
+        self.avoids_transactions && batch.has_leased
+    }
+}
+
+/// Why a batch has no results.
+enum Unanswered {
+    /// A slot has no owners yet or too few reachable ones, or the table of pending exchanges is full.
+    NotSent,
+    /// The batch avoids transactions, and an owner has reported one.
+    NearTransaction,
+}
+
+/// How a batch reads the keys whose slots have the same configuration.
+struct Plan {
+    /// The placement of the first of these keys.
+    placement: Placement,
+    id: SlotConfiguration,
+    requirement: QuorumRequirement,
+    preference: Preference,
+}
+
+/// The plans of a batch, and for each key its slot and the index of its plan.
+#[derive(Default)]
+struct Plans {
+    plans: Vec<Plan>,
+    of_keys: SmallVec<[(Slot, u8); BATCH_KEYS_MAX]>,
+}
+
+impl Plans {
+    fn of_key(&self, index: usize) -> (Slot, &Plan) {
+        let (slot, plan) = self.of_keys[index];
+        (slot, &self.plans[usize::from(plan)])
+    }
+}
+
+impl Coordinator {
+    /// Executes `Op::Get` or `Op::Exists` for at most [`BATCH_KEYS_MAX`] keys, and returns the results in order. The reads
+    /// that have a result count as requests in metrics. It is safe to drop the future at any time.
+    pub async fn read_batch(
+        &self,
+        op: Op,
+        keys: &[Key],
+        options: RequestOptions,
+    ) -> Vec<BatchedRead> {
+        let projection = if op == Op::Exists {
+            Projection::Version
+        } else {
+            PROMPT_RECORD
+        };
+        let results = self.read_together(keys, projection, options).await;
+        let (mut hits, mut misses) = (0, 0);
+        for (key, result) in keys.iter().zip(&results) {
+            let Some(result) = result else { continue };
+            self.hot_keys.note(key, options.deadline, &*self.clock);
+            match result {
+                Ok(done) if !done.degraded && done.found => hits += 1,
+                Ok(done) if !done.degraded => misses += 1,
+                _ => self.count(op, result, options),
+            }
+        }
+        let taken = self.clock.monotonic().saturating_sub(options.arrived);
+        self.count_many(op, OperationOutcome::Ok, hits + misses, taken);
+        if op == Op::Get {
+            self.metrics.lookups.get(Lookup::Hit).inc_by(hits);
+            self.metrics.lookups.get(Lookup::Miss).inc_by(misses);
+        }
+        results
+    }
+
+    /// Like [`Self::read_batch`], but the reads do not count as requests.
+    pub(in crate::coordinator) async fn read_together(
+        &self,
+        keys: &[Key],
+        projection: Projection,
+        options: RequestOptions,
+    ) -> Vec<BatchedRead> {
+        debug_assert!(
+            keys.len() <= BATCH_KEYS_MAX,
+            "more keys than a token can number"
+        );
+        if self.fences.has_any(keys) {
+            return vec![None; keys.len()];
+        }
+        let mut query = Query {
+            keys,
+            projection,
+            options,
+            avoids_transactions: options.detail == Detail::WithTransactions,
+        };
+        loop {
+            match self.query_batch(query).await {
+                Ok(results) => return results,
+                Err(Unanswered::NotSent) => return vec![None; keys.len()],
+                Err(Unanswered::NearTransaction) => query.avoids_transactions = false,
+            }
+        }
+    }
+
+    async fn query_batch(&self, query: Query<'_>) -> Result<Vec<BatchedRead>, Unanswered> {
+        let mut plans = Plans::default();
+        let handle = self.begin_reads(query, &mut plans)?;
+        loop {
+            let is_expired = handle.wait().await == WakeReason::Expired;
+            if let Some(reads) = self.continue_reads(&handle, query, &plans, is_expired)? {
+                return Ok(self.results_of(query, reads, &plans));
+            }
+        }
+    }
+
+    fn plan(
+        &self,
+        query: Query<'_>,
+        dispatch: &mut Dispatch<'_>,
+        Plans { plans, of_keys }: &mut Plans,
+    ) -> Option<()> {
+        let snapshot = self.map.snapshot.load();
+        snapshot.prefetch_owners(query.keys.iter().map(|key| snapshot.slot(key)));
+        plans.reserve(PLANS_USUAL);
+        for key in query.keys {
+            let slot = snapshot.slot(key);
+            let (id, configuration) = snapshot.identified_configuration(slot)?;
+            let index = plans.iter().position(|it| it.id == id);
+            of_keys.push((slot, index.unwrap_or(plans.len()) as u8));
+            if index.is_some() {
+                continue;
+            }
+            let placement = Placement {
+                slot,
+                configuration: configuration.clone(),
+                newcomers: snapshot.newcomers(slot),
+            };
+            let requirement = self.requirement(&placement, query.options, self.policy.read_quorum);
+            let preference = dispatch.preference(&placement);
+            if preference.reachable < requirement.least {
+                return None;
+            }
+            dispatch.address(&placement, preference.first(requirement.required));
+            plans.push(Plan {
+                placement,
+                id,
+                requirement,
+                preference,
+            });
+        }
+        Some(())
+    }
+
+    /// Reads this node's copies, and asks the most preferred other owners of each key.
+    fn begin_reads(
+        &self,
+        query: Query<'_>,
+        plans: &mut Plans,
+    ) -> Result<ExchangeHandle<'_>, Unanswered> {
+        let Query { keys, options, .. } = query;
+        let mut dispatch = Dispatch::new(self, 1, options.deadline);
+        self.plan(query, &mut dispatch, plans)
+            .ok_or(Unanswered::NotSent)?;
+        let mut batch = Box::new(ReadBatch::with_capacity(keys.len()));
+        let mut reads = OwnerReads::new(keys.len(), query.avoids_transactions);
+        for index in 0..keys.len() {
+            let (_, plan) = plans.of_key(index);
+            let first = plan.preference.first(plan.requirement.required);
+            batch.push(first_tally(plan.requirement, first, query.projection));
+            for request in first_requests(first, query.projection) {
+                self.ask(&mut reads, (query, plans), index, request);
+            }
+        }
+        reads.finish(&mut batch, &mut dispatch);
+        if query.is_refused(&batch) {
+            return Err(Unanswered::NearTransaction);
+        }
+        let late_after = plans.plans.iter().flat_map(|plan| {
+            let first = plan.preference.first(plan.requirement.required);
+            first.iter().map(|it| plan.preference.late_after(*it))
+        });
+        let hedge_delay = (self.hedge_after.get()).map(|max| hedge::delay(late_after, max));
+        let schedule = Schedule {
+            deadline: options.deadline,
+            hedge_at: hedge_delay.map(|delay| dispatch.now.monotonic + delay),
+        };
+        let handle = self.in_flight.begin(Exchange::ReadBatch(batch), schedule);
+        let handle = handle.map_err(|_full| Unanswered::NotSent)?;
+        self.hedges.earn(keys.len() as u8);
+        dispatch.send(&handle);
+        Ok(handle)
+    }
+
+    /// Adds the read of the key with this index from the owner at `position`.
+    #[inline]
+    fn ask(
+        &self,
+        reads: &mut OwnerReads,
+        (query, plans): (Query<'_>, &Plans),
+        index: usize,
+        (position, projection): (u8, Projection),
+    ) {
+        let (slot, plan) = plans.of_key(index);
+        let owner = plan.placement.configuration.owners()[usize::from(position)].node_id;
+        let read = KeyRead {
+            key: query.keys[index].clone(),
+            slot,
+            configuration: plan.id,
+            projection: match owner == self.own {
+                true => projection.for_local_copy(),
+                false => projection,
+            },
+        };
+        reads.add(owner, (index as u8, position), read);
+    }
+
+    /// Returns the tallies if no read waits any more. Otherwise asks further owners for the reads whose owners have failed or
+    /// are late.
+    fn continue_reads(
+        &self,
+        handle: &ExchangeHandle<'_>,
+        query: Query<'_>,
+        plans: &Plans,
+        is_expired: bool,
+    ) -> Result<Option<Vec<(ReadTally, ReadOutcome)>>, Unanswered> {
+        let mut more = None;
+        let step = handle.read_batch(|batch| {
+            if !is_expired && query.is_refused(batch) {
+                return Err(Unanswered::NearTransaction);
+            }
+            if is_expired || batch.open + batch.wanting == 0 {
+                return Ok(Some(std::mem::take(&mut batch.reads)));
+            }
+            if std::mem::take(&mut batch.hedge_due) {
+                self.hedge_reads(batch);
+            }
+            more = Some(self.query_more(batch, query, plans));
+            Ok(None)
+        });
+        // Sending locks the exchange.
+        more.into_iter().for_each(|dispatch| dispatch.send(handle));
+        step.unwrap_or(Err(Unanswered::NotSent))
+    }
+
+    /// Marks all unanswered requests as late if `client.hedging.ratio` allows it. Their reads then ask another owner.
+    fn hedge_reads(&self, batch: &mut ReadBatch) {
+        let late = batch.open as u8;
+        if !self.hedges.spend(late) {
+            self.metrics
+                .hedges
+                .get(HedgeOutcome::NoBudget)
+                .inc_by(late.into());
+            return;
+        }
+        self.metrics
+            .hedges
+            .get(HedgeOutcome::Sent)
+            .inc_by(late.into());
+        for index in 0..batch.reads.len() {
+            if batch.reads[index].1 == ReadOutcome::Open {
+                batch.change(index, ReadTally::stall_all_open);
+            }
+        }
+    }
+
+    fn query_more(&self, batch: &mut ReadBatch, query: Query<'_>, plans: &Plans) -> Dispatch<'_> {
+        let mut dispatch = Dispatch::new(self, 1, query.options.deadline);
+        let mut reads = OwnerReads::new(batch.wanting, query.avoids_transactions);
+        for index in 0..batch.reads.len() {
+            let ReadOutcome::QueryMore { owners } = batch.reads[index].1 else {
+                continue;
+            };
+            let preference = dispatch.preference(&plans.of_key(index).1.placement);
+            batch.change(index, |tally| {
+                for position in preference.next(tally, owners) {
+                    let request = (position, query.projection);
+                    self.ask(&mut reads, (query, plans), index, request);
+                }
+            });
+        }
+        reads.finish(batch, &mut dispatch);
+        dispatch
+    }
+
+    fn results_of(
+        &self,
+        query: Query<'_>,
+        mut reads: Vec<(ReadTally, ReadOutcome)>,
+        plans: &Plans,
+    ) -> Vec<BatchedRead> {
+        let wall_millis = self.clock.wall_millis();
+        let is_near_transaction =
+            query.options.detail == Detail::WithTransactions && !query.avoids_transactions;
+        let result_of = |(index, (tally, outcome)): (usize, &mut (ReadTally, ReadOutcome))| {
+            let replies = match outcome {
+                ReadOutcome::Answered => ReadSummary::take(tally),
+                ReadOutcome::Reconfigured | ReadOutcome::Hopeless => return None,
+                ReadOutcome::Open | ReadOutcome::QueryMore { .. } => match at_deadline(tally) {
+                    Ok(replies) => replies,
+                    Err(timeout) => return Some(Err(timeout)),
+                },
+            };
+            let done = self.reply_of(
+                (&plans.of_key(index).1.placement, query.options),
+                query.projection,
+                replies,
+                || wall_millis,
+            );
+            Some(Ok(CommandResult {
+                is_near_transaction,
+                ..done.ok()?
+            }))
+        };
+        reads.iter_mut().enumerate().map(result_of).collect()
+    }
+}

@@ -1,0 +1,57 @@
+//! Copies a popular value to an owner that has evicted it.
+
+use std::time::Duration;
+
+use crate::{
+    coordinator::{
+        Attempt, Coordinator,
+        exchange::recorder::Recorder,
+        plain::read::ReadPlan,
+        quorum::WriteOutcome,
+        request::{Consistency, Detail, RequestOptions},
+    },
+    key::Key,
+    operation::Projection,
+    store::Lacking,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// A younger value is not restored, because its write may still be on its way to the owner.
+const AGE_MIN_MILLIS: u64 = 1000;
+
+impl Coordinator {
+    /// Stores this node's value of a key on all owners, if a read of all owners returns it. Like any read, this writes the
+    /// value back, and settles the key if an owner rejects that. Returns `None` if it has not succeeded.
+    pub async fn restore(&self, key: Key, lacking: Lacking) -> Option<()> {
+        let key = &key;
+        let record = self.store.held_value(key, None)?;
+        let is_young = record.version.stamp.millis() + AGE_MIN_MILLIS > self.now_millis();
+        if is_young && lacking == Lacking::ValueAndGhost {
+            return None;
+        }
+        let (arrived, recorder) = (self.clock.monotonic(), Recorder::off(self));
+        let options = RequestOptions {
+            consistency: Consistency::All,
+            detail: Detail::WithoutAccess,
+            ..RequestOptions::quorum(arrived, arrived + TIMEOUT)
+                .for_transfer(record.payload_bytes())
+        };
+        let read = self
+            .read(key, ReadPlan::of(Projection::Version), options, &recorder)
+            .await;
+        read.ok()
+            .filter(|it| it.found && it.version == Some(record.version))?;
+        let (placement, reference) = (self.placement(key).ok()?, self.own_reference(&record));
+        let attempt = Attempt {
+            substitute: reference.as_ref(),
+            ..Attempt::new(&placement, key, options, &recorder)
+        };
+        match (self.write_back(attempt, &record).await?, lacking) {
+            (WriteOutcome::Acknowledged, _) => Some(()),
+            (WriteOutcome::Superseded { .. }, Lacking::ValueAndGhost) => {
+                self.settle(key, options).await.ok().map(drop)
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,531 @@
+//! The fast path for keys that only this node owns. Requests on this path need no *exchange* (an entry in the table of
+//! pending operations and replies), because there are no replies to wait for. A request takes the *general path*, with
+//! an exchange, if it needs a retry, is sampled for tracing, or is *explained* (the client has asked for a report of
+//! how it was executed). [Local reads](local_reads) use this path too.
+
+pub(super) mod local_reads;
+mod transactions;
+
+use std::{cell::Cell, sync::RwLockReadGuard, time::Duration};
+
+use crate::{
+    clock::Now,
+    coordinator::{
+        Attempt, Coordinator, PROMPT_RECORD,
+        exchange::{pending::Token, recorder::Recorder, to_write},
+        quorum::{OnNewer, QuorumRequirement, QuorumRule, ReadTally, WriteTally},
+        request::{Command, CommandResult, Hit, RequestOptions},
+        single_owner::local_reads::LocalReads,
+    },
+    key::{Key, Slot},
+    operation::{
+        Kind, Lease, Operation, OperationReply, Origin, OwnUpdate, Projection, ReadReply,
+        RecordReply, WriteReply,
+    },
+    ring::slot::{SlotConfiguration, Vote},
+    store::{Applied, Body, Edit, Record, Value},
+    telemetry::{Lookup, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
+    tree::Tree,
+    update::Compute,
+    version::{DRIFT_MAX_MILLIS, Version},
+};
+
+/// Largest number of attempts to update a key without an exchange. After that, the update takes the general path. An
+/// attempt fails if another thread changes the key at the same time.
+const ATTEMPTS_MAX: usize = 4;
+/// For this long after an update or a transaction, a key is not read locally together with others. In this time, the rest of a
+/// transaction arrives, or its coordinator reports hints.
+const RECENT_UPDATE_MILLIS: u64 = 3000;
+
+/// Executes consecutive requests for keys that only this node owns. While this value exists, it blocks all changes of
+/// owners, so no request has to be retried because of such a change. Do not hold it across an `await`.
+pub struct SingleOwner<'a> {
+    pub(super) coordinator: &'a Coordinator,
+    options: RequestOptions,
+    now: Now,
+    owns_all: bool,
+    /// Set if keys with other owners may be read too.
+    local_reads: Option<LocalReads>,
+    /// What the metrics have not counted yet.
+    hits: Cell<u64>,
+    misses: Cell<u64>,
+    writes: Cell<u64>,
+    _changes_blocked: RwLockReadGuard<'a, ()>,
+}
+
+impl Drop for SingleOwner<'_> {
+    fn drop(&mut self) {
+        let Coordinator {
+            metrics,
+            own_requests,
+            ..
+        } = self.coordinator;
+        let (hits, misses) = (self.hits.get(), self.misses.get());
+        if self.local_reads.is_some() && hits + misses > 0 {
+            metrics.local_reads.inc_by(hits + misses);
+        }
+        for (lookup, count) in [(Lookup::Hit, hits), (Lookup::Miss, misses)] {
+            if count > 0 {
+                metrics.lookups.get(lookup).inc_by(count);
+            }
+        }
+        for (op, count) in [
+            (ReplicaOp::Read, hits + misses),
+            (ReplicaOp::Write, self.writes.get()),
+        ] {
+            if count > 0 {
+                own_requests
+                    .ended
+                    .get((op, ReplicaOutcome::Ok))
+                    .inc_by(count);
+            }
+        }
+    }
+}
+
+/// A slot with this node as its only owner, and the time of the request.
+#[derive(Clone, Copy)]
+pub(super) struct LocalSlot {
+    slot: Slot,
+    configuration: SlotConfiguration,
+    now: Now,
+}
+
+impl SingleOwner<'_> {
+    /// Executes a Get, an Exists or a Set. Returns `None` for any other command. Also returns `None` if the key has
+    /// other owners or the request needs the general path.
+    pub fn execute(&self, key: &Key, command: &Command) -> Option<CommandResult> {
+        let Self {
+            coordinator,
+            options,
+            now,
+            ..
+        } = self;
+        let local = || coordinator.local_slot_at(key, || *now);
+        let done = match command {
+            Command::Get => {
+                let done = coordinator.read_at(local()?, key, PROMPT_RECORD, *options)?;
+                coordinator.count_lookup(&done);
+                done
+            }
+            Command::Exists => coordinator.read_at(local()?, key, Projection::Version, *options)?,
+            Command::Set { value, ttl } => {
+                let (body, ttl) = (Body::Value(value.clone()), coordinator.effective_ttl(*ttl));
+                self.set(key, &coordinator.new_record(body, ttl, now.wall_millis))?
+            }
+            Command::Evaluate(_) | Command::Delete | Command::Update { .. } => return None,
+        };
+        self.note_key(key);
+        Some(done)
+    }
+
+    #[inline]
+    fn set(&self, key: &Key, record: &Record) -> Option<CommandResult> {
+        let version = record.version;
+        if !self.owns(key) || self.is_ahead(version) {
+            return None;
+        }
+        let Applied::Stored { replaced } =
+            self.coordinator
+                .store
+                .write(key, record, version.stamp.millis())
+        else {
+            return None;
+        };
+        self.writes.set(self.writes.get() + 1);
+        Some(CommandResult {
+            found: replaced,
+            version: Some(version),
+            stored: 1,
+            ..CommandResult::default()
+        })
+    }
+
+    /// Reads keys at one instant, and lends the value of each to `visit`, in order. `visit` runs under locks of the store.
+    ///
+    /// Returns `None` if `visit` does, or if a key has other owners, has a large value or needs the general path. `visit` may
+    /// then have seen some of the keys.
+    #[inline]
+    pub fn read_borrowed(
+        &self,
+        keys: &[Key],
+        mut visit: impl FnMut(Option<&[u8]>) -> Option<()>,
+    ) -> Option<()> {
+        if !keys.iter().all(|key| self.may_read(key)) {
+            return None;
+        }
+        let (coordinator, mut hits) = (self.coordinator, 0);
+        let now_millis = coordinator.hybrid.now(self.now.wall_millis).millis();
+        coordinator.store.read_borrowed(keys, now_millis, |found| {
+            if found
+                .version
+                .is_some_and(|it| self.is_ahead(it) || keys.len() > 1 && self.may_be_partial(it))
+            {
+                return None;
+            }
+            hits += u64::from(found.value.is_some());
+            visit(found.value)
+        })?;
+        self.hits.set(self.hits.get() + hits);
+        self.misses
+            .set(self.misses.get() + keys.len() as u64 - hits);
+        keys.iter().for_each(|key| self.note_key(key));
+        Some(())
+    }
+
+    /// Reads the own copy of a key with any kind of value. Returns `None` if the key needs the general path.
+    pub fn read_copy(&self, key: &Key) -> Option<Option<Hit>> {
+        let (observed, hit) = self.read(key, false)?;
+        if observed.version.is_some_and(|it| self.is_ahead(it)) {
+            return None;
+        }
+        let count = if hit.is_some() {
+            &self.hits
+        } else {
+            &self.misses
+        };
+        count.set(count.get() + 1);
+        Some(hit)
+    }
+
+    /// Whether a local read of several keys that finds this version could see a part of a transaction.
+    #[inline]
+    pub(super) fn may_be_partial(&self, version: Version) -> bool {
+        self.local_reads.is_some()
+            && version.is_ballot()
+            && version.stamp.millis() + RECENT_UPDATE_MILLIS > self.now.wall_millis
+    }
+
+    #[inline]
+    pub(super) fn may_read(&self, key: &Key) -> bool {
+        self.local_reads
+            .as_ref()
+            .is_some_and(|it| it.permits(self.coordinator, key))
+            || self.owns(key)
+    }
+
+    /// Whether a version is too far ahead of this node's clock. The general path reports that.
+    pub(super) const fn is_ahead(&self, version: Version) -> bool {
+        version.stamp.millis() > self.now.wall_millis.saturating_add(DRIFT_MAX_MILLIS)
+    }
+
+    /// Updates a key with a function of its value. Returns `None` if the key has other owners, or if the update needs
+    /// the general path.
+    pub fn update(&self, key: &Key, compute: Compute<'_>) -> Option<()> {
+        let coordinator = self.coordinator;
+        self.owns(key).then_some(())?;
+        (0..ATTEMPTS_MAX).find(|_| {
+            coordinator.transport.update_own(OwnUpdate {
+                key,
+                compute: &mut *compute,
+                version: coordinator.version_at(self.now.wall_millis),
+                limits: coordinator.updates.values,
+            })
+        })?;
+        self.note_key(key);
+        Some(())
+    }
+
+    /// Changes the key's tree in place, by at most `growth_bytes`. `change` gets the tree, its expiry and the present
+    /// hybrid time. Returns `None` without calling it if the key needs [`Self::update`].
+    pub fn edit(
+        &self,
+        key: &Key,
+        growth_bytes: usize,
+        change: &mut dyn FnMut(Tree, Option<u64>, u64) -> Tree,
+    ) -> Option<()> {
+        let coordinator = self.coordinator;
+        self.owns(key).then_some(())?;
+        let edit = Edit {
+            version: &|| coordinator.version_at(self.now.wall_millis),
+            growth_bytes,
+            change,
+        };
+        coordinator
+            .store
+            .edit(key, edit)
+            .then(|| self.note_key(key))
+    }
+
+    /// Replaces a small value by one of the same size, which `change` computes under a lock of the store. Returns `None`
+    /// without a change if the key needs [`Self::update`].
+    pub fn rewrite(&self, key: &Key, change: impl FnOnce(&[u8]) -> Option<Value>) -> Option<()> {
+        let coordinator = self.coordinator;
+        let version = || coordinator.version_at(self.now.wall_millis);
+        (self.owns(key) && coordinator.store.rewrite(key, version, change)).then(|| {
+            self.writes.set(self.writes.get() + 1);
+            self.note_key(key);
+        })
+    }
+
+    pub(super) const fn wall_millis(&self) -> u64 {
+        self.now.wall_millis
+    }
+
+    /// Whether this node is the only owner of a key, and has no fence for it.
+    #[inline]
+    pub(super) fn owns(&self, key: &Key) -> bool {
+        self.owns_all || self.coordinator.is_only_owner(key) && !self.coordinator.fences.has(key)
+    }
+
+    /// The time since this `SingleOwner` was created.
+    pub fn taken(&self) -> Duration {
+        let now = self.coordinator.clock.monotonic();
+        now.saturating_sub(self.now.monotonic)
+    }
+
+    #[inline]
+    pub(super) fn note_key(&self, key: &Key) {
+        let (hot_keys, clock) = (&self.coordinator.hot_keys, &*self.coordinator.clock);
+        hot_keys.note(key, self.options.deadline, clock);
+    }
+
+    /// Records the metrics of `count` successful requests that took `taken` each.
+    pub fn count(&self, op: Op, count: u64, taken: Duration) {
+        let outcome = OperationOutcome::Ok;
+        self.coordinator.count_many(op, outcome, count, taken);
+    }
+}
+
+impl Coordinator {
+    /// Returns a `SingleOwner` that executes requests with these options. Returns `None` if `first`, the key of the
+    /// first request, has other owners, or if the deadline has passed.
+    pub fn single_owner(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
+        let slots = &self.map.snapshot;
+        if !slots.serves_all_alone() && !self.is_only_owner(first) {
+            return None;
+        }
+        let (now, changes_blocked) = (self.clock.now(), slots.block_changes());
+        (now.monotonic < options.deadline).then(|| SingleOwner {
+            coordinator: self,
+            options,
+            now,
+            owns_all: slots.serves_all_alone() && self.fences.len() == 0,
+            local_reads: None,
+            hits: Cell::new(0),
+            misses: Cell::new(0),
+            writes: Cell::new(0),
+            _changes_blocked: changes_blocked,
+        })
+    }
+
+    /// Like [`Self::single_owner`], but the result also reads the own copies of keys that have other owners. These may lack
+    /// writes that other nodes have acknowledged. Returns `None` if `first` needs a quorum read.
+    pub fn local_reader(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
+        if !self.map.backlog.is_kept() {
+            self.begin_local_reads();
+        }
+        let (changes_blocked, now) = (self.map.snapshot.block_changes(), self.clock.now());
+        let local_reads = self
+            .local_reads(now.monotonic)
+            .filter(|it| it.permits(self, first))?;
+        (now.monotonic < options.deadline).then(|| SingleOwner {
+            coordinator: self,
+            options,
+            now,
+            owns_all: false,
+            local_reads: Some(local_reads),
+            hits: Cell::new(0),
+            misses: Cell::new(0),
+            writes: Cell::new(0),
+            _changes_blocked: changes_blocked,
+        })
+    }
+
+    /// Stores a client's record. Returns `None` if the write needs the general path.
+    pub(super) fn set_at(
+        &self,
+        local: LocalSlot,
+        key: &Key,
+        record: Record,
+        options: RequestOptions,
+    ) -> Option<CommandResult> {
+        let version = record.version;
+        // The general path may restamp the record, so a failure must leave nothing stored.
+        let _changes_blocked = self.map.snapshot.block_changes();
+        match self.write_at(local, key, (record, Origin::Proposal), options)? {
+            WriteReply::Stored { replaced, vote } if is_complete(vote) => Some(CommandResult {
+                found: replaced,
+                version: Some(version),
+                stored: 1,
+                ..CommandResult::default()
+            }),
+            _ => None,
+        }
+    }
+
+    /// Reads a key. Returns `None` if the read needs the general path.
+    pub(super) fn read_at(
+        &self,
+        local: LocalSlot,
+        key: &Key,
+        projection: Projection,
+        options: RequestOptions,
+    ) -> Option<CommandResult> {
+        match self.lookup_at(local, key, (projection, None, None), options)? {
+            ReadReply::Holds {
+                held: RecordReply::Whole(record),
+                vote,
+            } if is_complete(vote) => {
+                let version = Some(record.version);
+                let hit = self.hit(record, local.now.wall_millis);
+                Some(CommandResult {
+                    found: hit.is_some(),
+                    hit,
+                    version,
+                    ..CommandResult::default()
+                })
+            }
+            ReadReply::Holds {
+                held: RecordReply::Version(version),
+                vote,
+            } if is_complete(vote) => Some(CommandResult {
+                found: true,
+                version: Some(version),
+                ..CommandResult::default()
+            }),
+            ReadReply::Miss { absence, vote, .. } if is_complete(vote) => Some(CommandResult {
+                version: absence.known(),
+                mark_millis: absence.mark().map_or(0, |it| it.stamp.millis()),
+                ..CommandResult::default()
+            }),
+            _ => None,
+        }
+    }
+
+    /// Executes the prepare round of an update, in which owners promise to store nothing below a version. Returns
+    /// `None` if it needs an exchange.
+    pub(super) fn prepare_locally(
+        &self,
+        attempt: Attempt<'_>,
+        requirement: QuorumRequirement,
+    ) -> Option<ReadTally> {
+        let local = self.local_slot_of(attempt)?;
+        let read = (Projection::Record, attempt.ballot.copied(), attempt.lease);
+        let reply = self.lookup_at(local, attempt.key, read, attempt.options)?;
+        let mut tally = ReadTally::new(requirement);
+        tally.ask(0);
+        tally.record_reply(0, reply);
+        Some(tally)
+    }
+
+    /// Executes one attempt to store a record. Returns `None` if it needs an exchange.
+    pub(super) fn write_attempt_locally(
+        &self,
+        attempt: Attempt<'_>,
+        (requirement, on_newer): (QuorumRequirement, OnNewer),
+        record: &Record,
+    ) -> Option<WriteTally> {
+        let local = self.local_slot_of(attempt)?;
+        let write = (record.clone(), on_newer.origin());
+        let reply = self.write_at(local, attempt.key, write, attempt.options)?;
+        let mut tally = WriteTally::new(requirement, on_newer);
+        tally.record_reply(0, reply);
+        Some(tally)
+    }
+
+    /// The slot of a key that only this node owns. Returns `None` if the key has other owners, or if the request is
+    /// sampled or explained.
+    pub(super) fn local_slot(&self, key: &Key, recorder: &Recorder<'_>) -> Option<LocalSlot> {
+        if recorder.is_on() {
+            return None;
+        }
+        self.local_slot_at(key, || self.clock.now())
+    }
+
+    /// The slot of a key that only this node owns. Returns `None` if the key has other owners or a fence, and then
+    /// does not read the clocks.
+    fn local_slot_at(&self, key: &Key, now: impl FnOnce() -> Now) -> Option<LocalSlot> {
+        let (slot, configuration) = self.map.snapshot.of_sole_owner(key, self.own)?;
+        (!self.fences.has(key)).then(|| LocalSlot {
+            slot,
+            configuration,
+            now: now(),
+        })
+    }
+
+    /// The slot of an attempt, if only this node owns it. Returns `None` if the slot has other owners, or if the
+    /// request is sampled or explained.
+    fn local_slot_of(&self, attempt: Attempt<'_>) -> Option<LocalSlot> {
+        let Attempt {
+            placement,
+            recorder,
+            ..
+        } = attempt;
+        let is_sole_owner = placement.configuration.sole_owner() == Some(self.own);
+        let has_receipts =
+            attempt.receipts.is_some() || attempt.ballot.is_some_and(|it| it.is_ballot());
+        (is_sole_owner && !has_receipts && !recorder.is_on()).then(|| LocalSlot {
+            slot: placement.slot,
+            configuration: placement.configuration.id(),
+            now: self.clock.now(),
+        })
+    }
+
+    fn lookup_at(
+        &self,
+        local: LocalSlot,
+        key: &Key,
+        (projection, ballot, lease): (Projection, Option<Version>, Option<&Lease>),
+        options: RequestOptions,
+    ) -> Option<ReadReply> {
+        let kind = Kind::Read {
+            key: key.clone(),
+            projection: projection.for_local_copy(),
+            is_explained: false,
+            is_peek: options.detail.is_peek(),
+            avoids_transactions: false,
+            ballot,
+            wants_receipts: false,
+            function: None,
+            lease: lease.copied().map(Box::new),
+        };
+        self.execute_locally(local, options, kind)
+            .map(OperationReply::into_read)
+    }
+
+    fn write_at(
+        &self,
+        local: LocalSlot,
+        key: &Key,
+        (record, origin): (Record, Origin),
+        options: RequestOptions,
+    ) -> Option<WriteReply> {
+        let kind = Kind::Write {
+            key: key.clone(),
+            record,
+            origin,
+            substitute: None,
+            receipts: None,
+            base: None,
+        };
+        self.execute_locally(local, options, kind).map(to_write)
+    }
+
+    fn execute_locally(
+        &self,
+        local: LocalSlot,
+        options: RequestOptions,
+        kind: Kind,
+    ) -> Option<OperationReply> {
+        let LocalSlot {
+            slot,
+            configuration,
+            now,
+        } = local;
+        let operation = Operation {
+            token: Token::NONE.raw(),
+            slot,
+            configuration,
+            deadline: options.deadline,
+            trace: None,
+            kind,
+        };
+        let reply = self.transport.execute_own(&operation, now)?;
+        Some(self.in_flight.check_drift(reply, || now.wall_millis))
+    }
+}
+
+fn is_complete(vote: Vote) -> bool {
+    QuorumRule::FullOwner.is_met([vote].into_iter())
+}

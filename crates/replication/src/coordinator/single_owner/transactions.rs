@@ -1,0 +1,117 @@
+//! Transactions whose keys only this node owns. They need no rounds and no intents.
+
+use smallvec::SmallVec;
+
+use crate::{
+    coordinator::{
+        CommandResult, Coordinator, SingleOwner,
+        transaction::{Dependency, KeyRead, Observed, TransactionKey},
+    },
+    intent::Content,
+    key::Key,
+    store::{LocalKey, Lookup, NotCommitted},
+    version::Version,
+};
+
+impl Coordinator {
+    #[must_use]
+    pub fn is_only_owner(&self, key: &Key) -> bool {
+        self.map.snapshot.of_sole_owner(key, self.own).is_some()
+    }
+}
+
+impl SingleOwner<'_> {
+    /// Reads a key for [`Self::commit`]. Returns `None` if the key has other owners, has an intent, or is in doubt.
+    /// With `is_lookup`, the read counts as a hit or a miss.
+    pub fn read(&self, key: &Key, is_lookup: bool) -> Option<KeyRead> {
+        let (coordinator, wall_millis) = (self.coordinator, self.wall_millis());
+        if !self.may_read(key) {
+            return None;
+        }
+        let (version, hit, mark) = match coordinator
+            .store
+            .read(key, coordinator.hybrid.now(wall_millis).millis())
+        {
+            Lookup::Hit(record) => (
+                Some(record.version),
+                coordinator.hit(record, wall_millis),
+                None,
+            ),
+            Lookup::Miss(absence) => (absence.known(), None, absence.mark()),
+            Lookup::Intent(_) | Lookup::InDoubt => return None,
+        };
+        let found = hit.is_some();
+        if is_lookup {
+            coordinator.count_lookup(&CommandResult {
+                found,
+                ..CommandResult::default()
+            });
+        }
+        self.note_key(key);
+        let observed = Observed {
+            version,
+            has_value: found,
+            mark_millis: mark.map_or(0, |it| it.stamp.millis()),
+            is_on_quorum: true,
+            ..Observed::default()
+        };
+        Some((observed, hit))
+    }
+
+    /// Stores values of different keys without reading them, all or none. Returns `None` if that needs a transaction.
+    pub fn overwrite(&self, values: &[(Key, Content)]) -> Option<()> {
+        let version = self.coordinator.version_at(self.wall_millis());
+        if self.is_ahead(version) || !values.iter().all(|(key, _)| self.owns(key)) {
+            return None;
+        }
+        let local = values.iter().map(|(key, content)| LocalKey {
+            key,
+            newest: None,
+            change: Some(Some(content)),
+            keeps_expiry: false,
+        });
+        self.coordinator
+            .store
+            .commit(&Vec::from_iter(local), version, None)
+            .ok()?;
+        values.iter().for_each(|(key, _)| self.note_key(key));
+        Some(())
+    }
+
+    /// Stores all changes or none, if all keys are still as they were read. Returns their version. `holder` is set if the
+    /// transaction has leases.
+    ///
+    /// # Errors
+    /// [`NotCommitted`]
+    pub fn commit(
+        &self,
+        keys: &[TransactionKey],
+        holder: Option<Version>,
+    ) -> Result<Version, NotCommitted> {
+        let used = keys.iter().filter(|it| it.dependency != Dependency::None);
+        let local = used.map(|it| {
+            let change = it.change.as_ref();
+            let is_whole = || {
+                !it.observed
+                    .version
+                    .is_some_and(|it| self.may_be_partial(it))
+            };
+            let is_local =
+                self.owns(&it.key) || change.is_none() && self.may_read(&it.key) && is_whole();
+            (is_local && it.observed.promise.is_none()).then(|| LocalKey {
+                key: &it.key,
+                newest: Some(it.observed.version),
+                change: change.map(|change| change.content.as_ref()),
+                keeps_expiry: change.is_some_and(|change| change.keeps_expiry),
+            })
+        });
+        let local: SmallVec<[LocalKey<'_>; 4]> = local
+            .collect::<Option<_>>()
+            .ok_or(NotCommitted::NeedsRounds)?;
+        let version = self.coordinator.version_at(self.wall_millis());
+        self.coordinator
+            .store
+            .commit(&local, version, holder)
+            .map(|()| version)
+    }
+}

@@ -1,0 +1,126 @@
+//! Accept rounds of different keys that share one exchange.
+
+use crate::{
+    coordinator::{
+        BATCH_KEYS_MAX, Coordinator,
+        exchange::{
+            Exchange, Hinting, WriteBatch, WriteExchange, batch_position,
+            in_flight::ExchangeHandle,
+            pending::{Schedule, WakeReason},
+        },
+        plain::{batch::Dispatch, write::AttemptResult},
+        quorum::OnNewer,
+        request::RequestOptions,
+        update::accept::Accept,
+    },
+    operation::{Kind, Origin},
+};
+
+impl Accept {
+    fn write(&self, is_own: bool) -> Kind {
+        Kind::Write {
+            key: self.key.clone(),
+            record: self.record.clone(),
+            origin: Origin::Update,
+            substitute: self.substitute.as_ref().filter(|_| !is_own).cloned(),
+            receipts: self.receipts.clone(),
+            base: self.base.filter(|_| !is_own).map(Box::new),
+        }
+    }
+}
+
+impl Coordinator {
+    /// Runs at most [`BATCH_KEYS_MAX`] accept rounds, and returns their results in order. Returns none if nothing was sent. The
+    /// first poll sends all operations.
+    pub(in crate::coordinator) async fn accept_together(
+        &self,
+        accepts: &[Accept],
+        options: RequestOptions,
+    ) -> Vec<AttemptResult> {
+        debug_assert!(
+            accepts.len() <= BATCH_KEYS_MAX,
+            "more keys than a token can number"
+        );
+        let Some(handle) = self.begin_accepts(accepts, options) else {
+            return Vec::new();
+        };
+        loop {
+            handle.wait().await;
+            let mut own = None;
+            let results = handle.write_batch(|batch| {
+                batch.release(|index, place, write| {
+                    let dispatch = own.get_or_insert_with(|| {
+                        Dispatch::new(self, accepts.len(), options.deadline)
+                    });
+                    let operation = dispatch.operation(
+                        place,
+                        (write.slot, write.configuration.id()),
+                        accepts[index].write(true),
+                    );
+                    dispatch.add(self.own, true, operation);
+                });
+                // The batch may have waited only for the owners of other keys, so its deadline does not count.
+                let result = |it: &mut WriteExchange| {
+                    AttemptResult::reached(it, it.tally.requirement(), WakeReason::Actionable)
+                };
+                own.is_none()
+                    .then(|| batch.writes.iter_mut().map(result).collect())
+            });
+            match own {
+                Some(dispatch) => dispatch.send(&handle),
+                None => return results.flatten().unwrap_or_default(),
+            }
+        }
+    }
+
+    fn begin_accepts(
+        &self,
+        accepts: &[Accept],
+        options: RequestOptions,
+    ) -> Option<ExchangeHandle<'_>> {
+        let mut dispatch = Dispatch::new(self, accepts.len(), options.deadline);
+        let (mut writes, mut patience) = (Vec::with_capacity(accepts.len()), None);
+        for (index, accept) in accepts.iter().enumerate() {
+            let placement = &accept.placement;
+            let on_newer = accept.base.map_or(OnNewer::Abort, |_| OnNewer::Propose);
+            let requirement = self.requirement(placement, options, self.policy.write_quorum);
+            let preference = dispatch.preference(placement);
+            let (awaited, id) = (
+                preference.prompt_copies(requirement),
+                placement.configuration.id(),
+            );
+            dispatch.address(placement, preference.first(requirement.required));
+            patience.get_or_insert_with(|| preference.patience());
+            for (position, owner) in (0u8..).zip(placement.configuration.owners()) {
+                let is_own = owner.node_id == self.own;
+                if !(is_own && accept.base.is_some()) {
+                    let operation = dispatch.operation(
+                        batch_position(index, position),
+                        (placement.slot, id),
+                        accept.write(is_own),
+                    );
+                    dispatch.add(owner.node_id, awaited.contains(position), operation);
+                }
+            }
+            writes.push(WriteExchange {
+                tally: self.write_tally(placement, requirement, on_newer),
+                key: accept.key.clone(),
+                record: accept.record.clone(),
+                slot: placement.slot,
+                configuration: placement.configuration.clone(),
+                hinting: Hinting::Enabled,
+                requests: None,
+            });
+        }
+        let schedule = Schedule {
+            deadline: options.deadline,
+            hedge_at: Some(dispatch.now.monotonic + patience?),
+        };
+        let handle = self
+            .in_flight
+            .begin(Exchange::WriteBatch(WriteBatch::new(writes)), schedule)
+            .ok()?;
+        dispatch.send(&handle);
+        Some(handle)
+    }
+}

@@ -1,0 +1,328 @@
+//! Forwards the updates of a contended key to its [executor](crate::coordinator::executors). If that node fails, the origin
+//! repeats the request at the next owner, and finally executes it itself. Receipts keep it from being applied twice.
+
+use std::{
+    slice,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use shard_cache_membership::identity::NodeId;
+
+use crate::{
+    clock::Monotonic,
+    coordinator::{
+        Coordinator,
+        exchange::pending::Token,
+        executors::is_responsive,
+        update::{
+            queue::{Group, SPAN_NAME},
+            request::UpdateRequest,
+            rounds::Tries,
+        },
+    },
+    key::{Key, Slot},
+    operation::{
+        Failure, ForwardedUpdates, Kind, Operation, OperationReply, QueuedUpdate, UpdateResults,
+    },
+    receipts::is_recent,
+    ring::SlotConfiguration,
+    telemetry::traces::SpanScope,
+    transport::{Completions as _, LinkState},
+    update::{Change, Condition, NotUpdated, UpdateError, UpdateOutcome},
+    value::FLAT_BYTES_MAX,
+    version::Version,
+};
+
+/// A node that waits for the results of forwarded updates checks its link to the executor at this interval.
+const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// The origin repeats a request elsewhere after half of its remaining time, within these limits. An executor that
+/// still answers usually waits for transactions, and a second executor would compete with it.
+const PATIENCE_MIN: Duration = Duration::from_millis(200);
+const PATIENCE_MAX: Duration = Duration::from_millis(600);
+/// Deadline for returning results to the node that forwarded the updates.
+const REPORT_TIMEOUT: Monotonic = Monotonic::from_secs(5);
+
+type Result = std::result::Result<UpdateOutcome, UpdateError>;
+
+impl Coordinator {
+    /// Lets other owners execute a request of this node if that is better. The request stays open if this node must execute it.
+    pub(super) async fn delegate(
+        &self,
+        key: &Key,
+        request: &mut UpdateRequest,
+        trace: Option<&Arc<SpanScope>>,
+    ) {
+        // Large arguments do not fit into a message.
+        let is_bound_here = |QueuedUpdate { update, .. }: &QueuedUpdate| {
+            update.payload_bytes() > FLAT_BYTES_MAX
+                || update.is_function() && !self.supports_functions()
+        };
+        // The sequencer executes updates between its groups of transactions, which would starve them elsewhere.
+        let is_sequenced =
+            self.is_sequenced(key.hash(), self.clock.monotonic()) && self.supports_proposals();
+        let next_executor = |failed: &[NodeId]| match is_sequenced {
+            true => self.sequencer([key].into_iter(), failed),
+            false => self.executor_of(key, failed),
+        };
+        if request.updates.iter().any(is_bound_here) || next_executor(&[]).is_none() {
+            return;
+        }
+        if !is_sequenced && self.is_cheaper_here(key, &request.updates) {
+            self.execute_requests(key, slice::from_mut(request), Tries::Once, trace)
+                .await;
+            if request.is_open() {
+                self.note_contended(key);
+            }
+        }
+        let mut failed = Vec::new();
+        while request.is_open()
+            && let Some(executor) = next_executor(&failed)
+        {
+            self.forward(executor, key, request, trace).await;
+            if request.is_open() {
+                self.metrics.forwards_repeated.inc();
+                failed.push(executor);
+            }
+        }
+    }
+
+    /// Whether this node should try the updates once before it forwards them. An owner can see in its own store that a
+    /// condition is not met, and has the value for a function. Any other node needs more rounds for that.
+    fn is_cheaper_here(&self, key: &Key, updates: &[QueuedUpdate]) -> bool {
+        let [QueuedUpdate { update, .. }] = updates else {
+            return false;
+        };
+        let is_unconditional = update.condition == Condition::Always && !update.is_function();
+        !self.is_contended(key, self.clock.monotonic())
+            && (is_unconditional || self.placement(key).is_ok_and(|it| self.is_owner(&it)))
+    }
+
+    /// Whether another owner of the key is late. Probes the owners, so that a later call can tell.
+    pub(super) fn has_silent_owner(&self, key: &Key) -> bool {
+        let is_silent = |peer| {
+            self.probe(peer);
+            !is_responsive(self.transport.peer_health(peer, self.clock.monotonic()))
+        };
+        self.placement(key).is_ok_and(|placement| {
+            let mut owners = placement.configuration.owners().iter();
+            owners.any(|it| it.node_id != self.own && is_silent(it.node_id))
+        })
+    }
+
+    /// Sends an empty operation, because a link notices silence only by an unanswered one.
+    fn probe(&self, peer: NodeId) {
+        self.report((peer, Token::NONE.raw()), Vec::new());
+    }
+
+    async fn forward(
+        &self,
+        executor: NodeId,
+        key: &Key,
+        request: &mut UpdateRequest,
+        trace: Option<&Arc<SpanScope>>,
+    ) {
+        let deadline = request.updates.iter().map(|it| it.deadline).max();
+        let (deadline, now) = (deadline.unwrap_or_default(), self.clock.now());
+        if deadline <= now.monotonic {
+            return request.fail(UpdateError::NotApplied(NotUpdated::Late));
+        }
+        request.renew_id(|| self.supports_receipts().then(|| self.next_version()));
+        let needs_receipts =
+            request.id.is_some() || request.updates.iter().any(|it| it.continues.is_some());
+        if needs_receipts && !self.supports_receipts() {
+            return;
+        }
+        let patience =
+            (deadline.saturating_sub(now.monotonic) / 2).clamp(PATIENCE_MIN, PATIENCE_MAX);
+        let until = request
+            .id
+            .map_or(deadline, |_| deadline.min(now.monotonic + patience));
+        let Ok(handle) = self.expect_results(until) else {
+            return request.fail(UpdateError::NotApplied(NotUpdated::Overloaded));
+        };
+        let updates = ForwardedUpdates {
+            key: key.clone(),
+            reply_to: self.own,
+            updates: request.updates.clone(),
+            id: request.id,
+            needs_accept: request.needs_accept,
+        };
+        let operation = Operation {
+            trace: trace.map(|scope| Box::new(scope.parent())),
+            ..operation(handle.token(0), deadline, Kind::Updates(Box::new(updates)))
+        };
+        if self
+            .transport
+            .submit(executor, operation, now, true)
+            .is_err()
+        {
+            return;
+        }
+        tokio::select! {
+            biased;
+            _ = handle.wait() => {}
+            () = self.await_failure(executor, request.id.is_some()) => {}
+        }
+        match handle.update_results() {
+            Some(Ok(mut results)) if results.len() == request.updates.len() => {
+                for result in &mut results {
+                    if let Ok(outcome) = result
+                        && outcome.staged.is_some()
+                        && let Err(error) =
+                            Box::pin(self.fetch_staged_part((key, executor, deadline), outcome))
+                                .await
+                    {
+                        *result = Err(error);
+                    }
+                }
+                request.take_answer(results);
+            }
+            Some(Err(Failure::NotSent | Failure::NotFull)) => {}
+            Some(Ok(_) | Err(_)) | None => request.doubt(UpdateError::Unanswered),
+        }
+    }
+
+    /// Waits until the link to a peer is down, or with `counts_silence` until the peer is late.
+    pub(in crate::coordinator) async fn await_failure(&self, peer: NodeId, counts_silence: bool) {
+        loop {
+            self.clock.sleep(LINK_CHECK_INTERVAL).await;
+            let health = self.transport.peer_health(peer, self.clock.monotonic());
+            if health.reach == LinkState::Down || counts_silence && !is_responsive(health) {
+                return;
+            }
+            if counts_silence {
+                self.probe(peer);
+            }
+        }
+    }
+
+    /// Accepts updates that another node has forwarded, the results of updates that this node has forwarded, or
+    /// transactions for the sequencer.
+    pub fn receive(&self, operation: Operation) -> OperationReply {
+        match operation.kind {
+            Kind::Updates(forwarded) => {
+                let ForwardedUpdates {
+                    key,
+                    reply_to,
+                    updates,
+                    id,
+                    needs_accept,
+                } = *forwarded;
+                if id.is_some_and(|id| !self.may_execute(id, reply_to)) {
+                    return OperationReply::Failed(Failure::NotFull);
+                }
+                let (count, reply_to) = (updates.len(), (reply_to, operation.token));
+                let queued = self.decode_functions(updates).and_then(|updates| {
+                    let request = UpdateRequest {
+                        updates,
+                        id,
+                        needs_accept,
+                        is_forwarded: true,
+                        ..UpdateRequest::default()
+                    };
+                    let span = (operation.trace)
+                        .and_then(|it| self.tracer.begin_operation(SPAN_NAME, &it));
+                    self.enqueue(
+                        &key,
+                        Group {
+                            request,
+                            reply_to,
+                            span,
+                        },
+                    )
+                });
+                if let Err(reason) = queued {
+                    self.report(reply_to, vec![Err(UpdateError::NotApplied(reason)); count]);
+                }
+            }
+            Kind::UpdateResults(results) => {
+                let UpdateResults { token, results } = *results;
+                self.in_flight
+                    .complete(token, OperationReply::UpdateResults(results));
+            }
+            Kind::Sequence(forwarded) => {
+                return self.receive_transactions(*forwarded, operation.token, operation.trace);
+            }
+            Kind::Turn(turn) if turn.is_over => {}
+            Kind::Turn(turn) => self.report((turn.reply_to, operation.token), Vec::new()),
+            Kind::Write { .. }
+            | Kind::Read { .. }
+            | Kind::Reads { .. }
+            | Kind::NoteQuery(_)
+            | Kind::Transaction(_) => {
+                return OperationReply::Failed(Failure::Broken);
+            }
+        }
+        OperationReply::Accepted
+    }
+
+    /// Whether this node takes a forwarded request. It also advances its clock, because all ballots must exceed the id.
+    fn may_execute(&self, id: Version, origin: NodeId) -> bool {
+        self.takes_forwards_of(origin)
+            && self
+                .version_above(id)
+                .is_some_and(|now| is_recent(id, now.stamp.millis()))
+    }
+
+    /// Whether this node does not stop, and could return results to `origin`.
+    pub(in crate::coordinator) fn takes_forwards_of(&self, origin: NodeId) -> bool {
+        !self.draining.load(Ordering::SeqCst)
+            && is_responsive(self.transport.peer_health(origin, self.clock.monotonic()))
+    }
+
+    /// Decodes the functions among forwarded updates. Fails if this release does not know one of them.
+    fn decode_functions(
+        &self,
+        mut updates: Vec<QueuedUpdate>,
+    ) -> std::result::Result<Vec<QueuedUpdate>, NotUpdated> {
+        for queued in &mut updates {
+            if let Change::Encoded(function) = &queued.update.change {
+                let decoded = (self.updates.decode_function)(function);
+                queued.update.change = Change::Function(decoded.ok_or(NotUpdated::OldMember)?);
+            }
+        }
+        Ok(updates)
+    }
+
+    /// Sends the results of updates to the node that waits for them.
+    pub(in crate::coordinator) fn report(
+        &self,
+        (node, token): (NodeId, u64),
+        mut results: Vec<Result>,
+    ) {
+        if node == self.own {
+            self.in_flight
+                .complete(token, OperationReply::UpdateResults(results));
+            return;
+        }
+        self.make_compatible(&mut results);
+        let results = Kind::UpdateResults(Box::new(UpdateResults { token, results }));
+        let deadline = self.clock.monotonic() + REPORT_TIMEOUT;
+        let operation = operation(Token::NONE.raw(), deadline, results);
+        let now = self.clock.now();
+        if let Err(error) = self.transport.submit(node, operation, now, true) {
+            tracing::debug!(peer = %node, %error, "cannot return the results of updates to the node that forwarded them");
+        }
+    }
+}
+
+/// An operation for the coordinator of another node. The slot and configuration are not used.
+pub(in crate::coordinator) const fn operation(
+    token: u64,
+    deadline: Monotonic,
+    kind: Kind,
+) -> Operation {
+    Operation {
+        token,
+        slot: Slot(0),
+        configuration: SlotConfiguration {
+            root: 0,
+            number: 0,
+            owners: 0,
+        },
+        deadline,
+        trace: None,
+        kind,
+    }
+}

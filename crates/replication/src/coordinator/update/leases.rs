@@ -1,0 +1,78 @@
+//! Renews and ends leases and reservations, without waiting for the owners.
+
+use crate::{
+    clock::Monotonic,
+    coordinator::{Coordinator, exchange::pending::Token},
+    key::Key,
+    operation::{Kind, Lease, Operation, Projection},
+    store::Holder,
+};
+
+/// Owners drop a message about a lease after this time. It is half the time after which they let a lease expire.
+const MESSAGE_TIMEOUT: Monotonic = Monotonic::from_millis(250);
+
+impl Coordinator {
+    /// A lease that stops only atomic updates. `None` while a member runs a release without leases.
+    pub(in crate::coordinator) fn new_lease(&self) -> Option<Lease> {
+        self.supports_functions().then(|| Lease {
+            holder: Holder {
+                id: self.next_version(),
+                millis: 0,
+                waiting_since: 0,
+            },
+            is_released: false,
+            locks: false,
+        })
+    }
+
+    /// Ends the reservations of an update that gives up. Otherwise, while one owner is unavailable, they would block the key
+    /// until they expire. Owners end a reservation when its node releases a lease, even one that it does not hold.
+    pub(super) fn end_reservations(&self, key: &Key) {
+        if let Some(unused) = self.new_lease() {
+            self.release(key, unused);
+        }
+    }
+
+    /// Releases a lease without waiting for the owners. An owner that misses the message keeps the lease until it
+    /// expires.
+    pub(in crate::coordinator) fn release(&self, key: &Key, lease: Lease) {
+        self.send_lease(
+            key,
+            Lease {
+                is_released: true,
+                ..lease
+            },
+        );
+    }
+
+    /// Acquires, renews or releases a lease without waiting for the owners.
+    pub(in crate::coordinator) fn send_lease(&self, key: &Key, lease: Lease) {
+        let Ok(placement) = self.placement(key) else {
+            return;
+        };
+        let now = self.clock.now();
+        let operation = Operation {
+            token: Token::NONE.raw(),
+            slot: placement.slot,
+            configuration: placement.configuration.id(),
+            deadline: now.monotonic + MESSAGE_TIMEOUT,
+            trace: None,
+            kind: Kind::Read {
+                key: key.clone(),
+                projection: Projection::Version,
+                is_explained: false,
+                is_peek: false,
+                avoids_transactions: false,
+                ballot: None,
+                wants_receipts: false,
+                function: None,
+                lease: Some(Box::new(lease)),
+            },
+        };
+        for owner in placement.configuration.owners() {
+            let _expires_if_not_sent =
+                self.transport
+                    .submit(owner.node_id, operation.clone(), now, true);
+        }
+    }
+}

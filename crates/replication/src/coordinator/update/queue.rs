@@ -1,0 +1,730 @@
+//! Queues the atomic updates of each key.
+//!
+//! Normally the node that receives an update executes it. If several nodes update the same key, they forward their
+//! updates to its executor, which executes them in order. An update takes one or two
+//! message rounds among the owners (see `rounds`). Queued updates share these rounds, so concurrent increments
+//! cost little more than one. Forwarding is only an optimisation: if two nodes execute updates of a key at once, the
+//! results are still correct.
+//!
+//! A key has a queue, and a task that processes it, only while updates are waiting or a *group commit* waits for more:
+//! clients that have just received a result often send another update at once, which should share the next rounds.
+
+use std::{
+    collections::{HashMap, VecDeque, hash_map::Entry},
+    slice,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use shard_cache_membership::identity::NodeId;
+use tokio::sync::oneshot;
+
+use crate::{
+    clock::Monotonic,
+    coordinator::{
+        Coordinator,
+        exchange::{Exchange, in_flight::ExchangeHandle, pending::Schedule, recorder::Recorder},
+        explanation::Stage,
+        request::{
+            CommandResult, Consistency, Hit, RequestError, RequestOptions, Ttl, UNKNOWN,
+            Unavailable, UpdateReply,
+        },
+        update::{
+            request::UpdateRequest,
+            rounds::{LEASE_PATIENCE, Tries},
+        },
+    },
+    key::Key,
+    operation::QueuedUpdate,
+    store::Body,
+    sync::{Mutex, lock},
+    telemetry::traces::{Span, SpanKind, SpanScope},
+    update::{
+        Change, Condition, DecodeFunction, Expiry, NotUpdated, Update, UpdateError, UpdateOutcome,
+        ValueLimits,
+    },
+    version::Version,
+};
+
+/// Limits for the updates that share one pair of rounds: their number, and the total bytes of their values.
+const SHARED_UPDATES_MAX: usize = 1024;
+const SHARED_BYTES_MAX: usize = 1024 * 1024;
+/// A group commit waits only after rounds that have answered at least this many clients of this node.
+const GROUP_COMMIT_CLIENTS_MIN: usize = 2;
+/// Longest wait of a group commit.
+const GROUP_COMMIT_WAIT: Monotonic = Monotonic::from_millis(1);
+/// Number of batches of the queue that start without a wait after a group commit has timed out.
+const GROUP_COMMIT_SKIPS: u32 = 8;
+/// Longest time for which a transaction waits until this node's updates of its keys have ended.
+const IDLE_WAIT_MAX: Monotonic = Monotonic::from_millis(50);
+/// Pause before another attempt to settle a key if the outcome of the last one is unknown.
+const SETTLE_PAUSE: Monotonic = Monotonic::from_millis(10);
+
+/// Interval at which updates that need all owners check whether they hold up others.
+const BLOCKAGE_INTERVAL: Monotonic = Monotonic::from_millis(10);
+
+/// Limits for atomic updates.
+#[derive(Clone, Copy, Debug)]
+pub struct UpdateLimits {
+    /// Maximum number of updates of one key that are queued at this node.
+    pub queue_max: u32,
+    /// An update fails after other writes of the key have preempted it between its two rounds this many times.
+    pub tries_max: u32,
+    pub values: ValueLimits,
+    /// Decodes the functions in updates that other nodes forward. A function, such as a Redis command, computes the new
+    /// value from the current one.
+    pub decode_function: DecodeFunction,
+}
+
+/// Updates of one key that another node has forwarded in one message, or a single update from a client of this node.
+pub(in crate::coordinator) struct Group {
+    pub(in crate::coordinator) request: UpdateRequest,
+    /// The node that waits for the results, and the token by which that node matches them to its request.
+    pub(in crate::coordinator) reply_to: (NodeId, u64),
+    /// Set if the request is sampled. It ends when the updates have been executed.
+    pub(in crate::coordinator) span: Option<Box<Span>>,
+}
+
+/// The name of the span of a [`Group`].
+pub(super) const SPAN_NAME: &str = "update.rounds";
+
+/// The queued updates of all keys.
+#[derive(Default)]
+pub(in crate::coordinator) struct UpdateQueues {
+    queues: Mutex<HashMap<Key, Queue, foldhash::fast::FixedState>>,
+}
+
+#[derive(Default)]
+struct Queue {
+    groups: VecDeque<Group>,
+    updates: usize,
+    /// The length of the queue for which a group commit waits, and the channel that ends the wait.
+    awaited: Option<(usize, oneshot::Sender<()>)>,
+    /// These channels close when the queue is removed.
+    idle: Vec<oneshot::Sender<()>>,
+}
+
+impl UpdateQueues {
+    /// Appends updates to the queue of their key. Returns whether the queue is new and needs a task.
+    fn push(&self, key: &Key, max: u32, group: Group) -> Result<bool, NotUpdated> {
+        let mut queues = lock(&self.queues);
+        let is_new = !queues.contains_key(key);
+        let queue = queues.entry(key.clone()).or_default();
+        // A new queue accepts a group of any size.
+        if !is_new && queue.updates + group.request.updates.len() > max as usize {
+            return Err(NotUpdated::QueueFull { max });
+        }
+        queue.updates += group.request.updates.len();
+        queue.groups.push_back(group);
+        let length = queue.updates;
+        if let Some((_, waiter)) = queue.awaited.take_if(|(awaited, _)| length >= *awaited) {
+            // The wait may have timed out.
+            let _ = waiter.send(());
+        }
+        Ok(is_new)
+    }
+
+    /// Returns a channel that completes when `count` more updates of the key have been queued.
+    fn await_more(&self, key: &Key, count: usize) -> oneshot::Receiver<()> {
+        let (waiter, arrived) = oneshot::channel();
+        if let Some(queue) = lock(&self.queues).get_mut(key) {
+            queue.awaited = Some((queue.updates + count, waiter));
+        }
+        arrived
+    }
+
+    /// Takes the next updates to execute. If there are none, removes the queue.
+    fn next(&self, key: &Key) -> Vec<Group> {
+        let mut queues = lock(&self.queues);
+        let Some(queue) = queues.get_mut(key) else {
+            return Vec::new();
+        };
+        let (mut updates, mut bytes) = (0, 0);
+        // An update that needs all owners must not fail those that need only a quorum.
+        let needs_all = |group: &Group| group.request.updates.iter().any(|it| it.needs_all);
+        let level = queue.groups.front().map(needs_all);
+        let fits = |group: &Group| {
+            let is_first = updates == 0;
+            updates += group.request.updates.len();
+            let values = group
+                .request
+                .updates
+                .iter()
+                .map(|queued| queued.update.payload_bytes());
+            bytes += values.sum::<usize>();
+            is_first
+                || (updates <= SHARED_UPDATES_MAX
+                    && bytes <= SHARED_BYTES_MAX
+                    && level == Some(needs_all(group)))
+        };
+        let count = queue
+            .groups
+            .iter()
+            .map(fits)
+            .take_while(|fits| *fits)
+            .count();
+        let groups: Vec<Group> = queue.groups.drain(..count).collect();
+        queue.updates -= groups
+            .iter()
+            .map(|group| group.request.updates.len())
+            .sum::<usize>();
+        if groups.is_empty() {
+            queues.remove(key);
+        }
+        groups
+    }
+
+    /// Removes the group with this `reply_to` from the queue. Returns whether the group was still queued, in which case
+    /// its updates have not been applied.
+    fn withdraw(&self, key: &Key, reply_to: (NodeId, u64)) -> bool {
+        let mut queues = lock(&self.queues);
+        let Some(queue) = queues.get_mut(key) else {
+            return false;
+        };
+        let position = queue
+            .groups
+            .iter()
+            .position(|group| group.reply_to == reply_to);
+        let group = position.and_then(|position| queue.groups.remove(position));
+        queue.updates -= group
+            .as_ref()
+            .map_or(0, |group| group.request.updates.len());
+        group.is_some()
+    }
+
+    fn has_quorum_updates(&self, key: &Key) -> bool {
+        let queues = lock(&self.queues);
+        let mut groups = queues.get(key).into_iter().flat_map(|it| &it.groups);
+        groups.any(|it| it.request.updates.iter().any(|it| !it.needs_all))
+    }
+
+    /// Number of queued updates of all keys.
+    pub(in crate::coordinator) fn len(&self) -> usize {
+        let queues = lock(&self.queues);
+        queues.values().map(|queue| queue.updates).sum()
+    }
+}
+
+/// The duty to serve the queue of a key, while this node executes a request on it without that queue. An origin must not have two
+/// open requests on one key. Dropping it passes the duty on to a task, if updates have been queued meanwhile.
+pub(super) struct OpenRequest<'a> {
+    coordinator: &'a Coordinator,
+    key: &'a Key,
+    /// Whether the request may still take effect. Dropping it then fences the key.
+    pub(super) is_in_doubt: bool,
+}
+
+impl Drop for OpenRequest<'_> {
+    fn drop(&mut self) {
+        let Self {
+            coordinator, key, ..
+        } = *self;
+        if self.is_in_doubt {
+            coordinator.fences.add(key);
+        }
+        let mut queues = lock(&coordinator.queues.queues);
+        if let Some((key, queue)) = queues
+            .remove_entry(key)
+            .filter(|it| !it.1.groups.is_empty())
+        {
+            queues.insert(key.clone(), queue);
+            drop(queues);
+            coordinator.spawn_queue(key);
+        }
+    }
+}
+
+impl Coordinator {
+    /// Marks the key as *contended*: several clients are writing it.
+    pub(in crate::coordinator) fn note_contended(&self, key: &Key) {
+        self.contended.insert(key.hash(), self.clock.monotonic());
+    }
+
+    #[inline]
+    pub(super) fn is_contended(&self, key: &Key, now: Monotonic) -> bool {
+        self.contended.contains(key.hash(), now)
+    }
+
+    /// Whether a contended key has a queue, which plain writes then join.
+    #[inline]
+    pub(in crate::coordinator) fn is_busy(&self, key: &Key, now: Monotonic) -> bool {
+        self.is_contended(key, now) && lock(&self.queues.queues).contains_key(key)
+    }
+
+    /// Returns `None` if the key has a queue.
+    pub(super) fn open_request<'a>(&'a self, key: &'a Key) -> Option<OpenRequest<'a>> {
+        match lock(&self.queues.queues).entry(key.clone()) {
+            Entry::Occupied(_) => return None,
+            Entry::Vacant(vacant) => vacant.insert(Queue::default()),
+        };
+        Some(OpenRequest {
+            coordinator: self,
+            key,
+            is_in_doubt: false,
+        })
+    }
+
+    /// Waits until this node's updates of these keys have ended, at most for [`IDLE_WAIT_MAX`].
+    pub async fn await_updates<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
+        let mut ends = Vec::new();
+        {
+            let mut queues = lock(&self.queues.queues);
+            let any = if queues.is_empty() { 0 } else { usize::MAX };
+            for key in keys.take(any) {
+                if let Some(queue) = queues.get_mut(key) {
+                    let (end, ended) = oneshot::channel();
+                    queue.idle.retain(|it| !it.is_closed());
+                    queue.idle.push(end);
+                    ends.push(ended);
+                }
+            }
+        }
+        if !ends.is_empty() {
+            tokio::select! {
+                biased;
+                _ = join_all(ends) => {}
+                () = self.clock.sleep(IDLE_WAIT_MAX) => {}
+            }
+        }
+    }
+
+    /// Number of updates and transactions that are queued at this node.
+    #[must_use]
+    pub fn updates_waiting(&self) -> usize {
+        self.queues.len() + self.sequencing.waiting()
+    }
+
+    /// Whether this node is executing updates or resolving intents, also for other nodes.
+    #[must_use]
+    pub fn has_updates(&self) -> bool {
+        !lock(&self.queues.queues).is_empty() || !self.resolutions.is_empty()
+    }
+
+    /// Executes an update and returns its result.
+    pub(in crate::coordinator) async fn update(
+        &self,
+        key: &Key,
+        what: (Condition, Change),
+        ttl: Ttl,
+        options: RequestOptions,
+        recorder: &Recorder<'_>,
+    ) -> Result<CommandResult, RequestError> {
+        // Records the owners, in case the client has asked for an explanation of how the request was executed. The
+        // explanation omits the two rounds, because another node may execute them.
+        let placement = self.placement(key)?;
+        recorder.attempt();
+        recorder.planned(
+            &placement,
+            self.requirement(&placement, options, self.policy.write_quorum),
+        );
+        recorder.enter(Stage::Quorum);
+        let queued = options.queued(self.update_of(what, ttl));
+        let outcome = match recorder.trace() {
+            None => self
+                .update_together(slice::from_ref(key), vec![queued], options)
+                .await
+                .pop(),
+            trace => Some(Box::pin(self.queue_update(key, queued, trace)).await),
+        };
+        Ok(self.done(outcome.unwrap_or(Err(UNKNOWN.into()))?))
+    }
+
+    pub(super) fn update_of(&self, (condition, change): (Condition, Change), ttl: Ttl) -> Update {
+        let fresh = self.effective_ttl(ttl);
+        let expiry = match (ttl, &change) {
+            (Ttl::Default, Change::Touch) | (Ttl::Never | Ttl::After(_), _) => {
+                Expiry::Replace(fresh)
+            }
+            (Ttl::Default | Ttl::Keep(_), _) => Expiry::Keep(fresh),
+        };
+        Update {
+            condition,
+            change,
+            expiry,
+        }
+    }
+
+    /// Stores a value or a tombstone through the queue of the key's updates. `continues` is the version under which owners may
+    /// already have stored it.
+    pub(in crate::coordinator) async fn write_queued(
+        &self,
+        key: &Key,
+        (body, ttl): (Body, Option<Duration>),
+        continues: Option<Version>,
+        options: RequestOptions,
+        recorder: &Recorder<'_>,
+    ) -> Result<UpdateOutcome, RequestError> {
+        let update = Update {
+            condition: Condition::Always,
+            change: match body {
+                Body::Value(value) => Change::Set(value),
+                Body::Tombstone => Change::Delete,
+            },
+            expiry: Expiry::Replace(ttl),
+        };
+        let queued = QueuedUpdate {
+            omits_before: true,
+            continues,
+            ..options.queued(update)
+        };
+        let deadline = queued.deadline;
+        let outcome = self.queue_update(key, queued, recorder.trace()).await?;
+        // Another task has stored this node's copy, so the request guard does not know that the reply needs it.
+        let left = || deadline.saturating_sub(self.clock.monotonic());
+        tokio::select! {
+            biased;
+            logged = self.wal.commit(outcome) => Ok(logged.into_inner()),
+            () = async { self.clock.sleep(left()).await } => Err(RequestError::WriteTimeout { stored: 0, needed: 1 }),
+        }
+    }
+
+    /// Settles a key: completes an update that a failed coordinator left unfinished. Returns the key's value.
+    pub(in crate::coordinator) async fn settle(
+        &self,
+        key: &Key,
+        options: RequestOptions,
+    ) -> Result<CommandResult, RequestError> {
+        loop {
+            match self
+                .queue_update(key, options.queued(Update::KEEP), None)
+                .await
+            {
+                // Settling keeps the value, so it can be repeated.
+                Err(RequestError::Unknown { .. } | RequestError::Unanswered)
+                    if self.clock.monotonic() < options.deadline =>
+                {
+                    self.clock.sleep(SETTLE_PAUSE).await;
+                }
+                outcome => {
+                    return Ok(CommandResult {
+                        updated: None,
+                        ..self.done(outcome?)
+                    });
+                }
+            }
+        }
+    }
+
+    pub(in crate::coordinator) fn done(&self, outcome: UpdateOutcome) -> CommandResult {
+        Self::done_at(outcome, self.now_millis())
+    }
+
+    pub(super) fn done_at(outcome: UpdateOutcome, now_millis: u64) -> CommandResult {
+        let expires_in = outcome
+            .expires_at
+            .map(|at| Monotonic::from_millis(at.saturating_sub(now_millis)));
+        CommandResult {
+            may_be_evicted: false,
+            mark_millis: 0,
+            is_near_transaction: false,
+            hit: outcome.before.map(|value| Hit {
+                value,
+                expires_in,
+                as_of_millis: now_millis,
+            }),
+            found: outcome.found,
+            version: Some(outcome.version),
+            stored: outcome.stored,
+            degraded: false,
+            updated: Some(Box::new(UpdateReply {
+                unmet: outcome.unmet,
+                number: outcome.number,
+                expires_in,
+                reply: outcome.reply,
+            })),
+        }
+    }
+
+    /// Executes an update in its turn. If the future is dropped, the update may still be applied, and its key is fenced.
+    pub(in crate::coordinator) async fn queue_update(
+        &self,
+        key: &Key,
+        queued: QueuedUpdate,
+        trace: Option<&Arc<SpanScope>>,
+    ) -> Result<UpdateOutcome, RequestError> {
+        loop {
+            match self.queue_once(key, queued.clone(), trace).await {
+                Err(RequestError::Unavailable(Unavailable::Update(NotUpdated::Leased)))
+                    if self.clock.monotonic() + 2 * LEASE_PATIENCE < queued.deadline =>
+                {
+                    self.note_leased(key)
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn queue_once(
+        &self,
+        key: &Key,
+        queued: QueuedUpdate,
+        trace: Option<&Arc<SpanScope>>,
+    ) -> Result<UpdateOutcome, RequestError> {
+        if !self.supports_updates() {
+            return Err(UpdateError::NotApplied(NotUpdated::OldMember).into());
+        }
+        let changed = (!matches!(queued.update.change, Change::Keep)).then_some(key);
+        if changed.is_some() && self.fences.is_full() {
+            return Err(Unavailable::Overloaded.into());
+        }
+        let handle = self.expect_results(queued.deadline)?;
+        let reply_to = (self.own, handle.token(0));
+        let group = Group {
+            request: UpdateRequest {
+                updates: vec![queued],
+                ..UpdateRequest::default()
+            },
+            reply_to,
+            span: trace.map(|scope| scope.child(SPAN_NAME, SpanKind::Internal)),
+        };
+        self.enqueue(key, group).map_err(Unavailable::Update)?;
+        let mut guard = FenceGuard {
+            coordinator: self,
+            key: changed,
+        };
+        handle.wait().await;
+        let result = match handle.update_results().and_then(Result::ok) {
+            Some(mut results) => results
+                .pop()
+                .unwrap_or(Err(UpdateError::Unanswered))
+                .map_err(RequestError::from),
+            None if self.queues.withdraw(key, reply_to) => {
+                Err(UpdateError::NotApplied(NotUpdated::Late).into())
+            }
+            None => Err(RequestError::WriteTimeout {
+                stored: 0,
+                needed: 1,
+            }),
+        };
+        guard
+            .key
+            .take_if(|_| !result.as_ref().is_err_and(RequestError::is_unknown));
+        result
+    }
+
+    /// Creates an entry in the table of in-flight requests. The results of the updates arrive at this entry.
+    pub(in crate::coordinator) fn expect_results(
+        &self,
+        deadline: Monotonic,
+    ) -> Result<ExchangeHandle<'_>, Unavailable> {
+        let schedule = Schedule::until(deadline);
+        self.in_flight.begin(Exchange::Updates(None), schedule)
+    }
+
+    pub(super) fn enqueue(&self, key: &Key, group: Group) -> Result<(), NotUpdated> {
+        let entered = self.queues.push(key, self.updates.queue_max, group);
+        let is_new = entered.inspect_err(|_full| {
+            self.metrics.updates_refused.inc();
+        })?;
+        if is_new {
+            self.spawn_queue(key.clone());
+        }
+        Ok(())
+    }
+
+    fn spawn_queue(&self, key: Key) {
+        if let Some(own) = self.weak_self.upgrade() {
+            self.workers
+                .spawn_on_current("updates", Box::pin(own.serve_queue(key)));
+        }
+    }
+
+    /// Executes queued updates of a key until its queue is empty.
+    async fn serve_queue(self: Arc<Self>, key: Key) {
+        let mut skips = 0;
+        loop {
+            let groups = self.queues.next(&key);
+            if groups.is_empty() {
+                return;
+            }
+            let is_own = |group: &&Group| group.reply_to.0 == self.own;
+            let clients = groups.iter().filter(is_own).count();
+            self.execute_groups(&key, groups).await;
+            if skips > 0 {
+                skips -= 1;
+            } else if clients >= GROUP_COMMIT_CLIENTS_MIN && !self.gather(&key, clients).await {
+                skips = GROUP_COMMIT_SKIPS;
+            }
+        }
+    }
+
+    /// Waits for `count` more updates of a key. Returns whether they have arrived within [`GROUP_COMMIT_WAIT`].
+    async fn gather(&self, key: &Key, count: usize) -> bool {
+        tokio::select! {
+            biased;
+            _ = self.queues.await_more(key, count) => true,
+            () = self.clock.sleep(GROUP_COMMIT_WAIT) => false,
+        }
+    }
+
+    pub(super) async fn execute_or_delegate(
+        &self,
+        key: &Key,
+        requests: &mut [UpdateRequest],
+        trace: Option<&Arc<SpanScope>>,
+    ) {
+        // Forwarded requests are executed here, so that none is forwarded twice.
+        if let [own] = requests
+            && !own.is_forwarded
+        {
+            self.delegate(key, own, trace).await;
+        }
+        if requests.iter().any(UpdateRequest::is_open) {
+            self.execute_requests(key, requests, Tries::UntilDeadline, trace)
+                .await;
+        }
+    }
+
+    /// Waits until an owner of the key is late while updates that do not need it are queued.
+    async fn await_blockage(&self, key: &Key) {
+        while !(self.queues.has_quorum_updates(key) && self.has_silent_owner(key)) {
+            self.clock.sleep(BLOCKAGE_INTERVAL).await;
+        }
+    }
+
+    /// Executes the groups of this node's clients as one request, and each forwarded group as another.
+    async fn execute_groups(&self, key: &Key, mut groups: Vec<Group>) {
+        let mut spans = Vec::from_iter(groups.iter_mut().filter_map(|it| it.span.take()));
+        // The quorum span reports failures. Shared rounds appear only in the first trace.
+        spans.iter_mut().for_each(|span| span.succeed());
+        let trace = spans.first().map(|span| span.scope());
+        groups.sort_by_key(|it| !it.request.is_forwarded);
+        let destinations = Vec::from_iter(
+            groups
+                .iter()
+                .map(|it| (it.reply_to, it.request.updates.len())),
+        );
+        self.metrics
+            .updates_served
+            .inc_by(destinations.iter().map(|it| it.1 as u64).sum());
+        let mut requests: Vec<UpdateRequest> = Vec::with_capacity(1);
+        for Group { request, .. } in groups {
+            match requests.last_mut().filter(|it| !it.is_forwarded) {
+                Some(own) => own.updates.extend(request.updates),
+                None => requests.push(request),
+            }
+        }
+        let mut fence = None;
+        if let Some(own) = requests.last_mut().filter(|it| !it.is_forwarded) {
+            fence = self.fences.get(key);
+            let has_receipts = match fence {
+                Some(_) => self.supports_receipts(),
+                None => self.placement(key).is_ok_and(|it| self.has_receipts(&it)),
+            };
+            (own.id, own.needs_accept) =
+                (has_receipts.then(|| self.next_version()), fence.is_some());
+            let deadline = own
+                .updates
+                .iter()
+                .map(|it| it.deadline)
+                .min()
+                .unwrap_or_default();
+            if fence.is_some() && !Box::pin(self.fence_lost_forwards(deadline)).await {
+                own.fail(UpdateError::NotApplied(NotUpdated::Late));
+            }
+        }
+        let needs_all = requests
+            .iter()
+            .flat_map(|it| &it.updates)
+            .any(|it| it.needs_all);
+        tokio::select! {
+            biased;
+            () = self.execute_or_delegate(key, &mut requests, trace) => {}
+            () = self.await_blockage(key), if needs_all => requests.iter_mut().for_each(|it| it.fail(UNKNOWN)),
+        }
+        let own_results = requests.last().and_then(|it| it.results.as_ref());
+        if let Some(fence) = fence
+            && own_results.is_some_and(|it| it.iter().any(Result::is_ok))
+        {
+            self.fences.remove(key, fence);
+        }
+        if self.wal.is_behind() && requests.iter().any(|it| it.is_forwarded) {
+            // This node may be part of the quorum, and the node that replies to the client waits only for its own disk.
+            self.wal.sync().await;
+        }
+        let mut results = requests.into_iter().flat_map(|it| it.results).flatten();
+        for (reply_to, count) in destinations {
+            let mut results = Vec::from_iter(results.by_ref().take(count));
+            if reply_to.0 != self.own {
+                (results.iter_mut().flatten())
+                    .for_each(|outcome| self.stage_large_part(key, outcome));
+            }
+            self.report(reply_to, results);
+        }
+    }
+}
+
+impl RequestOptions {
+    /// An update with these options.
+    pub(in crate::coordinator) fn queued(self, update: Update) -> QueuedUpdate {
+        QueuedUpdate {
+            deadline: self
+                .for_update()
+                .for_transfer(update.payload_bytes())
+                .deadline,
+            update,
+            needs_all: self.consistency == Consistency::All,
+            omits_before: false,
+            continues: None,
+        }
+    }
+}
+
+/// Fences a key when it is dropped, unless `key` was cleared because the outcome of its update is known.
+struct FenceGuard<'a> {
+    coordinator: &'a Coordinator,
+    key: Option<&'a Key>,
+}
+
+impl Drop for FenceGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(key) = self.key
+            && self.coordinator.supports_receipts()
+        {
+            self.coordinator.fences.add(key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_nodes::key;
+
+    #[test]
+    fn a_group_commit_ends_with_the_last_awaited_update() {
+        let (queues, key) = (UpdateQueues::default(), key("counter"));
+        let push = || {
+            let updates = vec![QueuedUpdate {
+                update: Update::KEEP,
+                deadline: Monotonic::ZERO,
+                needs_all: false,
+                continues: None,
+                omits_before: false,
+            }];
+            let reply_to = (NodeId(1), 0);
+            queues
+                .push(
+                    &key,
+                    8,
+                    Group {
+                        request: UpdateRequest {
+                            updates,
+                            ..UpdateRequest::default()
+                        },
+                        reply_to,
+                        span: None,
+                    },
+                )
+                .unwrap();
+        };
+        push();
+        let mut arrived = queues.await_more(&key, 2);
+        push();
+        assert_eq!(arrived.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+        push();
+        assert_eq!(arrived.try_recv(), Ok(()));
+        assert_eq!(queues.next(&key).len(), 3);
+    }
+}
