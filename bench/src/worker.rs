@@ -280,23 +280,74 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::LoadLoop;
+    use crate::{operation::ResponseKind, plan::LoadLoop};
 
-    #[test]
-    fn an_abandoned_run_counts_every_request_that_was_not_sent() {
+    const MILLISECOND: Duration = Duration::from_millis(1);
+
+    /// A worker that sends one request at a time. A request is due every millisecond, from `start` until `end`.
+    fn open_loop(start: Instant, end: Instant) -> (Shared, Worker) {
         let plan = Plan {
             load_loop: LoadLoop::Open { rate: 1000.0 },
             connections: 1,
             ..Plan::default()
         };
-        let start = Instant::now();
         let shared = Shared::new(&plan, start);
-        shared.end.set(Some(start + Duration::from_micros(999_500)));
+        shared.end.set(Some(end));
         let (workload, schedule) = (
             Workload::mix(&plan, 0, None),
             Schedule::new(&plan, 0, start),
         );
-        let mut worker = Worker::new(&plan, workload, schedule, 1, start);
+        (shared, Worker::new(&plan, workload, schedule, 1, start))
+    }
+
+    /// Sends the requests that are due at `now`, and answers each at once. Returns their number.
+    fn serve(worker: &mut Worker, shared: &Shared, now: Instant) -> usize {
+        std::iter::from_fn(|| {
+            let (ticket, _) = worker.begin(shared, now)?;
+            worker.end(shared, ticket, Outcome::Ok(ResponseKind::Stored), now);
+            Some(())
+        })
+        .count()
+    }
+
+    #[test]
+    fn an_open_loop_sends_exactly_the_requests_that_are_due_before_an_interrupt() {
+        let start = Instant::now();
+        let (shared, mut worker) = open_loop(start, start + Duration::from_secs(3600));
+        let after = |millis| start + MILLISECOND * millis + MILLISECOND / 2;
+        assert_eq!(serve(&mut worker, &shared, after(0)), 1);
+        assert_eq!(serve(&mut worker, &shared, after(1)), 1);
+        assert_eq!(serve(&mut worker, &shared, after(11)), 10);
+        shared.end.set(Some(after(49)));
+        assert!(!worker.is_finished(&shared, after(500)));
+        assert_eq!(serve(&mut worker, &shared, after(500)), 38);
+        assert!(worker.is_finished(&shared, after(500)));
+        worker.give_up(&shared);
+        let all = shared.recorder.borrow().all(after(49) - start);
+        assert_eq!((all.ok, all.ended), (50, 50));
+    }
+
+    #[test]
+    fn in_an_open_loop_a_stall_counts_for_each_delayed_request() {
+        let start = Instant::now();
+        let (shared, mut worker) = open_loop(start, start + MILLISECOND * 99 + MILLISECOND / 2);
+        let (stalled, _) = worker.begin(&shared, start).unwrap();
+        let now = start + MILLISECOND * 100;
+        assert!(worker.begin(&shared, now).is_none());
+        worker.end(&shared, stalled, Outcome::Ok(ResponseKind::Stored), now);
+        assert_eq!(serve(&mut worker, &shared, now), 99);
+        let recorder = shared.recorder.borrow();
+        // The latencies are 1 to 100 ms. Only the first request has waited for the node.
+        let (latency, service) = (recorder.all(now - start).latency, recorder.service());
+        let millis = |micros: f64| (micros / 1000.0).round() as u64;
+        assert_eq!([latency.p50_us, latency.max_us].map(millis), [50, 100]);
+        assert_eq!([service.p95_us, service.max_us].map(millis), [0, 100]);
+    }
+
+    #[test]
+    fn an_abandoned_run_counts_every_request_that_was_not_sent() {
+        let start = Instant::now();
+        let (shared, mut worker) = open_loop(start, start + Duration::from_micros(999_500));
         assert!(worker.begin(&shared, start).is_some());
         worker.pause(start + Duration::from_secs(60));
         shared.abandon.set(true);

@@ -1,5 +1,5 @@
 //! `shard-cache bench`: how it counts requests, and how it classifies them as succeeded, failed or unknown.
-//! `tests/timings` checks how it measures stalls.
+//! `bench/src/worker.rs` tests the open loop with an injected clock, and `tests/timings` with a stalled node.
 
 use serde_json::Value;
 
@@ -52,7 +52,7 @@ async fn both_generators_count_requests_and_exceeded_thresholds_set_the_exit_cod
 }
 
 #[tokio::test]
-async fn an_open_loop_sends_every_due_request_until_it_is_interrupted() {
+async fn an_interrupted_open_loop_reports_each_request_that_the_node_has_served() {
     let cluster = Cluster::start(1, Options::default()).await;
     // On a busy machine, due requests pile up. The timeout also limits the time for sending them after the interrupt.
     let flags =
@@ -63,10 +63,11 @@ async fn an_open_loop_sends_every_due_request_until_it_is_interrupted() {
     let ended = running.finish().await.exits(0);
     let report = ended.json();
     assert_eq!(report["interrupted"], true);
-    let due = 20.0 * report["seconds"].as_f64().expect("a number");
-    let made = report["writes"]["ok"].as_f64().expect("a number");
-    assert!((made - due).abs() <= 1.0, "{made} of {due}: {report:#}");
-    assert_eq!(report["writes"]["ended"], report["writes"]["ok"]);
+    assert_eq!(report["plan"]["rate"], 20.0);
+    let made = report["writes"]["ok"].as_u64().expect("a number");
+    assert_eq!(report["writes"]["ended"], made, "{report:#}");
+    wait_for(&cluster[0], "set", made).await;
+    assert_eq!(served(&cluster[0], "set").await, made, "{report:#}");
 }
 
 #[tokio::test]
