@@ -102,14 +102,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_systemd_nothing_is_sent() {
-        let supervisor = Supervisor::from_environment();
-        supervisor.notify("READY=1");
+    async fn without_a_watchdog_timeout_no_watchdog_message_is_sent() {
+        let (socket, systemd) = net::UnixDatagram::pair().unwrap();
+        let supervisor = Supervisor {
+            socket: Some(socket),
+            watchdog_timeout: None,
+        };
         let clock = SystemClock::new();
+        // Without I/O threads, a watchdog sends its first message when it is first polled.
         tokio::select! {
             biased;
             () = supervisor.send_watchdog(&[], &clock) => unreachable!("it never ends"),
-            () = std::future::ready(()) => {}
+            () = std::future::ready(()) => supervisor.notify("STOPPING=1"),
         }
+        let mut message = [0; 32];
+        let length = systemd.recv(&mut message).unwrap();
+        assert_eq!(&message[..length], b"STOPPING=1");
     }
 }
