@@ -17,9 +17,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How much to measure, and against what.
 pub(crate) struct Effort<'a> {
-    /// The last build without atomic transactions.
+    /// The earlier binary that `transactions` compares with.
     pub(crate) before: Option<&'a Path>,
-    /// The build of the first release, 21aaf0c5.
+    /// The earlier binary that `common_commands` compares with.
     pub(crate) released: Option<&'a Path>,
     pub(crate) repetitions: usize,
     /// The time for each side of a comparison in one repetition.

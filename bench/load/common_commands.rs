@@ -14,8 +14,9 @@ use crate::{
     clients::{Clients, Effort, TURN, Totals},
     goals::{Goal, Ratio, Source},
     redis_benchmark,
-    results::Results,
+    results::{Cost, Results, median},
     systems::{System, Testbed},
+    transactions,
 };
 
 const KEYS: usize = 100_000;
@@ -25,8 +26,8 @@ const MGET_KEYS: usize = 20;
 const MSET_KEYS: usize = 10;
 /// Number of keys in a pipeline that writes keys and reads them back.
 const READ_BACK_KEYS: usize = 500;
-/// Hash tags whose slots belong to the first, second and third node of the Valkey Cluster.
-const TAGS: [&str; 3] = ["b", "c", "a"];
+/// Number of connections that write keys and read them back: one for each node.
+const WRITERS: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Server {
@@ -34,11 +35,10 @@ enum Server {
     /// One node with the default number of threads.
     ThreadedNode,
     Cluster,
-    /// Three nodes of 21aaf0c5.
+    /// Three nodes of the binary that `--released` names.
     ReleasedCluster,
     Redis,
     Valkey,
-    ValkeyCluster,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,8 +53,8 @@ enum Load {
     Paired,
     /// SET a, SET b, ..., GET a, GET b, ...
     Grouped,
-    /// Pipelines in which every tenth command is a SET, and the others are GETs.
-    MostlyReads,
+    /// Each connection sends one transaction at a time.
+    Transaction(transactions::Load),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,6 +67,9 @@ enum Quotient {
 
 type Side = (Server, Load);
 
+/// The servers whose costs the results show side by side.
+const RIVALS: [Server; 3] = [Node, Redis, Valkey];
+
 struct Comparison {
     name: &'static str,
     /// The first side is divided by the best of the others.
@@ -78,11 +81,11 @@ struct Comparison {
 #[rustfmt::skip]
 fn comparisons() -> Vec<Comparison> {
     let of = |name, sides: &[Side], quotient, goal| Comparison { name, sides: sides.to_vec(), quotient, goal };
-    let rivals = |name, load, least| of(name, &[(Node, load), (Redis, load), (Valkey, load)], Quotient::Throughput, Goal::AtLeast(least));
+    let rivals = |name, load, least| of(name, &RIVALS.map(|server| (server, load)), Quotient::Throughput, Goal::AtLeast(least));
     let threads = |name, load| of(name, &[(ThreadedNode, load), (Node, load)], Quotient::Throughput, Goal::AtLeast(1.0));
     let cpu = |name, sides: &[Side], goal| of(name, sides, Quotient::Cpu, goal);
     let (get, set, mget) = (Pipelined("GET"), Pipelined("SET"), Pipelined("MGET"));
-    let mostly_reads = [(Cluster, MostlyReads), (ValkeyCluster, MostlyReads)];
+    let transaction = |name, load| cpu(name, &RIVALS.map(|server| (server, Transaction(load))), Goal::None);
     vec![
         rivals("pipelined SET: one node / Redis or Valkey", set, 1.25),
         rivals("pipelined GET: one node / Redis or Valkey", get, 1.25),
@@ -93,16 +96,16 @@ fn comparisons() -> Vec<Comparison> {
         rivals("INCR: one node / Redis or Valkey", Pipelined("INCR"), 1.0),
         rivals("HSET of one hash: one node / Redis or Valkey", Pipelined("HSET myhash"), 1.23),
         rivals("HSET of many hashes: one node / Redis or Valkey", Pipelined("HSET"), 1.23),
+        transaction("CPU per EXEC on two keys: one node / Redis or Valkey", transactions::Load::Exec),
+        transaction("CPU per script on two keys: one node / Redis or Valkey", transactions::Load::Script),
         cpu("CPU per GetMany of 20: one node / MGET of Redis or Valkey", &[(Node, GetMany), (Redis, mget), (Valkey, mget)], Goal::None),
         threads("pipelined GET: default threads / one thread", get),
         threads("pipelined SET: default threads / one thread", set),
         threads("unpipelined GET: default threads / one thread", Unpipelined("GET")),
         cpu("CPU per quorum GET / quorum SET", &[(Cluster, get), (Cluster, set)], Goal::AtMost(0.5)),
-        cpu("CPU per quorum SET / 21aaf0c5", &[(Cluster, set), (ReleasedCluster, set)], Goal::AtMost(1.0)),
-        cpu("CPU per quorum MGET of 20 / 21aaf0c5", &[(Cluster, mget), (ReleasedCluster, mget)], Goal::AtMost(0.33)),
+        cpu("CPU per quorum SET / earlier binary", &[(Cluster, set), (ReleasedCluster, set)], Goal::NO_REGRESSION),
+        cpu("CPU per quorum MGET of 20 / earlier binary", &[(Cluster, mget), (ReleasedCluster, mget)], Goal::NO_REGRESSION),
         cpu("CPU of SET and GET in pairs / grouped", &[(Cluster, Paired), (Cluster, Grouped)], Goal::AtMost(1.5)),
-        of("90 % reads: three nodes / Valkey Cluster", &mostly_reads, Quotient::Throughput, Goal::None),
-        cpu("CPU at 90 % reads: three nodes / Valkey Cluster", &mostly_reads, Goal::None),
     ]
 }
 
@@ -116,9 +119,7 @@ pub(crate) fn ratios() -> impl Iterator<Item = Ratio> {
             Paired | Grouped => {
                 "one connection to each of three nodes, pipelines of 500 SETs and 500 GETs, 100 B"
             }
-            MostlyReads => {
-                "6 connections, pipelines of 16, 100 B; Valkey has three primaries and no replicas"
-            }
+            Transaction(load) => load.shape(),
         },
         goal: it.goal,
         source: Source::Repeated(it.name),
@@ -133,16 +134,49 @@ pub(crate) async fn measure(
     results: &mut Results,
 ) {
     for comparison in comparisons().iter().filter(|it| is_wanted(it.name)) {
-        results.note_repeated(comparison.name, compare(testbed, effort, comparison).await);
+        let servers = Vec::from_iter(comparison.sides.iter().map(|(server, _)| *server));
+        if servers.contains(&ReleasedCluster) && effort.released.is_none() {
+            continue;
+        }
+        let measured = compare(testbed, effort, comparison).await;
+        if let Ok(repetitions) = &measured
+            && servers == RIVALS
+        {
+            results.costs.insert(
+                comparison.name,
+                [0, 1, 2].map(|side| cost_of(repetitions, side)),
+            );
+        }
+        let quotients = |repetitions: Vec<Rates>| {
+            Vec::from_iter(
+                repetitions
+                    .iter()
+                    .map(|it| quotient_of(it, comparison.quotient)),
+            )
+        };
+        results.note_repeated(comparison.name, measured.map(quotients));
     }
 }
 
-/// Returns one quotient for each repetition. Starts new servers, so that no comparison inherits the keys of another one.
+/// The requests of each side per second of elapsed time and of CPU time.
+type Rates = Vec<(f64, f64)>;
+
+fn cost_of(repetitions: &[Rates], side: usize) -> Cost {
+    let median_of = |figure: fn((f64, f64)) -> f64| {
+        median(repetitions.iter().map(|it| figure(it[side])).collect()).unwrap_or(f64::NAN)
+    };
+    Cost {
+        throughput: median_of(|it| it.0),
+        cpu_us: median_of(|it| 1e6 / it.1),
+    }
+}
+
+/// Returns the rates of each repetition. Starts new servers, so that no comparison inherits the keys of another one.
 async fn compare(
     testbed: &Testbed<'_>,
     effort: &Effort<'_>,
     comparison: &Comparison,
-) -> Result<Vec<f64>> {
+) -> Result<Vec<Rates>> {
     let (mut systems, mut requests) = (BTreeMap::new(), Vec::new());
     for (server, load) in &comparison.sides {
         if !systems.contains_key(server) {
@@ -158,7 +192,7 @@ async fn compare(
         }
         requests.push(count);
     }
-    let mut quotients = Vec::new();
+    let mut repetitions = Vec::new();
     for repetition in 1..=effort.repetitions {
         let mut totals = Vec::from_iter(requests.iter().map(|_| Totals::default()));
         while totals[0].elapsed < effort.duration {
@@ -186,12 +220,11 @@ async fn compare(
             comparison.name,
             Vec::from_iter(shown).join("; ")
         );
-        quotients.push(quotient_of(&rates, comparison.quotient));
+        repetitions.push(rates);
     }
-    Ok(quotients)
+    Ok(repetitions)
 }
 
-/// `rates` has the requests of each side per second of elapsed time and of CPU time.
 fn quotient_of(rates: &[(f64, f64)], quotient: Quotient) -> f64 {
     let best = |rate: fn(&(f64, f64)) -> f64| rates[1..].iter().map(rate).fold(0.0, f64::max);
     match quotient {
@@ -215,7 +248,6 @@ async fn start(testbed: &Testbed<'_>, effort: &Effort<'_>, server: Server) -> Re
         }
         Redis => testbed.redis((&label, testbed.redis), 0).await,
         Valkey => testbed.redis((&label, testbed.valkey), 0).await,
-        ValkeyCluster => testbed.valkey_cluster().await,
     }
 }
 
@@ -224,37 +256,26 @@ fn key(number: usize) -> String {
     format!("key:{:012}", number % KEYS)
 }
 
-/// A key that the node of this client owns in a Valkey Cluster.
-fn tagged_key(client: usize, number: usize) -> String {
-    format!(
-        "{{{}}}:{}",
-        TAGS[client % TAGS.len()],
-        number % (KEYS / TAGS.len())
-    )
-}
-
 fn value() -> String {
     "v".repeat(100)
 }
 
 /// Stores the values that a load reads or overwrites.
 async fn fill(system: &System, load: Load) -> Result<()> {
-    let (mut clients, value) = (
-        Clients::connect(system, &system.endpoints, TAGS.len()).await?,
-        value(),
-    );
-    if matches!(load, Pipelined("INCR" | "HSET" | "HSET myhash")) {
+    if matches!(
+        load,
+        Pipelined("INCR" | "HSET" | "HSET myhash") | Transaction(_)
+    ) {
         return Ok(());
     }
+    let (mut clients, value) = (
+        Clients::connect(system, &system.endpoints, WRITERS).await?,
+        value(),
+    );
     for (client, (connection, _)) in clients.connections.iter_mut().enumerate() {
         let mut sets = redis::pipe();
-        for number in (client..KEYS).step_by(TAGS.len()) {
-            let key = if load == MostlyReads {
-                tagged_key(client, number / TAGS.len())
-            } else {
-                key(number)
-            };
-            sets.set(key, &value).ignore();
+        for number in (client..KEYS).step_by(WRITERS) {
+            sets.set(key(number), &value).ignore();
         }
         sets.exec_async(connection).await?;
     }
@@ -267,11 +288,11 @@ async fn take_turn(system: &System, load: Load, requests: u64, totals: &mut Tota
         Pipelined(command) => ((CONNECTIONS, PIPELINE), command),
         Unpipelined(command) => ((64, 1), command),
         GetMany => return get_many(system, totals).await,
-        Paired | Grouped | MostlyReads => {
-            let count = if load == MostlyReads {
+        Paired | Grouped | Transaction(_) => {
+            let count = if matches!(load, Transaction(_)) {
                 CONNECTIONS
             } else {
-                system.endpoints.len()
+                WRITERS
             };
             let mut clients = Clients::connect(system, &system.endpoints, count).await?;
             let first = totals.requests as usize;
@@ -317,23 +338,16 @@ fn pipeline(load: Load, client: usize, round: usize) -> Pipeline {
     let (mut all, value) = (redis::pipe(), value());
     let keys = (0..READ_BACK_KEYS).map(|index| {
         key(scattered(
-            (round * TAGS.len() + client) * READ_BACK_KEYS + index,
+            (round * WRITERS + client) * READ_BACK_KEYS + index,
         ))
     });
     match load {
         Paired => keys.for_each(|key| _ = all.set(&key, &value).get(key)),
-        Grouped => {
+        Transaction(load) => return load.commands(client, round),
+        _ => {
             keys.clone().for_each(|key| _ = all.set(key, &value));
             keys.for_each(|key| _ = all.get(key));
         }
-        _ => (round * PIPELINE..(round + 1) * PIPELINE).for_each(|number| {
-            let key = tagged_key(client, scattered(number * CONNECTIONS + client));
-            _ = if number % 10 == 0 {
-                all.set(key, &value)
-            } else {
-                all.get(key)
-            };
-        }),
     }
     all
 }

@@ -58,6 +58,15 @@ pub(crate) struct Outcome {
     pub(crate) missing: Option<String>,
 }
 
+impl Outcome {
+    /// Whether the run has tried to measure the ratio.
+    pub(crate) fn is_selected(&self) -> bool {
+        self.missing.as_deref() != Some(NOT_SELECTED)
+    }
+}
+
+const NOT_SELECTED: &str = "not selected";
+
 /// Name of the result: (peak memory - 64 MiB) / `max_memory`, while clients write more keys than fit into memory. The
 /// 64 MiB are what a node may use in addition to `max_memory`.
 pub(crate) const CHURN: &str = "memory under churn";
@@ -408,7 +417,7 @@ impl Ratio {
             met: value.and_then(|value| self.goal.is_met(value)),
             missing: match value {
                 Some(_) => None,
-                None => missing.or_else(|| Some("not selected".to_owned())),
+                None => missing.or_else(|| Some(NOT_SELECTED.to_owned())),
             },
         }
     }
@@ -421,6 +430,9 @@ fn reason(results: &Results, rows: &[&str]) -> Option<String> {
 }
 
 impl Goal {
+    /// The goal for CPU time relative to an earlier binary.
+    pub(crate) const NO_REGRESSION: Self = Self::AtMost(1.03);
+
     fn text(self) -> Option<String> {
         match self {
             Self::AtLeast(bound) => Some(format!(">= {bound}")),

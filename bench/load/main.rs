@@ -1,6 +1,6 @@
 //! `make bench-load`: compares clusters of shard-cache with a bare tonic server and with Redis, Valkey, memcached and etcd
 //! (if installed), under the same load. A *row* is one system under one load. The program writes the results of all rows to
-//! `RESULTS.md` and `RESULTS.json`, together with ratios between rows and the goals for these ratios.
+//! `RESULTS.md` and `RESULTS.json`, together with ratios between rows. It prints the goals for these ratios.
 //!
 //! ```text
 //! rows (systems and loads) ─► main ─► systems (starts and kills processes)
@@ -19,12 +19,11 @@ mod echo;
 mod goals;
 mod lookup;
 mod machine;
-mod memory;
-mod observed;
 mod redis_benchmark;
 mod render;
 mod results;
 mod rows;
+mod scripts;
 mod subscribers;
 mod systems;
 mod transactions;
@@ -78,11 +77,11 @@ struct Measure {
     /// The binary to measure.
     #[arg(long, default_value = "./shard-cache")]
     binary: PathBuf,
-    /// The binary that `transactions` compares with. `bench/before` builds it.
-    #[arg(long)]
+    /// An earlier binary. `transactions` then also checks for regressions against it.
+    #[arg(long, value_name = "BINARY")]
     before: Option<PathBuf>,
-    /// The binary of 21aaf0c5, which `common` compares with. `bench/before 21aaf0c5` builds it.
-    #[arg(long)]
+    /// An earlier binary. `common` then also checks for regressions against it.
+    #[arg(long, value_name = "BINARY")]
     released: Option<PathBuf>,
     /// The Redis server: a path, or a name on the PATH.
     #[arg(long, default_value = "redis-server")]
@@ -98,7 +97,7 @@ struct Measure {
     seconds: f64,
     /// Measure only rows whose names contain one of these strings, such as `cluster set`. `commands` selects the rows
     /// with Redis commands other than GET and SET, and `publish` those with PUBLISH. The other measurements are
-    /// `memory`, `disturbed` (one slow or lost node), `lookup` (finding a key's owners), `observed` (cost of traces and
+    /// `memory` (runs `bench/churn`, only on request), `disturbed` (one slow or lost node), `lookup` (finding a key's owners), `observed` (cost of traces and
     /// scrapes), `wrk` (HTTP), `transactions` and `common` (the commands that caches use most). A part of its name selects
     /// one ratio of the last two.
     #[arg(long, value_delimiter = ',')]
@@ -363,9 +362,10 @@ async fn measure_figures(arguments: &Measure, testbed: &Testbed<'_>, results: &m
         is_wanted
     };
     let quick = arguments.quick;
-    if is_wanted("memory") {
-        let time = Duration::from_secs(if quick { 2 } else { 45 });
-        results.note(goals::CHURN, memory::under_churn(testbed, time).await);
+    // `make bench-memory` has the full measurement, so a run without `--only` omits this one.
+    if !arguments.only.is_empty() && is_wanted("memory") {
+        let share = scripts::churn(&testbed.binary, if quick { 1 } else { 15 }).await;
+        results.note(goals::CHURN, share);
     }
     if is_wanted("disturbed") {
         let time = Duration::from_secs(if quick { 2 } else { 10 });
@@ -375,7 +375,7 @@ async fn measure_figures(arguments: &Measure, testbed: &Testbed<'_>, results: &m
         results.note(goals::LOOKUP, Ok(lookup::measure()));
     }
     if is_wanted("observed") {
-        let ratio = observed::measure(&testbed.binary, if quick { 2 } else { 12 }).await;
+        let ratio = scripts::observed(&testbed.binary, if quick { 2 } else { 12 }).await;
         results.note(goals::OBSERVED, ratio);
     }
 }
@@ -562,7 +562,7 @@ async fn wrk(system: &System, effort: RunSize, results: &mut Results) {
 }
 
 fn print_ratios(ratios: &[goals::Outcome], folder: &Path) {
-    for one in ratios {
+    for one in ratios.iter().filter(|one| one.is_selected()) {
         let value = match (one.value, &one.missing) {
             (Some(value), _) => format!("{value:.2}"),
             (None, reason) => format!("not measured ({})", reason.as_deref().unwrap_or_default()),

@@ -8,14 +8,29 @@ use serde_json::{Value, json};
 use crate::{
     goals::{Outcome, WRK},
     results::{METRICS, Results},
-    rows::{ROWS, Row, RunSize},
+    rows::{Name, ROWS, Row, RunSize},
 };
 
-/// The heading of the section that explains missed goals. It is the last one, and the only one that is not generated.
-const LIMITS_HEADING: &str = "\n## What limits the ratios that miss their goal\n";
+/// Parts of the names of the ratios and rows that the page omits. The program still prints them with their goals.
+const UNPUBLISHED: [&str; 9] = [
+    // These only restate a row.
+    "targets at ",
+    "per second, without errors",
+    // Regression checks.
+    "/ earlier binary",
+    // `CLUSTER.md` has these figures.
+    "CPU per quorum GET / quorum SET",
+    "in pairs / grouped",
+    // `SCALING.md` has these.
+    "6 nodes / 3 nodes",
+    "cluster set 6x72",
+    "six set ",
+    // `docs/performance.md` has this one, from `bench/churn`.
+    "memory under churn",
+];
 
 /// The ratios with which the page begins, each with its description there.
-const HEADLINES: [(&str, &str); 12] = [
+const HEADLINES: [(&str, &str); 11] = [
     (
         "quorum SET as redis / redis SET+WAIT 1",
         "Replicated SETs per second on three nodes, relative to Redis with two replicas and `WAIT 1`",
@@ -53,10 +68,6 @@ const HEADLINES: [(&str, &str); 12] = [
         "CPU time of a replicated write in etcd, relative to three nodes",
     ),
     (
-        "CPU per quorum Set: 6 nodes / 3 nodes",
-        "CPU time of a replicated write on six nodes, relative to three",
-    ),
-    (
         "share of requests that fail when one of three nodes is killed",
         "Share of the requests at the other nodes that fail when one of three is killed",
     ),
@@ -80,9 +91,7 @@ pub(crate) struct Document<'a> {
 impl Document<'_> {
     /// Writes `RESULTS.md` and `RESULTS.json`.
     pub(crate) fn write(&self, folder: &Path) -> Result<()> {
-        let page = folder.join("RESULTS.md");
-        let previous = fs::read_to_string(&page).unwrap_or_default();
-        fs::write(page, self.markdown() + limits(&previous))?;
+        fs::write(folder.join("RESULTS.md"), self.markdown())?;
         fs::write(folder.join("RESULTS.json"), by_line(&self.json()))?;
         Ok(())
     }
@@ -113,6 +122,7 @@ impl Document<'_> {
             "rows": rows,
             "not_measured": self.results.missing,
             "figures": self.results.single,
+            "costs": self.results.costs,
             "ratios": ratios,
         })
     }
@@ -120,20 +130,19 @@ impl Document<'_> {
     fn markdown(&self) -> String {
         let mut text = String::from(
             "# Results of `make bench-load`\n\n\
-             This page describes [one run](#conditions), and is generated except for the last section. Absolute figures \
-             depend on the\nmachine and its other load, so compare **ratios**. A ratio is computed within each repetition. \
-             The tables show the median\nand the range of all repetitions. \
-             [README.md](README.md#comparison-with-other-systems) has the method.\n",
+             `make bench-load` writes this page from [one run](#conditions). Absolute figures depend on the machine and its \
+             other\nload, so compare **ratios**. A ratio is computed within each repetition. The tables show the median and \
+             the range of all\nrepetitions. [README.md](README.md#comparison-with-other-systems) has the method.\n",
         );
         self.ratios(&mut text);
+        self.costs(&mut text);
         self.rows(&mut text);
         self.conditions(&mut text);
         text
     }
 
     fn ratios(&self, text: &mut String) {
-        const HEAD: &str =
-            "| ratio | shape | value | range | goal | |\n|---|---|---|---|---|---|\n";
+        const HEAD: &str = "| ratio | shape | value | range |\n|---|---|---|---|\n";
         *text += "\n## Summary\n\n";
         *text += HEAD;
         for (name, description) in HEADLINES {
@@ -143,7 +152,9 @@ impl Document<'_> {
         *text += "\n## Other ratios\n\n\"single\" is one shard-cache node. \"as redis\" means that clients use the Redis \
                   protocol of shard-cache.\n\n";
         *text += HEAD;
-        let is_other = |one: &&Outcome| HEADLINES.iter().all(|(name, _)| *name != one.name);
+        let is_other = |one: &&Outcome| {
+            is_published(one.name) && HEADLINES.iter().all(|(name, _)| *name != one.name)
+        };
         text.extend(
             self.ratios
                 .iter()
@@ -152,30 +163,40 @@ impl Document<'_> {
         );
     }
 
+    fn costs(&self, text: &mut String) {
+        *text += "\n## One node beside Redis and Valkey\n\nThese are the medians behind the ratios above. CPU time is in µs \
+                  per request. [CLUSTER.md](CLUSTER.md) has the cost on\nthree nodes.\n\n\
+                  | load | node, req/s | Redis, req/s | Valkey, req/s | node, CPU | Redis, CPU | Valkey, CPU |\n\
+                  |---|---|---|---|---|---|---|\n";
+        for one in self.ratios {
+            if let Some(costs) = self.results.costs.get(one.name) {
+                let load = one
+                    .name
+                    .trim_start_matches("CPU per ")
+                    .split(':')
+                    .next()
+                    .unwrap_or_default();
+                let rates = costs.map(|it| figure(it.throughput)).join(" | ");
+                let cpu = costs.map(|it| figure(it.cpu_us)).join(" | ");
+                let _ = writeln!(text, "| {load} | {rates} | {cpu} |");
+            }
+        }
+    }
+
     fn rows(&self, text: &mut String) {
-        *text += "\n## Rows\n\nMedians over repetitions. `single`, `cluster` and `six` are 1, 3 and 6 shard-cache nodes, \
-                  `resp` is their Redis\nprotocol, and `echo` is a bare tonic server. `6x64` is 6 connections with 64 \
-                  requests outstanding in all. CPU time is in\nµs per operation, over all processes of a system. In an \
-                  open loop, latency counts from the time at which a request was due.\n`machine` is the speed of a fixed \
-                  computation before and after the row, relative to the fastest run. Below 1, other\nprograms used the \
-                  processors.\n\n\
-                  `redis-benchmark` measures `sadd`, `lpush`, `zadd`, `incr`, `eval` and `hset`, with one thread. It has no \
-                  figures for the\nempty columns. Keys and elements are random, from 100000 each. `one key` is a single \
-                  counter or hash. With three nodes,\none `redis-benchmark` with 10 connections runs for each node. The \
-                  throughput is all their requests, divided by the time until the last one ends. The\nload generator measures `hset 64x64`, because \
-                  `redis-benchmark` cannot send `WAIT` after each write. Its connections are\nspread over the nodes. All \
-                  keys are deleted before each of these measurements.\n\n\
-                  In the `publish` rows, `redis-benchmark` sends messages of 100 bytes to one channel with 50 \
-                  subscribers. Publishers and\nsubscribers are spread over the nodes. The throughput is the published \
-                  messages, divided by the time until every\nsubscriber has all of them. The latencies are those of \
-                  the replies to `PUBLISH`.\n\n\
+        *text += "\n## Rows\n\nMedians over repetitions. `single` and `cluster` are one and three shard-cache nodes, `resp` \
+                  is their Redis protocol,\nand `echo` is a bare tonic server. `6x64` is 6 connections with 64 requests \
+                  outstanding in all. `one key` is a single\ncounter or hash. CPU time is in µs per operation, over all \
+                  processes of a system. In an open loop, latency counts from\nthe time at which a request was due. \
+                  `machine` is the speed of a fixed computation before and after the row, relative to\nthe fastest run. \
+                  Below 1, other programs used the processors. `redis-benchmark` has no figures for the empty columns.\n\n\
                   | row | req/s | range | p50 µs | p95 | p99 | p99.9 | max | server CPU | client CPU | errors | machine |\n\
                   |---|---|---|---|---|---|---|---|---|---|---|---|\n";
         let shown = |value: Option<f64>| {
             let known = value.filter(|value| !value.is_nan());
             known.map_or_else(String::new, figure)
         };
-        for row in ROWS.iter().map(Row::id) {
+        for row in ROWS.iter().map(Row::id).filter(|row| is_published(row)) {
             let Some((least, most)) = self.results.range(&row, |one| one.throughput) else {
                 let reason = self.results.missing.get(&row);
                 let reason = reason.map_or("not selected", String::as_str);
@@ -213,7 +234,11 @@ impl Document<'_> {
             let _ = writeln!(text, "| {name} | {value} |");
         }
         *text += "\n| system | started as |\n|---|---|\n";
-        for (name, command) in &self.commands {
+        for (name, command) in self
+            .commands
+            .iter()
+            .filter(|(name, _)| **name != Name::Six.text())
+        {
             let _ = writeln!(text, "| {name} | `{command}` |");
         }
     }
@@ -229,21 +254,11 @@ fn ratio_line(name: &str, one: &Outcome) -> String {
     let range = one
         .range
         .map_or_else(String::new, |(least, most)| span(least, most));
-    let verdict = match one.met {
-        Some(true) => "met",
-        Some(false) => "**not met**",
-        None => "",
-    };
-    let goal = one.goal.as_deref().unwrap_or("-");
-    format!(
-        "| {name} | {} | {value} | {range} | {goal} | {verdict} |\n",
-        one.shape
-    )
+    format!("| {name} | {} | {value} | {range} |\n", one.shape)
 }
 
-/// The section of an earlier page that explains missed goals. Empty if the page has none.
-fn limits(page: &str) -> &str {
-    page.find(LIMITS_HEADING).map_or("", |start| &page[start..])
+fn is_published(name: &str) -> bool {
+    !UNPUBLISHED.iter().any(|part| name.contains(part))
 }
 
 /// Formats a JSON document with one line for each member of a top-level object, so that `diff` shows which rows of the
@@ -313,10 +328,17 @@ mod tests {
     }
 
     #[test]
-    fn a_new_page_keeps_the_explanations_of_missed_goals() {
-        let section = format!("{LIMITS_HEADING}\nThe kernel.\n");
-        assert_eq!(limits(&format!("# Results\n{section}")), section);
-        assert_eq!(limits("# Results\n"), "");
+    fn each_unpublished_name_exists() {
+        let ratios = crate::goals::judge(&Results::default());
+        let names = Vec::from_iter(
+            ratios
+                .iter()
+                .map(|one| one.name.to_owned())
+                .chain(ROWS.iter().map(Row::id)),
+        );
+        for part in UNPUBLISHED {
+            assert!(names.iter().any(|name| name.contains(part)), "{part}");
+        }
     }
 
     #[test]

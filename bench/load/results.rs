@@ -58,6 +58,15 @@ pub(crate) const METRICS: [(&str, Metric); 10] = [
     ("machine_us", |one| one.machine_us),
 ];
 
+/// What one server has achieved under a load, as medians of the repetitions.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+pub(crate) struct Cost {
+    /// Requests per second.
+    pub(crate) throughput: f64,
+    /// CPU time of the server per request, in microseconds.
+    pub(crate) cpu_us: f64,
+}
+
 /// The results of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Results {
@@ -65,10 +74,12 @@ pub(crate) struct Results {
     samples: BTreeMap<String, Vec<Option<Sample>>>,
     /// The reason for each missing result. The key is the id of a row, or the name of a measurement that is not a row.
     pub(crate) missing: BTreeMap<String, String>,
-    /// Results of measurements that are not rows (such as memory per entry), by name.
+    /// Results of measurements that are not rows (such as the time of an owner lookup), by name.
     pub(crate) single: BTreeMap<&'static str, f64>,
     /// The same for measurements with a result for each repetition.
     pub(crate) repeated: BTreeMap<&'static str, Vec<f64>>,
+    /// The costs of one node, Redis and Valkey, by the name of their load.
+    pub(crate) costs: BTreeMap<&'static str, [Cost; 3]>,
 }
 
 impl Results {

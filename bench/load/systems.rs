@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Error, Result};
+use anyhow::Result;
 use shard_cache_bench::{System as Protocol, cpu_time_of};
 use shard_cache_launcher::{
     self as launcher, Addresses, Ports, free_port,
@@ -192,51 +192,6 @@ impl Testbed<'_> {
         let process = self.start_process(label, command)?;
         until(label, START_TIMEOUT, async || ask(port, "PING").await).await?;
         Ok(process)
-    }
-
-    /// Starts three primaries, each with a third of the slots in ascending order.
-    pub(crate) async fn valkey_cluster(&self) -> Result<System> {
-        let protocol = Protocol::Redis {
-            replicas: 0,
-            hashes: false,
-        };
-        let mut system = System::new(protocol, "3 x valkey-server --cluster-enabled yes");
-        let mut ports = Vec::new();
-        for (number, slots) in ["0 5460", "5461 10922", "10923 16383"]
-            .into_iter()
-            .enumerate()
-        {
-            let (port, bus) = (free_port()?, free_port()?);
-            let arguments = [
-                "--cluster-enabled",
-                "yes",
-                "--cluster-port",
-                &bus.to_string(),
-            ];
-            let label = format!("valkey-cluster-{number}");
-            system.processes.push(
-                self.redis_process((&label, self.valkey), port, &arguments)
-                    .await?,
-            );
-            system.endpoints.push(format!("127.0.0.1:{port}"));
-            ports.push(port);
-            ask(port, &format!("CLUSTER ADDSLOTSRANGE {slots}"))
-                .await
-                .map_err(Error::msg)?;
-            ask(ports[0], &format!("CLUSTER MEET 127.0.0.1 {port} {bus}"))
-                .await
-                .map_err(Error::msg)?;
-        }
-        for port in ports {
-            until("Valkey Cluster is up", START_TIMEOUT, async || {
-                match ask(port, "CLUSTER INFO").await? {
-                    info if info.contains("cluster_state:ok") => Ok(()),
-                    info => Err(info),
-                }
-            })
-            .await?;
-        }
-        Ok(system)
     }
 
     pub(crate) async fn redis(

@@ -1,11 +1,12 @@
-//! Measures transactions, and what they cost other commands, against the last build without atomic transactions.
+//! Measures transactions under contention and after the loss of their coordinator. With `--before`, it also compares
+//! transactions and other commands with an earlier binary.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     time::Instant,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use futures_util::future::join;
 use redis::Pipeline;
 use rustix::process::Signal;
@@ -30,7 +31,7 @@ const TRANSFER: &str = "redis.call('DECR', KEYS[1]) return redis.call('INCR', KE
 
 /// What a client sends, before it waits for the replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Load {
+pub(crate) enum Load {
     Set,
     Get,
     Incr,
@@ -46,7 +47,7 @@ enum Load {
 }
 
 impl Load {
-    fn commands(self, client: usize, round: usize) -> Pipeline {
+    pub(crate) fn commands(self, client: usize, round: usize) -> Pipeline {
         let key = |kind: &str, index: usize| key(kind, client, round, index);
         let mut all = redis::pipe();
         let mut transfer =
@@ -80,7 +81,7 @@ impl Load {
         all
     }
 
-    const fn shape(self) -> &'static str {
+    pub(crate) const fn shape(self) -> &'static str {
         match self {
             Self::Set | Self::Get | Self::Incr => "6 connections, pipelines of 16",
             Self::Mget | Self::Mset => "6 connections, ten keys of 100 B",
@@ -107,22 +108,22 @@ type Comparison = (&'static str, usize, Load, Quotient, Goal);
 
 #[rustfmt::skip]
 const COMPARISONS: [Comparison; 16] = [
-    ("CPU per SET / before transactions", 3, Load::Set, Quotient::Cpu, Goal::AtMost(1.03)),
-    ("CPU per GET / before transactions", 3, Load::Get, Quotient::Cpu, Goal::AtMost(1.03)),
-    ("CPU per INCR / before transactions", 3, Load::Incr, Quotient::Cpu, Goal::AtMost(1.03)),
-    ("CPU per MGET / before transactions", 3, Load::Mget, Quotient::Cpu, Goal::AtMost(1.03)),
-    ("CPU per script / before transactions", 3, Load::Script, Quotient::Cpu, Goal::AtMost(1.5)),
-    ("CPU per EXEC / before transactions", 3, Load::Exec, Quotient::Cpu, Goal::AtMost(3.0)),
-    ("CPU per MSET / before transactions", 3, Load::Mset, Quotient::Cpu, Goal::AtMost(6.0)),
-    ("mixed writes per second / before transactions", 3, Load::MixedWrites, Quotient::Throughput, Goal::AtLeast(0.34)),
+    ("CPU per SET / earlier binary", 3, Load::Set, Quotient::Cpu, Goal::NO_REGRESSION),
+    ("CPU per GET / earlier binary", 3, Load::Get, Quotient::Cpu, Goal::NO_REGRESSION),
+    ("CPU per INCR / earlier binary", 3, Load::Incr, Quotient::Cpu, Goal::NO_REGRESSION),
+    ("CPU per MGET / earlier binary", 3, Load::Mget, Quotient::Cpu, Goal::NO_REGRESSION),
+    ("CPU per script / earlier binary", 3, Load::Script, Quotient::Cpu, Goal::NO_REGRESSION),
+    ("CPU per EXEC / earlier binary", 3, Load::Exec, Quotient::Cpu, Goal::NO_REGRESSION),
+    ("CPU per MSET / earlier binary", 3, Load::Mset, Quotient::Cpu, Goal::NO_REGRESSION),
+    ("mixed writes per second / earlier binary", 3, Load::MixedWrites, Quotient::Throughput, Goal::AtLeast(0.97)),
     ("30 clients / 1 client, same keys", 3, Load::SameKeys, Quotient::Crowd, Goal::AtLeast(1.0)),
     ("30 clients / 1 client, hot key", 3, Load::HotKey, Quotient::Crowd, Goal::AtLeast(1.0)),
     ("30 clients / 1 client, same keys, 5 nodes", 5, Load::SameKeys, Quotient::Crowd, Goal::AtLeast(1.0)),
     ("30 clients / 1 client, hot key, 5 nodes", 5, Load::HotKey, Quotient::Crowd, Goal::AtLeast(1.0)),
-    ("CPU per script / before transactions, 1 node", 1, Load::Script, Quotient::Cpu, Goal::AtMost(1.03)),
-    ("CPU per EXEC / before transactions, 1 node", 1, Load::Exec, Quotient::Cpu, Goal::AtMost(1.03)),
-    ("CPU per MSET / before transactions, 1 node", 1, Load::Mset, Quotient::Cpu, Goal::AtMost(1.03)),
-    ("mixed writes per second / before transactions, 1 node", 1, Load::MixedWrites, Quotient::Throughput, Goal::AtLeast(0.97)),
+    ("CPU per script / earlier binary, 1 node", 1, Load::Script, Quotient::Cpu, Goal::NO_REGRESSION),
+    ("CPU per EXEC / earlier binary, 1 node", 1, Load::Exec, Quotient::Cpu, Goal::NO_REGRESSION),
+    ("CPU per MSET / earlier binary, 1 node", 1, Load::Mset, Quotient::Cpu, Goal::NO_REGRESSION),
+    ("mixed writes per second / earlier binary, 1 node", 1, Load::MixedWrites, Quotient::Throughput, Goal::AtLeast(0.97)),
 ];
 
 pub(crate) fn ratios() -> impl Iterator<Item = Ratio> {
@@ -158,15 +159,11 @@ pub(crate) async fn measure(
     let (mut systems, mut errors) = (BTreeMap::new(), None);
     for comparison in COMPARISONS.iter().filter(|it| is_wanted(it.0)) {
         systems.retain(|(nodes, _), _| *nodes == comparison.1);
-        let quotients = compare(
-            testbed,
-            effort,
-            comparison,
-            &mut systems,
-            errors.get_or_insert(0),
-        )
-        .await;
-        results.note_repeated(comparison.0, quotients);
+        let errors = errors.get_or_insert(0);
+        match compare(testbed, effort, comparison, &mut systems, errors).await {
+            Ok(quotients) if quotients.is_empty() => {}
+            measured => results.note_repeated(comparison.0, measured),
+        }
     }
     systems.clear();
     if let Some(errors) = errors {
@@ -185,7 +182,7 @@ pub(crate) async fn measure(
 }
 
 /// Returns one quotient for each repetition. `systems` are those that run, by number of nodes and whether they are of the
-/// earlier build.
+/// earlier build. If the comparison needs an earlier build and there is none, it only counts errors, and returns no quotients.
 async fn compare(
     testbed: &Testbed<'_>,
     effort: &Effort<'_>,
@@ -193,16 +190,18 @@ async fn compare(
     systems: &mut BTreeMap<(usize, bool), System>,
     errors: &mut u64,
 ) -> Result<Vec<f64>> {
-    let sides = match quotient {
-        Quotient::Crowd => [(false, 30), (false, 1)],
-        Quotient::Cpu | Quotient::Throughput => [(false, 6), (true, 6)],
-    };
-    for (is_before, _) in sides {
+    let mut sides = vec![(false, if quotient == Quotient::Crowd { 30 } else { 6 })];
+    match quotient {
+        Quotient::Crowd => sides.push((false, 1)),
+        Quotient::Cpu | Quotient::Throughput => sides.extend(effort.before.map(|_| (true, 6))),
+    }
+    for &(is_before, _) in &sides {
         if let Entry::Vacant(entry) = systems.entry((nodes, is_before)) {
-            let binary = match is_before {
-                true => effort.before.context("--before is not given")?.to_owned(),
-                false => testbed.binary.clone(),
-            };
+            let binary = effort
+                .before
+                .filter(|_| is_before)
+                .unwrap_or(&testbed.binary)
+                .to_owned();
             let label = format!(
                 "transactions-{nodes}-{}",
                 if is_before { "before" } else { "now" }
@@ -241,6 +240,9 @@ async fn compare(
             } else {
                 0
             };
+        if clients.len() == 1 {
+            continue;
+        }
         let [over, under] =
             totals.map(|it| (it.per_second_of(it.elapsed), 1e6 / it.per_second_of(it.cpu)));
         eprintln!(
