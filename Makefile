@@ -252,7 +252,7 @@ bench-load: build ## Compare clusters with Redis, Valkey, memcached, etcd and a 
 	$(if $(findstring --only,$(LOAD)),,{ $(PYTHON) bench/cluster $(or $(filter --quick,$(LOAD)),--write) $(OR_MISSED); } $(OR_SKIPPED))
 
 CLUSTER ?= --write
-bench-cluster: build ## Compare clusters with a replicated Valkey, also with network delay and job queues, and write bench/CLUSTER.md (CLUSTER="--quick")
+bench-cluster: build ## Compare clusters with a replicated Valkey in failover, memory, CPU time and job queues, and write bench/CLUSTER.md (CLUSTER="--quick")
 	$(PYTHON) bench/cluster $(CLUSTER) $(OR_SKIPPED)
 
 SCALE ?= --write

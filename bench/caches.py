@@ -110,19 +110,27 @@ class Server:
         return number_after(b"STAT curr_items ", self.exchange(b"stats\r\n"))
 
     def resident_bytes(self) -> int:
-        return number_after(b"VmRSS:", pathlib.Path(f"/proc/{self.pid}/status").read_bytes()) * 1024
+        return resident_bytes([self.pid])
 
     def stable_resident_bytes(self) -> int:
-        began = since = time.monotonic()
-        reference = self.resident_bytes()
-        while time.monotonic() < began + TIMEOUT_SECONDS:
-            time.sleep(0.1)
-            resident = self.resident_bytes()
-            if abs(resident - reference) > STABLE_SHARE * reference:
-                reference, since = resident, time.monotonic()
-            elif time.monotonic() >= since + STABLE_SECONDS:
-                return resident
-        raise TimeoutError(f"the resident memory of {self.name} still changes after {TIMEOUT_SECONDS} s")
+        return stable_resident_bytes(self.name, [self.pid])
+
+
+def resident_bytes(pids: Sequence[int]) -> int:
+    return sum(number_after(b"VmRSS:", pathlib.Path(f"/proc/{pid}/status").read_bytes()) * 1024 for pid in pids)
+
+
+def stable_resident_bytes(name: str, pids: Sequence[int]) -> int:
+    began = since = time.monotonic()
+    reference = resident_bytes(pids)
+    while time.monotonic() < began + TIMEOUT_SECONDS:
+        time.sleep(0.1)
+        resident = resident_bytes(pids)
+        if abs(resident - reference) > STABLE_SHARE * reference:
+            reference, since = resident, time.monotonic()
+        elif time.monotonic() >= since + STABLE_SECONDS:
+            return resident
+    raise TimeoutError(f"the resident memory of {name} still changes after {TIMEOUT_SECONDS} s")
 
 
 def number_after(label: bytes, text: bytes) -> int:

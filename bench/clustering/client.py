@@ -37,7 +37,7 @@ class Pipeline:
         self.template = encoded.replace(blank.encode(), b"%b")
         names = [command.split()[0] for command in commands]
         # A command in a transaction has the additional reply QUEUED.
-        queued = names.index("EXEC") - names.index("MULTI") - 1 if "EXEC" in names else 0
+        queued = sum(names.index("EXEC", start) - start - 1 for start, name in enumerate(names) if name == "MULTI")
         values = sum(command.count(" ") for command in commands if command.startswith("MGET "))
         self.reply_lines = sum(2 if name in BULK_REPLIES else 1 for name in names) + queued + 2 * values
         self.is_zero_a_miss = COUNTING.issuperset(names)

@@ -14,10 +14,11 @@ from collections.abc import Callable, Iterator
 
 import run
 import servers
+from scaling.report import Report
 
 from clustering import job_log, systems, zones
 from clustering.client import Sample
-from clustering.results import Options, Results
+from clustering.options import Options
 from clustering.systems import RowError, System
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -93,7 +94,7 @@ def sample(python: pathlib.Path, library: str, system: System, seconds: float, *
     return result
 
 
-def compare(results: Results, python: pathlib.Path, library: str, running: zones.Zones, seconds: float, *,
+def compare(report: Report, python: pathlib.Path, library: str, running: zones.Zones, seconds: float, *,
             has_goal: bool) -> Iterator[list[str]]:
     """The lines of one library. The first one is the baseline: Valkey with WAIT 1, and clients beside the primary."""
     baseline = None
@@ -104,19 +105,20 @@ def compare(results: Results, python: pathlib.Path, library: str, running: zones
             try:
                 own = sample(python, library, system, seconds, is_spread=is_spread)
             except systems.ROW_ERRORS as error:
-                yield [*labels, "", "", "", "", results.failed(", ".join(("jobs", *labels, running.description)), error)]
+                yield [*labels, "", "", report.failed(", ".join(("jobs", *labels, running.description)), error), ""]
                 continue
             if system is running.waiting and not is_spread:
                 baseline = own
-            ratio = cpu_ratio = verdict = ""
+            ratio = cpu_ratio = ""
             if baseline:
                 ratio, cpu_ratio = f"{own.rate / baseline.rate:.2f}", f"{own.cpu_micros / baseline.cpu_micros:.2f}"
                 if has_goal and system is running.three:
-                    verdict = results.verdict(f"at least {GOAL:g}", is_met=own.rate >= GOAL * baseline.rate)
-            yield [*labels, f"{own.cpu_micros:.0f}", cpu_ratio, f"{own.rate:.0f}", ratio, verdict]
+                    report.at_least(f"jobs/s at {GOAL_ROUND_TRIP_MS} ms, {', '.join(labels)} / {running.waiting.name}",
+                                     own.rate / baseline.rate, GOAL)
+            yield [*labels, f"{own.cpu_micros:.0f}", cpu_ratio, f"{own.rate:.0f}", ratio]
 
 
-def measure(results: Results, options: Options) -> None:
+def measure(report: Report, options: Options) -> None:
     try:
         python = run.virtual_environment(servers.TOOLS / "bench-jobs", HERE / "requirements.txt")
     except subprocess.CalledProcessError as error:
@@ -124,7 +126,7 @@ def measure(results: Results, options: Options) -> None:
     for round_trip_ms in (GOAL_ROUND_TRIP_MS,) if options.is_quick else zones.ROUND_TRIPS_MS:
         with zones.running(options.binary, round_trip_ms) as running:
             lines = [line for library in options.selected(ROWS)
-                     for line in compare(results, python, library, running, 1 if options.is_quick else 2.5,
+                     for line in compare(report, python, library, running, 1 if options.is_quick else 2.5,
                                          has_goal=round_trip_ms == GOAL_ROUND_TRIP_MS)]
-        results.table(f"Jobs at {running.description}", ("library", "clients", "system", "CPU µs per job", "CPU ratio",
-                                                         "jobs per second", "ratio", "goal"), lines)
+        report.table(f"Jobs at {running.description}", ("library", "clients", "system", "CPU µs per job", "CPU ratio",
+                                                         "jobs per second", "ratio"), lines)

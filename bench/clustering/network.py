@@ -4,9 +4,11 @@ import statistics
 import sys
 from collections.abc import Sequence
 
+from scaling.report import Report
+
 from clustering import client, systems, zones
 from clustering.keys import EVALSHA, GET, INCR, SET, Keys
-from clustering.results import Options, Results
+from clustering.options import Options
 
 # Divides evenly among three and five zones.
 CONNECTIONS = 15
@@ -27,7 +29,7 @@ def rate(system: systems.System, keys: Keys, commands: Sequence[str], seconds: f
     return client.run(system, routes, client.Pipeline(commands), keys.prepare(commands), seconds).rate
 
 
-def compare(results: Results, name: str, running: zones.Zones, keys: Sequence[Keys], options: Options) -> list[list[str]]:
+def compare(report: Report, name: str, running: zones.Zones, keys: Sequence[Keys], options: Options) -> list[list[str]]:
     """The lines of one kind of request. Each repetition measures all systems in both placements."""
     repetitions, seconds = (1, 0.2) if options.is_quick else (3, 0.4)
     rates: dict[tuple[str, str], list[float]] = {}
@@ -41,7 +43,7 @@ def compare(results: Results, name: str, running: zones.Zones, keys: Sequence[Ke
                         measured = rate(system, own_keys, ROWS[name], seconds, is_spread=is_spread)
                         rates.setdefault(cell, []).append(measured)
                 except systems.ROW_ERRORS as error:
-                    failed[cell] = results.failed(", ".join(("network", name, *cell, running.description)), error)
+                    failed[cell] = report.failed(", ".join(("network", name, *cell, running.description)), error)
     baseline = "beside", running.waiting.name
 
     def text(cell: tuple[str, str]) -> str:
@@ -57,12 +59,12 @@ def compare(results: Results, name: str, running: zones.Zones, keys: Sequence[Ke
             for placement in zones.PLACEMENTS]
 
 
-def measure(results: Results, options: Options) -> None:
+def measure(report: Report, options: Options) -> None:
     for round_trip_ms in zones.ROUND_TRIPS_MS:
         with zones.running(options.binary, round_trip_ms) as running:
             keys, lines = [Keys(system, KEYS) for system in running.systems], []
             for name in options.selected(ROWS):
                 print(f"network: {name} at {round_trip_ms} ms", file=sys.stderr)
-                lines += compare(results, name, running, keys, options)
-        results.table(f"Requests per second at {running.description}",
+                lines += compare(report, name, running, keys, options)
+        report.table(f"Requests per second at {running.description}",
                       ("row", "clients", *(system.name for system in running.systems)), lines)

@@ -5,30 +5,22 @@ import sys
 import time
 
 import launcher
+from scaling.report import Report
 
-from clustering import client, delay, systems
-from clustering.results import Options, Results
+from clustering import delay, keys, systems
+from clustering.options import Options
 
 # The round trip of each row in milliseconds. The first row is the baseline.
 ROWS = {"near": 0, "far": 20}
 KEYS, QUICK_KEYS = 200_000, 40_000
 VALUE_BYTES = 1000
-FILL_CONNECTIONS, FILL_PIPELINE, FILL_SECONDS_MAX = 30, 32, 300
-
-
-def fill(system: systems.System, count: int) -> None:
-    pipeline = client.Pipeline(client.repeated([f"SET string:{{0}} {'x' * VALUE_BYTES}"], FILL_PIPELINE))
-    numbers = (b"%0*d" % (client.NUMBER_BYTES, number) for number in range(count))
-    sample = client.run(system, system.clients(FILL_CONNECTIONS, is_spread=True), pipeline, numbers, FILL_SECONDS_MAX)
-    if sample.count * FILL_PIPELINE != count:
-        raise systems.RowError(f"creating the keys took more than {FILL_SECONDS_MAX} s")
 
 
 def refill_seconds(binary: str, round_trip_ms: int, count: int) -> float:
     """The time from the start of an empty node until another node may stop."""
     with (delay.machines(3, round_trip_ms) as machines, systems.healthy_nodes(binary, machines) as nodes,
           contextlib.ExitStack() as stack):
-        fill(systems.system_of(machines, nodes), count)
+        keys.fill(systems.system_of(machines, nodes), count, VALUE_BYTES)
         nodes[2].process.kill()
         nodes[2].process.wait()
         began = time.monotonic()
@@ -38,7 +30,7 @@ def refill_seconds(binary: str, round_trip_ms: int, count: int) -> float:
         return time.monotonic() - began
 
 
-def measure(results: Results, options: Options) -> None:
+def measure(report: Report, options: Options) -> None:
     count, lines, baseline = QUICK_KEYS if options.is_quick else KEYS, [], None
     for name in options.selected(ROWS):
         print(f"refill: {name}", file=sys.stderr)
@@ -47,7 +39,7 @@ def measure(results: Results, options: Options) -> None:
             baseline = baseline or seconds
             cells = [f"{seconds:.1f}", f"{seconds / baseline:.2f}"]
         except systems.ROW_ERRORS as error:
-            cells = ["", results.failed(f"refill, {name}", error)]
+            cells = ["", report.failed(f"refill, {name}", error)]
         lines.append([f"`{name}`", f"{ROWS[name]} ms", *cells])
-    results.table(f"Refill of a restarted node with {count * VALUE_BYTES // 10**6} MB",
+    report.table(f"Refill of a restarted node with {count * VALUE_BYTES // 10**6} MB",
                   ("row", "round trip", "seconds", "ratio"), lines)

@@ -11,12 +11,15 @@ from collections.abc import Iterator, Sequence
 import launcher
 import servers
 import wire
+from scaling.clusters import wait_until
 
 from clustering.delay import LOOPBACK, Machine
 
 TIMEOUT_SECONDS = 60
 # Time for replication and other background work to end after a load.
 SETTLE_SECONDS = 0.03
+# The number of primaries in Valkey Cluster.
+PRIMARIES = 3
 
 
 class RowError(Exception):
@@ -49,6 +52,9 @@ class Route:
     def info(self, section: str) -> dict[str, str]:
         lines = self.call("INFO", section).data.decode().splitlines()
         return {name: value for name, _, value in (line.partition(":") for line in lines)}
+
+    def pid(self) -> int:
+        return int(self.info("server")["process_id"])
 
 
 @dataclasses.dataclass(frozen=True)
@@ -134,4 +140,26 @@ def valkey(machines: Sequence[Machine]) -> Iterator[System]:
                 if time.monotonic() > deadline:
                     raise TimeoutError(f"Valkey's replicas did not synchronise within {TIMEOUT_SECONDS} s")
         yield System("Valkey", [Route(machine, primary.server) for machine in machines],
-                     [int(route.info("server")["process_id"]) for route in started])
+                     [route.pid() for route in started])
+
+
+@contextlib.contextmanager
+def valkey_cluster(replicas: int, *settings: str) -> Iterator[System]:
+    """Three primaries on loopback, each with this number of replicas. Each server has a route."""
+    program = servers.Redis("valkey")
+    with contextlib.ExitStack() as stack:
+        started = [Route(LOOPBACK, stack.enter_context(program.running(
+            "--cluster-enabled", "yes", "--cluster-port", str(servers.free_port()), "--repl-diskless-sync-delay", "0",
+            *settings))) for _ in range(PRIMARIES * (1 + replicas))]
+        addresses = ["{}:{}".format(*it.server) for it in started]
+        subprocess.run([program.programs["redis-cli"], "--cluster", "create", *addresses, "--cluster-yes",
+                        "--cluster-replicas", str(replicas)], check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
+
+        def is_ready(route: Route) -> bool:
+            is_linked = route.info("replication").get("master_link_status", "up") == "up"
+            # A primary votes only for a server that it knows as a replica.
+            knows_roles = route.call("CLUSTER", "NODES").data.count(b"slave") == PRIMARIES * replicas
+            return is_linked and knows_roles and b"cluster_state:ok" in route.call("CLUSTER", "INFO").data
+
+        wait_until("Valkey Cluster is ready", lambda: all(map(is_ready, started)), TIMEOUT_SECONDS)
+        yield System("Valkey Cluster", started, [route.pid() for route in started])

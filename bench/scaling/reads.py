@@ -1,19 +1,17 @@
-"""Local reads and quorum reads of three nodes, beside Valkey with as many copies."""
+"""Local reads and quorum reads of three nodes, beside Valkey."""
 
 import contextlib
 import dataclasses
 import itertools
 import re
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 
-import servers
 from clustering import systems
 from clustering.delay import LOOPBACK
 
 from scaling import loads, redis_load
-from scaling.clusters import ROUTED, Cluster, cpu_seconds, wait_until
+from scaling.clusters import ROUTED, Cluster, cpu_seconds
 from scaling.curves import median, ratio
 from scaling.loads import Cost
 from scaling.report import Report
@@ -50,24 +48,15 @@ def replicated_valkey(stack: contextlib.ExitStack) -> dict[str, System]:
             "Valkey, also at its replicas": System(everywhere, valkey.cpu_seconds)}
 
 
-def valkey_cluster(stack: contextlib.ExitStack) -> dict[str, System]:
-    """Three primaries, each with two replicas."""
-    program = servers.Redis("valkey")
-    started = [systems.Route(LOOPBACK, stack.enter_context(program.running(
-        "--cluster-enabled", "yes", "--cluster-port", str(servers.free_port()), "--repl-diskless-sync-delay", "0")))
-        for _ in range(COPIES * COPIES)]
-    subprocess.run([program.programs["redis-cli"], "--cluster", "create", *(f"127.0.0.1:{it.server[1]}" for it in started),
-                    "--cluster-replicas", str(COPIES - 1), "--cluster-yes"], check=True, capture_output=True)
-
-    def is_ready(route: systems.Route) -> bool:
-        is_linked = route.info("replication").get("master_link_status", "up") == "up"
-        return is_linked and b"cluster_state:ok" in route.call("CLUSTER", "INFO").data
-
-    wait_until("Valkey Cluster is ready", lambda: all(map(is_ready, started)))
-    routes = redis_load.to_primaries([started[0].server])
-    redis_load.fill(routes)
-    pids = [int(it.info("server")["process_id"]) for it in started]
-    return {"Valkey Cluster": System(routes, systems.System("Valkey Cluster", started, pids).cpu_seconds)}
+def valkey_clusters(stack: contextlib.ExitStack) -> dict[str, System]:
+    """Three primaries with two replicas each, and three without replicas."""
+    started = {}
+    for name, replicas in (("Valkey Cluster", COPIES - 1), ("Valkey Cluster without replicas", 0)):
+        cluster = stack.enter_context(systems.valkey_cluster(replicas))
+        routes = redis_load.to_primaries([cluster.routes[0].server])
+        redis_load.fill(routes)
+        started[name] = System(routes, cluster.cpu_seconds)
+    return started
 
 
 def alternate(compared: dict[str, System], shape: str) -> dict[str, list[Cost]]:
@@ -86,9 +75,9 @@ def alternate(compared: dict[str, System], shape: str) -> dict[str, list[Cost]]:
 def comparisons(binary: str) -> Iterator[tuple[str, str, dict[str, list[Cost]]]]:
     """For each shape, the name of its baseline and the costs of all systems."""
     for baseline, start, shapes in (("Valkey", replicated_valkey, ("GET", "MGET")),
-                                    ("Valkey Cluster", valkey_cluster, ("90 % GET",))):
+                                    ("Valkey Cluster", valkey_clusters, ("90 % GET",))):
         with contextlib.ExitStack() as stack:
-            compared = {name: nodes(stack, binary, reads, is_routed=start is valkey_cluster)
+            compared = {name: nodes(stack, binary, reads, is_routed=start is valkey_clusters)
                         for name, reads in ((LOCAL, "local"), (QUORUM, "quorum"))} | start(stack)
             time.sleep(CATCH_UP_SECONDS)
             for shape in shapes:
